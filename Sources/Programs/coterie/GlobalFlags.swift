@@ -2,10 +2,16 @@
 // never sees them in the arguments: `GlobalOptions` removes them first, so that they can stand anywhere before `--`.
 import ArgumentParser
 
+/// Does not contain ``GlobalFlagsButKey`` as a group: in debug builds, each level of groups multiplies the time that the parser takes to
+/// check itself, and the tests start thousands of commands.
 struct GlobalFlags: ParsableArguments {
     static let title = "Options of every command"
 
-    @OptionGroup var others: GlobalFlagsButKey
+    @Option(help: Help.address) var address: String?
+    @Option(help: Help.timeout) var timeout: String?
+    @Flag(help: Help.json) var json = false
+    @Flag(help: Help.noColor) var noColor = false
+    @Flag(help: Help.trace) var trace = false
     @Option(
         help: "The cluster's key or a credential, for addresses that are no Unix socket (COTERIE_KEY_FILE).",
         completion: .file())
@@ -15,12 +21,19 @@ struct GlobalFlags: ParsableArguments {
 /// The global options without `--key`. For the command that has a `--key` of its own, and for the root command, whose
 /// parser would otherwise take that option away.
 struct GlobalFlagsButKey: ParsableArguments {
-    @Option(
-        help: ArgumentHelp(
-            "The nodes to ask: HOST:PORT or unix:PATH, several with commas (COTERIE_ADDRESS).", valueName: "address"))
-    var address: String?
-    @Option(help: ArgumentHelp("How long to try (default 30s).", valueName: "duration")) var timeout: String?
-    @Flag(help: "Print one JSON document; streams: one a line.") var json = false
-    @Flag(help: "No colour (NO_COLOR).") var noColor = false
-    @Flag(help: "Say on standard error where the time of each change went.") var trace = false
+    @Option(help: Help.address) var address: String?
+    @Option(help: Help.timeout) var timeout: String?
+    @Flag(help: Help.json) var json = false
+    @Flag(help: Help.noColor) var noColor = false
+    @Flag(help: Help.trace) var trace = false
+}
+
+private enum Help {
+    static var address: ArgumentHelp {
+        "The nodes to ask: HOST:PORT or unix:PATH, several with commas (COTERIE_ADDRESS)."
+    }
+    static var timeout: ArgumentHelp { ArgumentHelp("How long to try (default 30s).", valueName: "duration") }
+    static var json: ArgumentHelp { "Print one JSON document; streams: one a line." }
+    static var noColor: ArgumentHelp { "No colour (NO_COLOR)." }
+    static var trace: ArgumentHelp { "Say on standard error where the time of each change went." }
 }

@@ -1,0 +1,65 @@
+"""Runs all tests for scripts/test: several groups at the same time, each in a process of its own.
+
+The integration tests mostly wait for the processes that they start, so one after another they would leave the machine idle. With root, each
+group has a network namespace with nothing but a loopback interface: no group takes a port of another, and no test reaches other hosts.
+"""
+
+import concurrent.futures
+import os
+import re
+import subprocess
+import sys
+import tempfile
+import time
+
+OWN_NETWORK = ["unshare", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh"]
+INTEGRATION = "IntegrationTests."
+
+
+def groups(program):
+    """The beginnings of the tests' names: one for each suite of the integration tests, and one for each other target."""
+    names = subprocess.run([*program, "--list-tests"], check=True, capture_output=True, text=True).stdout.splitlines()
+    found = {re.match(rf"{re.escape(INTEGRATION)}(Integration/)?\w+\W|\w+\.", name).group() for name in names}
+    # The targets first: their simulations take longest, and shall not run alone at the end.
+    return sorted(found, key=lambda group: (group.startswith(INTEGRATION), group))
+
+
+def run(command, group):
+    """Returns whether the group has passed, the number of its tests, and its output."""
+    # A file, because the end of a pipe would not come as long as a process lives that a failed test has left.
+    with tempfile.TemporaryFile("w+", errors="replace") as file:
+        process = subprocess.Popen([*command, "--no-parallel", "--filter", "^" + re.escape(group)], stdout=file, stderr=subprocess.STDOUT)
+        _, status, usage = os.wait4(process.pid, 0)
+        file.seek(0)
+        output = file.read()
+    summary = re.search(r"Test run with (\d+) tests?", output)
+    count = int(summary.group(1)) if summary else 0
+    return status == 0 and count > 0, count, f"== {group[:-1]} ({usage.ru_utime + usage.ru_stime:.0f} s of processor time)\n{output}"
+
+
+def main():
+    program = [sys.argv[1], "--testing-library", "swift-testing"]
+    is_isolated = subprocess.run([*OWN_NETWORK, "true"], capture_output=True).returncode == 0
+    command = OWN_NETWORK + program if is_isolated else program
+    processors = min(len(os.sched_getaffinity(0)), 8)
+    begun, total, failed = time.monotonic(), 0, []
+    with concurrent.futures.ThreadPoolExecutor(2 * processors if is_isolated else 1) as pool:
+        runs = {pool.submit(run, command, group): group for group in groups(program)}
+        try:
+            for done in concurrent.futures.as_completed(runs):
+                has_passed, count, output = done.result()
+                print(output, flush=True)
+                total += count
+                if not has_passed:
+                    failed.append(runs[done][:-1])
+        except KeyboardInterrupt:
+            for pending in runs:
+                pending.cancel()
+            sys.exit(130)
+    summary = f"Test run with {total} tests in {len(runs)} groups {'failed' if failed else 'passed'} after {time.monotonic() - begun:.0f} seconds"
+    print(f"✘ {summary}: {', '.join(failed)}." if failed else f"✔ {summary}.")
+    sys.exit(1 if failed or not runs else 0)
+
+
+if __name__ == "__main__":
+    main()
