@@ -204,7 +204,8 @@ let wholeTests: [Target] = [
     .testTarget(
         name: "IntegrationTests",
         dependencies: [
-            "Wire", "CoterieClient", "Linearizability", "TestSupport", "coterie", "coterie-init", "coterie-unpack",
+            "Wire", "Security", "CoterieClient", "Linearizability", "TestSupport", "coterie", "coterie-init",
+            "coterie-unpack",
             "coterie-console",
             "coterie-fuzz", "invoices",
         ]),

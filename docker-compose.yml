@@ -12,6 +12,8 @@ x-node: &node
   image: coterie:local
   cap_add: [SYS_ADMIN, NET_ADMIN]
   security_opt: ["seccomp=unconfined", "apparmor=unconfined"]
+  # For the way out of pods.
+  devices: [/dev/net/tun]
   restart: unless-stopped
   stop_grace_period: 30s
   secrets: [{source: cluster-key, target: cluster.key, mode: 0400}]

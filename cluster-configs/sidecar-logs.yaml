@@ -5,7 +5,7 @@
 #
 # The sidecar is an init container with restartPolicy: Always: it starts before the application and ends after it, so that
 # the last lines arrive too. Point --to at a syslog server (syslog+tcp://), a TCP port (tcp://, JSON lines) or a URL (http://).
-# The annotation puts the container logs on the host's side of the network: a pod's own has no way out.
+# The annotation puts the container logs on the host's side of the network, where it also reaches the host's localhost.
 apiVersion: v1
 kind: Pod
 metadata:

@@ -1,5 +1,6 @@
 // Containers with images of their own, from the file that another program has saved to a pod on another node.
 import Foundation
+import Security
 import TestSupport
 import Testing
 import Wire
@@ -51,8 +52,12 @@ extension Integration {
             for layer in ["1", "2"] {
                 try tar(["-C", "\(root)/\(layer)", "--owner=0", "--group=0", "-cf", "\(root)/\(layer).tar", "."])
             }
+            let sums = try ["1", "2"].map { layer in
+                "\"\(try ContentHasher.digest(of: Array(Data(contentsOf: URL(fileURLWithPath: "\(root)/\(layer).tar")))))\""
+            }
             let config =
-                #"{"config":{"Entrypoint":["/bin/sh","-c"],"Cmd":["echo image says $WORD; exec sleep 1000"],"#
+                #"{"rootfs":{"type":"layers","diff_ids":[\#(sums.joined(separator: ","))]},"#
+                + #""config":{"Entrypoint":["/bin/sh","-c"],"Cmd":["echo image says $WORD; exec sleep 1000"],"#
                 + #""Env":["PATH=/bin","WORD=hello"],"User":"\#(user)","WorkingDir":"\#(directory)"}}"#
             try write("config.json", config)
             try write(
@@ -179,6 +184,123 @@ extension Integration {
                 _ = try await cluster.coterie(["exec", "hostile", "-c", "app", "--", "sh", "-c", "echo owned >&0"])
                 #expect(try String(contentsOfFile: victim, encoding: .utf8) == "as it was")
                 #expect(!FileManager.default.fileExists(atPath: host + "/made"))
+            }
+        }
+
+        @Test func aContainerHasItsGroupsAndProjectedFilesAndMayNotFillTheDisk() async throws {
+            try await withCluster(1) { cluster in
+                let links = ["etc/resolv.conf": "../run/systemd/resolve/stub-resolv.conf"]
+                try await cluster.ok(["image", "import", try save("box", user: "", links: links, in: cluster)])
+                let file = try cluster.file(
+                    "pod.yaml",
+                    """
+                    {apiVersion: v1, kind: Secret, metadata: {name: login}, stringData: {password: "hunter2 "}}
+                    ---
+                    apiVersion: v1
+                    kind: Pod
+                    metadata: {name: box, labels: {a: one, b: two}}
+                    spec:
+                      terminationGracePeriodSeconds: 1
+                      securityContext: {fsGroup: 2000, supplementalGroups: [3000]}
+                      containers:
+                        - name: app
+                          image: box:1
+                          resources: {limits: {ephemeral-storage: 1Mi}, requests: {cpu: 250m}}
+                          env: [{name: CORES, valueFrom: {resourceFieldRef: {resource: requests.cpu}}}]
+                          volumeMounts: [{name: all, mountPath: /all}, {name: memory, mountPath: /dev/shm}]
+                      volumes:
+                        - {name: memory, emptyDir: {medium: Memory}}
+                        - name: all
+                          projected:
+                            sources:
+                              - secret: {name: login}
+                              - downwardAPI:
+                                  items:
+                                    - {path: pod/labels, fieldRef: {fieldPath: metadata.labels}}
+                                    - {path: pod/cpu, resourceFieldRef: {containerName: app, resource: requests.cpu, divisor: 1m}}
+                    """)
+                try await cluster.ok(["apply", "-f", file, "--wait"])
+                func run(_ script: String) async throws -> String {
+                    try await cluster.coterie(["exec", "box", "--", "sh", "-c", script]).stdout
+                }
+                #expect(
+                    try await run("id -G; touch /dev/shm/x; busybox stat -c %g /dev/shm/x") == "0 2000 3000\n2000\n")
+                #expect(
+                    try await run("echo $CORES; cat /all/password /all/pod/labels /all/pod/cpu")
+                        == "1\nhunter2 a=\"one\"\nb=\"two\"250")
+                #expect(
+                    try await cluster.run(program: "/bin/grep", ["-r", "hunter2", cluster.nodes[0].data + "/journal"])
+                        .code == 1)
+
+                // The file lies deeper than the agent looks by itself.
+                _ = try await run(
+                    "for i in $(busybox seq 70); do busybox mkdir d; cd d; done; busybox head -c 2000000 /dev/zero >large"
+                )
+                try await eventually("the pod is evicted") {
+                    try await cluster.ok(["describe", "pod", "box"]).stdout.contains(
+                        "its limit of ephemeral-storage is 1048576")
+                }
+            }
+        }
+
+        @Test(
+            .enabled(
+                if: ["skopeo", "docker-registry"].allSatisfy { Programs.find($0) != nil },
+                "needs skopeo and docker-registry"))
+        func thePullPolicySaysWhenTheRegistryIsAsked() async throws {
+            try await withCluster(1) { cluster in
+                let address = "127.0.0.1:\(try PortHolder.freePort())"
+                try FileManager.default.createDirectory(
+                    atPath: cluster.directory + "/home/.config/containers", withIntermediateDirectories: true)
+                _ = try cluster.file(
+                    "home/.config/containers/registries.conf",
+                    "[[registry]]\nlocation = \"\(address)\"\ninsecure = true\n")
+                let settings =
+                    "{version: 0.1, storage: {filesystem: {rootdirectory: \(cluster.directory)/registry}}, http: {addr: \"\(address)\"}}"
+                let registry = try cluster.start(
+                    program: try #require(Programs.find("docker-registry")),
+                    ["serve", try cluster.file("registry.yaml", settings)])
+                try await eventually("the registry listens") { registry.errors.contains("listening on") }
+                func push(_ name: String) async throws {
+                    let words = [
+                        "copy", "--insecure-policy", "docker-archive:" + (try save(name, in: cluster)),
+                        "docker://\(address)/app:1",
+                    ]
+                    let outcome = try await cluster.run(program: try #require(Programs.find("skopeo")), words)
+                    try #require(outcome.code == 0, "\(outcome)")
+                }
+                func start(_ pod: String, _ policy: String) async throws {
+                    let container =
+                        "{name: app, image: \"\(address)/app:1\", imagePullPolicy: \(policy), args: [cat /greeting; echo]}"
+                    try await cluster.ok(
+                        ["apply", "-f", "-"],
+                        input:
+                            "{apiVersion: v1, kind: Pod, metadata: {name: \(pod)}, spec: {restartPolicy: Never, containers: [\(container)]}}"
+                    )
+                }
+                func greeting(_ pod: String, _ policy: String) async throws -> String {
+                    try await start(pod, policy)
+                    return try await eventually("\(pod) has run", within: 40) {
+                        try await cluster.ok(["logs", pod]).lines.first
+                    }
+                }
+                try await push("first")
+                try await start("never", "Never")
+                try await eventually("the pod says why it waits") {
+                    try await cluster.ok(["describe", "pod", "never"]).stdout.contains("ErrImageNeverPull")
+                }
+                #expect(try await greeting("pulls", "IfNotPresent") == "first")
+                #expect(try await greeting("never", "Never") == "first")
+                try await push("second")
+                #expect(try await greeting("content", "IfNotPresent") == "first")
+                #expect(try await greeting("asks", "Always") == "second")
+
+                let loads = { registry.output.components(separatedBy: "GET /v2/app/blobs/").count - 1 }
+                let before = loads()
+                #expect(try await greeting("asks-again", "Always") == "second")
+                #expect(before > 0 && loads() == before)
+                registry.signal(SIGKILL)
+                #expect(try await greeting("asks-in-vain", "Always") == "second")
             }
         }
 

@@ -99,6 +99,13 @@ extension Integration {
                 let answer = try await cluster.run(program: curl, ["-sS", "-m", "15", url])
                 #expect(names.contains(answer.stdout), "\(answer)")
 
+                let forward = try cluster.launch(["--json", "port-forward", "service/web", "0:80"])
+                let address: String = try await eventually("the port is open") {
+                    try JSONValue(parsing: forward.output)["address"]?.stringValue
+                }
+                #expect(try await cluster.run(program: curl, ["-sS", "-m", "15", address]).stdout == "web-0")
+                forward.signal(SIGTERM)
+
                 // A new template replaces the pods one after another, and a pod is killed.
                 try await cluster.ok(["rollout", "restart", "deployment/web"])
                 try await cluster.ok(["rollout", "status", "deployment/web"])
@@ -163,6 +170,45 @@ extension Integration {
                 try await eventually("the pod has said good-bye") {
                     FileManager.default.fileExists(atPath: notes + "/ended")
                 }
+            }
+        }
+
+        @Test func aHeadlessServiceListsItsPodsAndGivesEachAName() async throws {
+            let manifest = """
+                {apiVersion: v1, kind: Service, metadata: {name: peers}, spec: {clusterIP: None, selector: {app: db}, ports: [{port: 8080}]}}
+                ---
+                apiVersion: apps/v1
+                kind: StatefulSet
+                metadata: {name: db}
+                spec:
+                  replicas: 2
+                  serviceName: peers
+                  selector: {matchLabels: {app: db}}
+                  template:
+                    metadata: {labels: {app: db}}
+                    spec:
+                      terminationGracePeriodSeconds: 1
+                      containers:
+                        - name: server
+                          image: localhost/host
+                          command: [/usr/bin/python3, -c, \(String(decoding: JSONValue.string(Self.server).utf8, as: UTF8.self))]
+                          readinessProbe: {tcpSocket: {port: 8080}, periodSeconds: 1}
+                """
+            try await withCluster(2) { cluster in
+                try await cluster.ok(["apply", "-f", try cluster.file("db.yaml", manifest), "--wait"])
+                func run(_ script: String) async throws -> String {
+                    try await cluster.coterie(["exec", "db-0", "--", "sh", "-c", script]).stdout
+                }
+                let askAll =
+                    "for a in $(getent ahostsv4 peers | cut -d' ' -f1 | uniq); do curl -s $a:8080; echo; done | sort"
+                try await eventually("the name stands for both pods") { try await run(askAll) == "db-0\ndb-1\n" }
+                #expect(
+                    try await run("curl -s db-1.peers:8080 db-0.peers.default.svc.cluster.local:8080") == "db-1db-0")
+                #expect(try await run("hostname --fqdn") == "db-0.peers.default.svc.cluster.local\n")
+                // The server listens on port 80 too, but no manifest names that port.
+                #expect(try await run("curl -s db-1.peers:80 || echo closed") == "closed\n")
+                try await cluster.ok(["scale", "statefulset/db", "--replicas", "1"])
+                try await eventually("the name stands for one pod") { try await run(askAll) == "db-0\n" }
             }
         }
 

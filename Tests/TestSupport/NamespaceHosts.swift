@@ -51,16 +51,22 @@ public final class NamespaceHosts: TestBench, @unchecked Sendable {
         return outcome
     }
 
-    public static func up(_ count: Int) async throws -> NamespaceHosts {
+    public static func up(_ count: Int, flags: [String] = []) async throws -> NamespaceHosts {
         let made = try NamespaceHosts()
         do {
-            try await made.tell("up", "\(count)")
+            let outcome = try await made.hosts(["up", "\(count)"] + flags)
+            guard outcome.code == 0 else { throw TestFailure("\(outcome)") }
             made.names = (1...count).map { "h\($0)" }
         } catch {
             made.remove()
             throw error
         }
         return made
+    }
+
+    /// Starts a command in the network of a host.
+    public func launch(on host: String, _ command: [String]) throws -> ChildProgram {
+        try start(program: NamespaceHosts.script, ["exec", host, "--dir", hostsDirectory, "--"] + command)
     }
 
     public func down() async {

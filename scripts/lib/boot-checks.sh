@@ -88,6 +88,16 @@ limits() {
     check "nothing of the pods is left" within 60 eval '[ -z "$(group_of busy)$(group_of forks)$(group_of hungry)" ]'
 }
 
+# The machine has no network, so the pod's way out leads to a further address of the machine itself.
+way_out() {
+    ip address add 10.20.0.1/32 dev lo
+    systemd-socket-activate --listen 7000 --accept --inetd echo welcome 2>/dev/null &
+    local server=$!
+    check "a pod that dials out is applied" apply_pod caller "memory: 64Mi" "bash -c 'cat </dev/tcp/10.20.0.1/7000'"
+    check "the pod has a way out" within 60 eval 'coterie logs caller | grep welcome'
+    kill $server
+}
+
 first_start() {
     export DEBIAN_FRONTEND=noninteractive
     check "apt installs the package" apt-get install --yes "$here/coterie.deb"
@@ -98,6 +108,7 @@ first_start() {
     check "started means ready" coterie status
     check "its status says that it leads" within 60 leads
     limits
+    way_out
 
     check "a Deployment is applied" coterie apply -f - <<'MANIFEST'
 apiVersion: apps/v1

@@ -1,4 +1,4 @@
-"""A cluster for scripts/bench-workloads: hosts of scripts/hosts whose pods outlive their agents, as on real hosts, and what pods
+"""A cluster for benchmarks of pods: hosts of scripts/hosts whose pods outlive their agents, as on real hosts, and what pods
 have written down or left behind there."""
 
 import argparse
@@ -18,6 +18,20 @@ import hosts
 
 def note(text):
     print(text, file=sys.stderr, flush=True)
+
+
+def prepare(script, description, add_options=lambda parser: None):
+    """Reads the command line of a script that needs root, and installs its packages."""
+    scripts = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
+    binaries = os.environ.get("COTERIE_BINARIES", os.path.join(scripts, "../.build/release"))
+    parser = argparse.ArgumentParser(prog="scripts/" + script, description=description)
+    parser.add_argument("--coterie", type=os.path.abspath, default=binaries + "/coterie", help="default: in $COTERIE_BINARIES, or .build/release")
+    add_options(parser)
+    options = parser.parse_args()
+    if os.geteuid() != 0 or not os.access(options.coterie, os.X_OK):
+        parser.error(f"needs root and {options.coterie} (scripts/build-release)")
+    subprocess.run([os.path.join(scripts, "install-packages"), script], check=True, stdout=sys.stderr)
+    return options
 
 
 class Cluster:
@@ -82,6 +96,19 @@ class Cluster:
         sockets = ",".join(host["socket"] for host in self.made.state["hosts"].values())
         return [self.made.state["binary"], "--address", sockets, *words]
 
+    def inside(self, name, *words):
+        """The words that run a command in the network of a host."""
+        return self.made.inside(self.made.namespace(name), list(words))
+
+    @contextlib.contextmanager
+    def running(self, name, *words):
+        """Has a server run in the network of a host."""
+        with subprocess.Popen(self.inside(name, *words), stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as server:
+            try:
+                yield
+            finally:
+                server.terminate()
+
     def coterie(self, *words, seconds=60):
         done = subprocess.run(self.command(*words), capture_output=True, text=True, timeout=seconds)
         if done.returncode != 0:
@@ -128,7 +155,7 @@ class Cluster:
             "processes": len(list(hosts.pod_processes(self.directory))) + len(self.programs()),
             "cgroups": len(list(hosts.pod_groups(data))),
             "mounts": mounts,
-            "directories": sum(len(os.listdir(os.path.join(directory, "pods"))) for directory in data),
+            "directories": sum(len(set(os.listdir(os.path.join(directory, "pods"))) - {".egress"}) for directory in data),
         }
 
 

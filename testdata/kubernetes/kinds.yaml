@@ -20,6 +20,7 @@ kind: Service
 metadata:
   name: web
 spec:
+  type: ClusterIP
   selector:
     app: web
   ports:

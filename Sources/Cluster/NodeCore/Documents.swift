@@ -303,8 +303,20 @@ extension NodeCore {
     /// The volume claims whose data are on this node, as far as it has applied the log; nil if its log is not the cluster's.
     public var ownVolumes: NodeVolumes? { history.fence == nil ? state.scheduling.volumes(on: options.id) : nil }
 
+    /// The ports of all members: gossip and streams, consoles, and queues. Those of this node are also listed with a loopback address.
+    public var clusterPorts: Set<SocketAddress> {
+        var ports = Set([options.httpPort, options.queuePort].map(SocketAddress.loopback))
+        for member in membership.members {
+            let meta = GossipMeta(decoding: member.meta)
+            for port in [member.address.port, meta?.httpPort ?? 0, meta?.queuePort ?? 0] {
+                ports.insert(SocketAddress(host: member.address.host, port: port))
+            }
+        }
+        return ports.filter { $0.port > 0 }
+    }
+
     /// All Services, as far as this node has applied the log.
-    public var services: [ServiceRecord] { history.fence == nil ? state.scheduling.services : [] }
+    public var services: ServiceNames { history.fence == nil ? state.scheduling.serviceNames : ServiceNames() }
 
     /// The image for which a name stands; nil for an unknown name.
     public func image(named name: String) -> ImageRecord? {

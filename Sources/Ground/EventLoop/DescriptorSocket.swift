@@ -78,16 +78,18 @@ public final class DescriptorSocket: LoopHandleOwner {
     private func receive(rounds: Int) {
         for _ in 0..<rounds {
             guard !isClosed else { return }
-            var buffer = [UInt8](repeating: 0, count: 65_536)
+            // Not initialised, because each new connection to a Service brings a message of one byte.
+            let buffer = UnsafeMutableRawPointer.allocate(byteCount: 65_536, alignment: 1)
+            defer { buffer.deallocate() }
             var descriptors = [Int32](repeating: -1, count: 16)
             var count: Int32 = 0
-            let got = coterie_receive_descriptors(fd, &buffer, buffer.count, &descriptors, 16, &count)
+            let got = coterie_receive_descriptors(fd, buffer, 65_536, &descriptors, 16, &count)
             if got == -Int(EAGAIN) { return }
             if got < 0 { return fail(UVError(code: Int32(got))) }
             if got == 0 { return fail(nil) }
             let received = Array(descriptors.prefix(Int(count)))
             if let onMessage {
-                onMessage(Array(buffer[..<got]), received)
+                onMessage(Array(UnsafeRawBufferPointer(start: buffer, count: got)), received)
             } else {
                 for descriptor in received { Glibc.close(descriptor) }
             }

@@ -43,3 +43,18 @@ public struct ContainerRights: Hashable, Sendable {
         "CHECKPOINT_RESTORE",
     ]
 }
+
+/// The groups that a pod's `securityContext` adds to those of each container with an image of its own.
+public struct PodGroups: Hashable, Sendable {
+    /// The most supplemental groups.
+    public static let limit = 31
+
+    /// `fsGroup`: this group also owns the pod's emptyDir volumes and the data of its claims.
+    public var ofVolumes: UInt32?
+    public var supplemental: [UInt32] = []
+
+    public init() {}
+
+    /// The group of the volumes comes first.
+    public var all: [UInt32] { (ofVolumes.map { [$0] } ?? []) + supplemental }
+}

@@ -25,6 +25,7 @@ public struct PodSpec: Hashable, Sendable {
     public var affinity = Affinity()
     /// Further names in /etc/hosts, by their addresses.
     public var hostAliases: [HostAlias] = []
+    public var groups = PodGroups()
 
     public init(
         name: String, labels: [String: String] = [:], annotations: [String: String] = [:],
@@ -97,11 +98,19 @@ public struct PodSpec: Hashable, Sendable {
     /// The name without its namespace, as the programs of the pod expect it.
     public var shortName: String { namespace == PodSpec.defaultNamespace ? name : name.removing("." + namespace) }
 
+    /// The host name that the programs of the pod see.
+    public var ownHostname: String { hostname ?? String(shortName.prefix(63)) }
+
     public static let defaultNamespace = "default"
     public static let namespaceLabel = "coterie.internal/namespace"
 
     /// Name of an annotation that, with the value `true`, keeps the pod from ever running twice at the same time.
     public static let singleAnnotation = "coterie.internal/single"
+
+    /// Name of an annotation that, with the value `none`, leaves the pod no way out to other hosts. Services still work.
+    public static let egressAnnotation = "coterie.internal/egress"
+
+    public var hasEgress: Bool { annotations[PodSpec.egressAnnotation] != "none" }
 
     /// Name of an annotation that asks for listeners on the pod's localhost, for containers that connect from the
     /// host's network: `coterie.internal/listen: "CONTAINER=6379[,CONTAINER=PORT…]"`.
@@ -116,28 +125,6 @@ extension String {
             let at = (0...(all.count - part.count)).last(where: { all[$0..<$0 + part.count].elementsEqual(part) })
         else { return self }
         return String(decoding: all[..<at] + all[(at + part.count)...], as: UTF8.self)
-    }
-}
-
-/// The name of a Service in pods: a loopback address, and NAME.NAMESPACE. In pods of the same namespace, the name alone is enough.
-public struct ServiceName: Hashable, Sendable {
-    public var address: String
-    public var name: String
-    public var namespace: String
-
-    /// `name` is that of the object.
-    public init(address: String, object name: String) {
-        let parts = name.split(separator: ".", maxSplits: 1)
-        self.address = address
-        self.name = parts.first.map(String.init) ?? name
-        namespace = parts.count == 2 ? String(parts[1]) : PodSpec.defaultNamespace
-    }
-
-    /// The line of /etc/hosts in a pod of this namespace.
-    public func line(in pods: String) -> String {
-        let full = name + "." + namespace
-        let names = (pods == namespace ? [name] : []) + [full, full + ".svc", full + ".svc.cluster.local"]
-        return ([address] + names).joined(separator: " ") + "\n"
     }
 }
 
@@ -157,10 +144,20 @@ public enum RestartPolicy: String, Sendable, CaseIterable {
     case never = "Never"
 }
 
+/// When the registry of an image is asked.
+public enum PullPolicy: String, Sendable, CaseIterable {
+    /// If the cluster does not have the image.
+    case ifNotPresent = "IfNotPresent"
+    /// Before each start of a pod, because the tag may have moved on.
+    case always = "Always"
+    case never = "Never"
+}
+
 public struct ContainerSpec: Hashable, Sendable {
     public var name: String
     /// `localhost/host` is the file system of the host, read-only. Any other value is an ``ImageReference``.
     public var image: String
+    public var pullPolicy = PullPolicy.ifNotPresent
     public var command: [String]
     public var arguments: [String]
     public var workingDirectory: String?
@@ -208,6 +205,9 @@ public struct EnvironmentVariable: Hashable, Sendable {
         /// A value from the pod itself (`fieldRef`): `metadata.name`, `metadata.namespace`, `spec.nodeName`,
         /// `status.podIP`, `status.hostIP`, `metadata.labels['KEY']`, `metadata.annotations['KEY']`.
         case field(String)
+        /// An amount of a container (`resourceFieldRef`), such as `limits.memory`, in units of `divisor` bytes or thousandths of a
+        /// core. Without a container, that of the variable is meant.
+        case resource(String, container: String?, divisor: UInt64)
         /// A key of a ConfigMap or Secret (`configMapKeyRef`, `secretKeyRef`): the key, the object, and the value when
         /// the pod was applied. Only the container may see the value.
         case key(String, ConfigReference, value: String)
@@ -232,6 +232,24 @@ public struct Volume: Hashable, Sendable {
         case files([String: [UInt8]], from: FileOrigin? = nil)
         /// The data of a PersistentVolumeClaim.
         case claim(VolumeClaimUse)
+        /// Files that tell the pod about itself (`downwardAPI`): relative path to a field or an amount.
+        case fields([String: EnvironmentVariable.Source])
+        /// The files of several sources, each ``files(_:from:)`` or ``fields(_:)``, in one directory.
+        case projected([Source])
+
+        /// The sources of a projected volume, or else this source alone.
+        public var parts: [Source] { if case .projected(let parts) = self { parts } else { [self] } }
+
+        /// The same source with other contents for the files that come from ConfigMaps and Secrets.
+        public func changingFiles<Failure>(
+            _ change: ([String: [UInt8]], FileOrigin) throws(Failure) -> [String: [UInt8]]
+        ) throws(Failure) -> Source {
+            var parts = parts
+            for case (let i, .files(let files, let origin?)) in parts.enumerated() {
+                parts[i] = .files(try change(files, origin), from: origin)
+            }
+            return if case .projected = self { .projected(parts) } else { parts[0] }
+        }
     }
 
     public var name: String
@@ -276,6 +294,9 @@ public struct Resources: Hashable, Sendable {
     public var memoryBytes: UInt64?
     /// Thousandths of a CPU core.
     public var cpuMilli: UInt64?
+    /// The most that the container may write outside of volumes. Nil: ``defaultStorageBytes`` with an image of its own, else unlimited.
+    public var storageBytes: UInt64?
+    public static let defaultStorageBytes: UInt64 = 10 << 30
     /// The amounts that placement counts. Nil: as much as the limit.
     public var requestedMemoryBytes: UInt64?
     public var requestedCPUMilli: UInt64?

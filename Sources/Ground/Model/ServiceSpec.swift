@@ -22,6 +22,16 @@ public struct ServiceSpec: Hashable, Sendable {
         }
     }
 
+    /// For which addresses the name stands.
+    public enum Kind: Hashable, Sendable {
+        /// One address, whose connections are spread over the ready pods.
+        case balanced
+        /// An address for each ready pod (`clusterIP: None`). Each pod also has a name of its own, POD.SERVICE.
+        case headless(listsUnready: Bool)
+        /// The address of another name (`type: ExternalName`).
+        case external(String)
+    }
+
     /// Ports that the cluster chooses for ``Port/nodePort``.
     public static let nodePorts: ClosedRange<UInt16> = 30_000...32_767
 
@@ -29,12 +39,22 @@ public struct ServiceSpec: Hashable, Sendable {
     /// Labels that a pod must have.
     public var selector: [String: String]
     public var ports: [Port]
+    public var kind: Kind
 
-    public init(name: String, selector: [String: String], ports: [Port]) {
+    public init(name: String, selector: [String: String], ports: [Port], kind: Kind = .balanced) {
         self.name = name
         self.selector = selector
         self.ports = ports
+        self.kind = kind
     }
+
+    /// Whether the Service leads to this pod. Only the selectors of other namespaces than `default` name their namespace.
+    public func selects(_ pod: PodSpec) -> Bool {
+        !selector.isEmpty && selector[PodSpec.namespaceLabel] ?? PodSpec.defaultNamespace == pod.namespace
+            && selector.allSatisfy { pod.labels[$0.key] == $0.value }
+    }
+
+    public var isHeadless: Bool { if case .headless = kind { true } else { false } }
 }
 
 /// The addresses of Services, which are those of the network 127.64.0.0/10. All pods have the same ones, on their own loopback interfaces.
@@ -42,8 +62,38 @@ public enum ServiceAddress {
     /// The port of each pod to which connections to Services are led.
     public static let door: UInt16 = 15_001
 
-    /// `number` begins with 1, and is unique among the Services.
+    /// The numbers of the pods of headless Services. Those of Services lie below, from 1 on.
+    public static let podNumbers = 1 << 16..<1 << 22
+
     public static func text(_ number: Int) -> String {
         "127.\(64 + (number >> 16) % 64).\(number >> 8 & 255).\(number & 255)"
     }
+}
+
+/// The name of a Service in pods: an address, and NAME.NAMESPACE. In pods of the same namespace, the name alone is enough.
+public struct ServiceName: Hashable, Sendable {
+    public var address: String
+    public var name: String
+    public var namespace: String
+    /// The name of the pod, if this is the name of one pod of a headless Service.
+    public var pod: String?
+
+    /// `name` is that of the object.
+    public init(address: String, object name: String, pod: PodSpec? = nil) {
+        let parts = name.split(separator: ".", maxSplits: 1)
+        self.address = address
+        self.name = (pod.map { $0.ownHostname + "." } ?? "") + (parts.first.map(String.init) ?? name)
+        namespace = parts.count == 2 ? String(parts[1]) : PodSpec.defaultNamespace
+        self.pod = pod?.name
+    }
+
+    public var fullName: String { "\(name).\(namespace).svc.cluster.local" }
+
+    /// All forms of the name in a pod of this namespace, the shortest first.
+    public func forms(in pods: String) -> [String] {
+        (pods == namespace ? [name] : []) + ["\(name).\(namespace)", "\(name).\(namespace).svc", fullName]
+    }
+
+    /// The line of /etc/hosts in a pod of this namespace.
+    public func line(in pods: String) -> String { ([address] + forms(in: pods)).joined(separator: " ") + "\n" }
 }

@@ -1,7 +1,12 @@
-// The parts of a pod's specification that came with version 4 of its format. They stand behind all others:
+// The parts of a pod's specification that came with versions 4 and 5 of its format. They stand behind all others:
 //
 //     for each container: postStart? | preStop? | for each port: hostPort u16, 0 for none
 //     hostAliases | affinity
+//
+// and in version 5 then:
+//
+//     for each container: pullPolicy | storageBytes?
+//     fsGroup? u32 | supplementalGroups
 import Model
 
 extension PodSpec {
@@ -50,7 +55,51 @@ extension PodSpec {
     }
 }
 
+extension PodSpec {
+    var needsVersion5: Bool {
+        for volume in volumes {
+            switch volume.source {
+            case .fields, .projected: return true
+            case .emptyDir, .hostPath, .files, .claim: break
+            }
+        }
+        return groups != PodGroups()
+            || allContainers.contains { container in
+                container.pullPolicy != .ifNotPresent || container.resources.storageBytes != nil
+                    || container.environment.contains { if case .resource = $0.value { true } else { false } }
+            }
+    }
+
+    func encodeVersion5(into writer: inout ByteWriter) {
+        for container in allContainers {
+            writer.string(container.pullPolicy.rawValue)
+            writer.optional(container.resources.storageBytes) { $0.varint($1) }
+        }
+        writer.optional(groups.ofVolumes) { $0.u32($1) }
+        writer.count(groups.supplemental.count)
+        for group in groups.supplemental { writer.u32(group) }
+    }
+
+    mutating func decodeVersion5(from reader: inout ByteReader) throws(WireError) {
+        for i in initContainers.indices { try initContainers[i].decodeVersion5(from: &reader) }
+        for i in containers.indices { try containers[i].decodeVersion5(from: &reader) }
+        groups.ofVolumes = try reader.optional { (r: inout ByteReader) throws(WireError) in try r.u32() }
+        for _ in 0..<(try reader.count(max: PodGroups.limit, itemBytes: 4)) {
+            groups.supplemental.append(try reader.u32())
+        }
+    }
+}
+
 extension ContainerSpec {
+    fileprivate mutating func decodeVersion5(from reader: inout ByteReader) throws(WireError) {
+        let at = reader.position
+        guard let policy = PullPolicy(rawValue: try reader.string(max: 64)) else {
+            throw .invalid(at: at, what: "pull policy")
+        }
+        pullPolicy = policy
+        resources.storageBytes = try reader.amount()
+    }
+
     fileprivate mutating func decodeAdditions(from reader: inout ByteReader) throws(WireError) {
         postStart = try reader.optional { (r: inout ByteReader) throws(WireError) in try LifecycleHook(decoding: &r) }
         preStop = try reader.optional { (r: inout ByteReader) throws(WireError) in try LifecycleHook(decoding: &r) }

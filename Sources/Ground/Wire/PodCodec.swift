@@ -1,19 +1,19 @@
 // The bytes of pod specifications and statuses, in the replicated log, in snapshots, and between nodes. Each value
 // starts with the version of its format. The length of each list is checked before memory is reserved.
 //
-//     PodSpec    version u8 = 1 to 4 | name | labels | annotations | initContainers | containers | volumes |
+//     PodSpec    version u8 = 1 to 5 | name | labels | annotations | initContainers | containers | volumes |
 //                restartPolicy u8 | grace i64 ns | hostNetwork u8 | hostname? | nodeName? |
 //                nodeSelector | activeDeadline? i64 ns
-//                (variants that came later have tags of their own: environment 2, volumes 3 and 4)
+//                (variants that came later have tags of their own: environment 2 and 3, volumes 3 to 6)
 //                (version 2 has the requests of each container behind its limits, and version 3 its rights behind them. They are written
-//                only for pods that have such. Version 4 has at its end what came later: see `encodeAdditions`)
+//                only for pods that have such. Versions 4 and 5 have at their end what came later: see `encodeAdditions`)
 //     PodStatus  version u8 = 2 | phase u8 | reason | message | sandbox | startedAt? | containers
 //                (version 1 had no times and no last exits)
 import Model
 
 /// Limits of a pod specification.
 public enum PodLimits {
-    public static let version: UInt8 = 4
+    public static let version: UInt8 = 5
     public static let statusVersion: UInt8 = 2
     public static let containers = 64
     public static let volumes = 64
@@ -41,12 +41,15 @@ extension PodSpec {
     }
 
     /// Whether releases before the first feature level can not read the pod.
-    public var needsFeatureLevel: Bool { hasRequests || hasRights || hasAdditions || !volumeClaims.isEmpty }
+    public var needsFeatureLevel: Bool { formatVersion > 1 || !volumeClaims.isEmpty }
+
+    /// The oldest version of the format that can hold the pod.
+    private var formatVersion: UInt8 { needsVersion5 ? 5 : hasAdditions ? 4 : hasRights ? 3 : hasRequests ? 2 : 1 }
 
     private var hasRights: Bool { allContainers.contains { $0.rights != ContainerRights() } }
 
     public func encode(into writer: inout ByteWriter) {
-        let version = hasAdditions ? PodLimits.version : hasRights ? 3 : hasRequests ? 2 : 1
+        let version = formatVersion
         writer.u8(version)
         writer.string(name)
         writer.stringMap(labels)
@@ -64,7 +67,8 @@ extension PodSpec {
         writer.optionalString(nodeName)
         writer.stringMap(nodeSelector)
         writer.optional(activeDeadline) { $0.timeSpan($1) }
-        if hasAdditions { encodeAdditions(into: &writer) }
+        if version >= 4 { encodeAdditions(into: &writer) }
+        if version >= 5 { encodeVersion5(into: &writer) }
     }
 
     public init(decoding reader: inout ByteReader) throws(WireError) {
@@ -95,6 +99,7 @@ extension PodSpec {
         nodeSelector = try reader.podMap()
         activeDeadline = try reader.optional { (r: inout ByteReader) throws(WireError) in try r.timeSpan() }
         if version >= 4 { try decodeAdditions(from: &reader) }
+        if version >= 5 { try decodeVersion5(from: &reader) }
         let length = reader.position - start
         guard length <= PodLimits.specBytes else {
             throw .tooLong(at: start, length: length, limit: PodLimits.specBytes)
@@ -196,19 +201,7 @@ extension ContainerSpec {
         writer.count(environment.count)
         for variable in environment {
             writer.string(variable.name)
-            switch variable.value {
-            case .literal(let text):
-                writer.u8(0)
-                writer.string(text)
-            case .field(let path):
-                writer.u8(1)
-                writer.string(path)
-            case .key(let key, let object, let value):
-                writer.u8(2)
-                object.encode(into: &writer)
-                writer.string(key)
-                writer.string(value)
-            }
+            variable.value.encode(into: &writer)
         }
         writer.count(mounts.count)
         for mount in mounts {
@@ -240,18 +233,7 @@ extension ContainerSpec {
         workingDirectory = try reader.optionalString(max: 4_096)
         for _ in 0..<(try reader.count(max: PodLimits.environment, itemBytes: 3)) {
             let name = try reader.string(max: 4_096)
-            let at = reader.position
-            let value: EnvironmentVariable.Source
-            switch try reader.u8() {
-            case 0: value = .literal(try reader.string(max: PodLimits.textBytes))
-            case 1: value = .field(try reader.string(max: 4_096))
-            case 2:
-                let object = try ConfigReference(decoding: &reader)
-                value = .key(
-                    try reader.string(max: 4_096), object, value: try reader.string(max: PodLimits.textBytes))
-            default: throw .invalid(at: at, what: "source of an environment variable")
-            }
-            environment.append(EnvironmentVariable(name: name, value: value))
+            environment.append(EnvironmentVariable(name: name, value: try .init(decoding: &reader)))
         }
         for _ in 0..<(try reader.count(max: 4 * PodLimits.volumes, itemBytes: 4)) {
             mounts.append(
@@ -273,6 +255,45 @@ extension ContainerSpec {
         startupProbe = try reader.optional { (r: inout ByteReader) throws(WireError) in try Probe(decoding: &r) }
         livenessProbe = try reader.optional { (r: inout ByteReader) throws(WireError) in try Probe(decoding: &r) }
         readinessProbe = try reader.optional { (r: inout ByteReader) throws(WireError) in try Probe(decoding: &r) }
+    }
+}
+
+extension EnvironmentVariable.Source {
+    fileprivate func encode(into writer: inout ByteWriter) {
+        switch self {
+        case .literal(let text):
+            writer.u8(0)
+            writer.string(text)
+        case .field(let path):
+            writer.u8(1)
+            writer.string(path)
+        case .key(let key, let object, let value):
+            writer.u8(2)
+            object.encode(into: &writer)
+            writer.string(key)
+            writer.string(value)
+        case .resource(let name, let container, let divisor):
+            writer.u8(3)
+            writer.string(name)
+            writer.optionalString(container)
+            writer.varint(divisor)
+        }
+    }
+
+    fileprivate init(decoding reader: inout ByteReader) throws(WireError) {
+        let at = reader.position
+        switch try reader.u8() {
+        case 0: self = .literal(try reader.string(max: PodLimits.textBytes))
+        case 1: self = .field(try reader.string(max: 4_096))
+        case 2:
+            let object = try ConfigReference(decoding: &reader)
+            self = .key(try reader.string(max: 4_096), object, value: try reader.string(max: PodLimits.textBytes))
+        case 3:
+            self = .resource(
+                try reader.string(max: 64), container: try reader.optionalString(max: Limits.nameBytes),
+                divisor: try reader.varint())
+        default: throw .invalid(at: at, what: "source of an environment variable")
+        }
     }
 }
 
@@ -342,7 +363,17 @@ extension Probe.Action {
 extension Volume {
     func encode(into writer: inout ByteWriter) {
         writer.string(name)
-        switch source {
+        source.encode(into: &writer)
+    }
+
+    init(decoding reader: inout ByteReader) throws(WireError) {
+        self.init(name: try reader.string(max: Limits.nameBytes), source: try Source(decoding: &reader, isPart: false))
+    }
+}
+
+extension Volume.Source {
+    fileprivate func encode(into writer: inout ByteWriter) {
+        switch self {
         case .emptyDir(let inMemory, let sizeLimit):
             writer.u8(0)
             writer.bool(inMemory)
@@ -362,27 +393,46 @@ extension Volume {
         case .claim(let use):
             writer.u8(4)
             use.encode(into: &writer)
+        case .fields(let fields):
+            writer.u8(5)
+            writer.count(fields.count)
+            for (path, field) in fields.sorted(by: { $0.key < $1.key }) {
+                writer.string(path)
+                field.encode(into: &writer)
+            }
+        case .projected(let parts):
+            writer.u8(6)
+            writer.count(parts.count)
+            for part in parts { part.encode(into: &writer) }
         }
     }
 
-    init(decoding reader: inout ByteReader) throws(WireError) {
-        let name = try reader.string(max: Limits.nameBytes)
+    /// `isPart`: the source is one of a projected volume, and so has no parts itself.
+    fileprivate init(decoding reader: inout ByteReader, isPart: Bool) throws(WireError) {
         let at = reader.position
         switch try reader.u8() {
-        case 0:
-            let inMemory = try reader.bool()
-            let limit = try reader.optional { (r: inout ByteReader) throws(WireError) in try r.varint() }
-            self.init(name: name, source: .emptyDir(inMemory: inMemory, sizeLimit: limit))
-        case 1:
-            self.init(
-                name: name, source: .hostPath(try reader.string(max: 4_096), type: try reader.optionalString(max: 64)))
-        case 2: self.init(name: name, source: .files(try reader.files(), from: nil))
+        case 0 where !isPart: self = .emptyDir(inMemory: try reader.bool(), sizeLimit: try reader.amount())
+        case 1 where !isPart: self = .hostPath(try reader.string(max: 4_096), type: try reader.optionalString(max: 64))
+        case 2: self = .files(try reader.files(), from: nil)
         case 3:
             var origin = FileOrigin(try ConfigReference(decoding: &reader))
             origin.items = try reader.stringMap(maxCount: PodLimits.files, keyBytes: 4_096, valueBytes: 4_096)
             origin.isOptional = try reader.bool()
-            self.init(name: name, source: .files(try reader.files(), from: origin))
-        case 4: self.init(name: name, source: .claim(try VolumeClaimUse(decoding: &reader)))
+            self = .files(try reader.files(), from: origin)
+        case 4 where !isPart: self = .claim(try VolumeClaimUse(decoding: &reader))
+        case 5:
+            var fields: [String: EnvironmentVariable.Source] = [:]
+            for _ in 0..<(try reader.count(max: PodLimits.files, itemBytes: 3)) {
+                let path = try reader.string(max: 4_096)
+                fields[path] = try EnvironmentVariable.Source(decoding: &reader)
+            }
+            self = .fields(fields)
+        case 6 where !isPart:
+            var parts: [Volume.Source] = []
+            for _ in 0..<(try reader.count(max: PodLimits.files, itemBytes: 2)) {
+                parts.append(try Volume.Source(decoding: &reader, isPart: true))
+            }
+            self = .projected(parts)
         default: throw .invalid(at: at, what: "volume")
         }
     }
@@ -391,7 +441,7 @@ extension Volume {
 extension ByteReader {
     fileprivate mutating func time() throws(WireError) -> UInt64? { try amount() }
 
-    fileprivate mutating func amount() throws(WireError) -> UInt64? {
+    mutating func amount() throws(WireError) -> UInt64? {
         try optional { (r: inout ByteReader) throws(WireError) in try r.varint() }
     }
 

@@ -37,6 +37,10 @@ private struct PodDocumentWriter {
         members.value("activeDeadlineSeconds", spec.activeDeadline.flatMap { seconds($0) })
         members.flag("hostNetwork", spec.hostNetwork)
         members.text("hostname", spec.hostname)
+        var groups = Members()
+        groups.value("fsGroup", spec.groups.ofVolumes.map { JSONValue($0) })
+        groups.items("supplementalGroups", spec.groups.supplemental.map { JSONValue($0) })
+        if !groups.list.isEmpty { members.value("securityContext", groups.object) }
         members.value("affinity", affinity(spec.affinity))
         members.items(
             "hostAliases",
@@ -53,6 +57,7 @@ private struct PodDocumentWriter {
         var members = Members()
         members.text("name", container.name)
         members.text("image", container.image)
+        if container.pullPolicy != .ifNotPresent { members.text("imagePullPolicy", container.pullPolicy.rawValue) }
         if container.restartAlways { members.text("restartPolicy", "Always") }
         members.texts("command", container.command)
         members.texts("args", container.arguments)
@@ -70,6 +75,7 @@ private struct PodDocumentWriter {
         var limits = Members()
         limits.text("cpu", container.resources.cpuMilli.map { "\($0)m" })
         limits.text("memory", container.resources.memoryBytes.map { String($0) })
+        limits.text("ephemeral-storage", container.resources.storageBytes.map { String($0) })
         var requests = Members()
         requests.text("cpu", container.resources.requestedCPUMilli.map { "\($0)m" })
         requests.text("memory", container.resources.requestedMemoryBytes.map { String($0) })
@@ -136,13 +142,27 @@ private struct PodDocumentWriter {
 
     private func variable(_ variable: EnvironmentVariable) -> JSONValue {
         let name = JSONValue.string(variable.name)
-        switch variable.value {
-        case .literal(let text): return ["name": name, "value": .string(text)]
-        case .field(let path): return ["name": name, "valueFrom": ["fieldRef": ["fieldPath": .string(path)]]]
+        if case .literal(let text) = variable.value { return ["name": name, "value": .string(text)] }
+        return ["name": name, "valueFrom": .object([reference(variable.value)])]
+    }
+
+    /// Where the value of a variable or a file comes from.
+    private func reference(_ source: EnvironmentVariable.Source) -> JSONValue.Member {
+        switch source {
+        case .literal(let text): return .init("value", .string(text))
+        case .field(let path): return .init("fieldRef", ["fieldPath": .string(path)])
         case .key(let key, let object, _):
-            let field = object.kind == .secret ? "secretKeyRef" : "configMapKeyRef"
-            let reference: JSONValue = ["name": .string(object.name), "key": .string(key)]
-            return ["name": name, "valueFrom": .object([.init(field, reference)])]
+            return .init(
+                object.kind == .secret ? "secretKeyRef" : "configMapKeyRef",
+                ["name": .string(object.name), "key": .string(key)])
+        case .resource(let name, let container, let divisor):
+            var members = Members()
+            members.text("containerName", container)
+            members.text("resource", name)
+            // Kubernetes takes 1Mi as a divisor, but not the same number in digits.
+            let binary = zip(["Ki", "Mi", "Gi", "Ti"], [10, 20, 30, 40]).first { divisor == 1 << $0.1 }
+            members.text("divisor", name.hasSuffix("cpu") ? "\(divisor)m" : binary.map { "1" + $0.0 } ?? "\(divisor)")
+            return .init("resourceFieldRef", members.object)
         }
     }
 
@@ -196,9 +216,13 @@ private struct PodDocumentWriter {
     // MARK: - Volumes
 
     private func volume(_ volume: Volume) -> JSONValue {
+        .object([.init("name", .string(volume.name))] + source(volume.source, of: volume.name, isPart: false).list)
+    }
+
+    /// `isPart`: the source is one of a projected volume.
+    private func source(_ source: Volume.Source, of volume: String, isPart: Bool) -> Members {
         var members = Members()
-        members.text("name", volume.name)
-        switch volume.source {
+        switch source {
         case .emptyDir(let inMemory, let sizeLimit):
             var fields = Members()
             if inMemory { fields.text("medium", "Memory") }
@@ -210,12 +234,12 @@ private struct PodDocumentWriter {
             fields.text("type", type)
             members.value("hostPath", fields.object)
         case .files(let files, let origin):
-            let name = pod + "." + volume.name
+            let name = pod + "." + volume
             let paths = Dictionary(uniqueKeysWithValues: files.keys.map { ($0, $0) })
             let origin = origin ?? FileOrigin(ConfigReference(.configMap, name), items: paths)
             var fields = Members()
             let isSecret = origin.object.kind == .secret
-            fields.text(isSecret ? "secretName" : "name", origin.object.name)
+            fields.text(isSecret && !isPart ? "secretName" : "name", origin.object.name)
             fields.items(
                 "items",
                 origin.items.sorted { $0.key < $1.key }.map { path, key in
@@ -228,8 +252,16 @@ private struct PodDocumentWriter {
             fields.text("claimName", use.claim(ofPod: pod))
             fields.flag("readOnly", use.isReadOnly)
             members.value("persistentVolumeClaim", fields.object)
+        case .fields(let fields):
+            let items = fields.sorted { $0.key < $1.key }.map {
+                JSONValue.object([.init("path", .string($0.key)), reference($0.value)])
+            }
+            members.value("downwardAPI", ["items": .array(items)])
+        case .projected(let parts):
+            members.value(
+                "projected", ["sources": .array(parts.map { self.source($0, of: volume, isPart: true).object })])
         }
-        return members.object
+        return members
     }
 }
 

@@ -243,7 +243,11 @@ public final class Agent {
             guard let self else { return [] }
             return core.membership.members.filter { $0.state.isPresent && $0.id != self.directory.id }.map(\.address)
         }
-        pods.services = { [weak self] in self?.core.services ?? [] }
+        pods.services = { [weak self] in self?.core.services }
+        // The port that the node has bound may be another than the one that it advertises.
+        pods.clusterPorts = { [weak self, port = socket.localAddress?.port ?? 0] in
+            self?.core.clusterPorts.union([.loopback(port: port)]) ?? []
+        }
         pods.doors.onLog = { [weak self] level, text in self?.log(level, text) }
         pods.images.onLog = { [weak self] level, text in self?.log(level, text) }
     }
@@ -405,6 +409,7 @@ public final class Agent {
             watches.changed(topics)
             if topics.contains(.pods) { pods.clusterChanged() }
             if topics.contains(.credentials) { followAccess() }
+            if topics.contains(.members) { pods.membersChanged() }
             if topics.contains(.members) || topics.contains(.leader) {
                 keepStreams()
                 onSummary?(summary)

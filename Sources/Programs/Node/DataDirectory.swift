@@ -34,6 +34,8 @@ public final class DataDirectory {
     var ambassadorPath: String { path + "/services.sock" }
     public var auditPath: String { path + "/audit.log" }
     public var imagesPath: String { path + "/images" }
+    /// The last addresses of the hosts for which Services stand.
+    var externalHostsPath: String { path + "/external-hosts" }
     /// Which users the pods have had.
     var podNumbersPath: String { path + "/pod-numbers" }
 

@@ -3,6 +3,7 @@
 //
 //     the cluster knows the name      coterie image fetch DIGEST     from other nodes
 //     nobody knows it yet             coterie image pull NAME        from its registry; then the cluster knows it
+//     imagePullPolicy: Always         both, the pull first           the tag may have moved on
 import EventLoop
 import Glibc
 import Images
@@ -29,6 +30,8 @@ final class ImageKeeper {
         var pause = ImageKeeper.shortestPause
         /// No node has the content: only a registry can help.
         var isLost = false
+        /// The keys of the pods for whose sake the registry is asked about a tag that the cluster knows.
+        var askingPods: Set<String> = []
     }
 
     private static let shortestPause = TimeSpan.seconds(5)
@@ -44,6 +47,8 @@ final class ImageKeeper {
     private var jobs: [String: Job] = [:]
     /// Images that were found complete.
     private var complete: Set<ContentDigest> = []
+    /// The tags about which the registry was asked for each pod that has not started yet, by the pod's key.
+    private var askedTags: [String: Set<String>] = [:]
 
     /// The image for which a name stands in the cluster.
     var find: ((_ name: String) -> ImageRecord?)?
@@ -77,7 +82,7 @@ final class ImageKeeper {
     // MARK: - Pods
 
     /// Looks for the images of a pod and, if one is missing, begins to get it. Containers that `running` has keep their images.
-    func prepare(_ spec: PodSpec, running: PodSpec? = nil) -> Answer {
+    func prepare(_ spec: PodSpec, key: String, running: PodSpec? = nil) -> Answer {
         var spec = spec
         var waiting: Answer?
         func pin(_ container: inout ContainerSpec) {
@@ -92,14 +97,20 @@ final class ImageKeeper {
             // Some digests name a list of images for several machines. The cluster knows which of them was pulled.
             let digest =
                 find?(reference.description)?.manifest ?? reference.digest ?? find?(reference.name)?.manifest
-            if let digest, isComplete(digest) {
+            if container.pullPolicy == .always, digest != nil, reference.digest == nil,
+                askedTags[key]?.contains(reference.description) != true
+            {
+                waiting = waiting ?? get(reference, nil, mayPull: true)
+                jobs[reference.description]?.askingPods.insert(key)
+            } else if let digest, isComplete(digest) {
                 container.image = reference.pinned(to: digest).description
             } else {
-                waiting = waiting ?? get(reference, digest)
+                waiting = waiting ?? get(reference, digest, mayPull: container.pullPolicy != .never)
             }
         }
         for i in spec.initContainers.indices { pin(&spec.initContainers[i]) }
         for i in spec.containers.indices { pin(&spec.containers[i]) }
+        if waiting == nil { askedTags[key] = nil }
         return waiting ?? .ready(spec)
     }
 
@@ -111,10 +122,20 @@ final class ImageKeeper {
     }
 
     /// Begins to get an image, unless that is being done or has just failed.
-    private func get(_ reference: ImageReference, _ digest: ContentDigest?) -> Answer {
-        let key = digest?.description ?? reference.description
+    private func get(_ reference: ImageReference, _ digest: ContentDigest?, mayPull: Bool) -> Answer {
+        // A pod that may not pull has a job of its own, so that it keeps no other pod from the registry.
+        let key = digest.map { mayPull ? "\($0)" : "\($0) from nodes" } ?? reference.description
         let job = jobs[key] ?? Job()
         jobs[key] = job
+        // The job does nothing then, but ``namesChanged()`` finds it when the image is imported.
+        guard mayPull || digest != nil else {
+            return .waiting(
+                reason: "ErrImageNeverPull",
+                message:
+                    "the cluster does not have the image \(reference.shortName), and imagePullPolicy is Never (coterie image import FILE)"
+            )
+        }
+        if !mayPull { job.isLost = false }
         if job.process == nil, loop.now >= job.next { begin(job, key, reference, digest) }
         if let failure = job.failure {
             return .waiting(reason: "ImagePullBackOff", message: "the image \(reference.shortName): \(failure)")
@@ -127,6 +148,8 @@ final class ImageKeeper {
         if let digest, !job.isLost {
             words = ["image", "fetch", digest.description, "--data", directory.path]
             for address in nodes?() ?? [] { words += ["--from", address.description] }
+        } else if digest == nil, let known = find?(reference.description) {
+            words += ["--unless", known.manifest.description]
         }
         var options = ChildProcess.Options(program: program, arguments: words)
         // What a pull leaves when it is killed is removed with other content that no image needs.
@@ -165,6 +188,9 @@ final class ImageKeeper {
                 fail(job, CoterieError(.failed, text ?? "the program that gets it ended with \(status)"))
                 onLog?(.warning, "an image could not be had: \(text ?? "\(status)")")
             }
+            // If the registry has not answered, these pods start with the image that the cluster has.
+            for pod in job.askingPods { askedTags[pod, default: []].insert(key) }
+            if !job.askingPods.isEmpty { jobs[key] = nil }
             onChange?()
             awaitNext()
         }
@@ -204,6 +230,7 @@ final class ImageKeeper {
         let used = running.flatMap(\.allContainers).compactMap { ImageReference($0.image)?.digest }
         let needed = Set(names.map(\.manifest)).union(used)
         complete.formIntersection(needed)
+        askedTags = [:]
         let store = store
         loop.blocking {
             let garbage = store.garbage(except: needed)

@@ -45,7 +45,9 @@ final class PodAgent {
     /// The claims whose data are on this node, as far as it has applied the log; nil if nothing follows from its log.
     var volumes: (() -> NodeVolumes?)?
     /// All Services of the cluster.
-    var services: (() -> [ServiceRecord])?
+    var services: (() -> ServiceNames?)?
+    /// The ports of all nodes, which pods may not reach.
+    var clusterPorts: (() -> Set<SocketAddress>)?
     /// Starts a linearizable read, after which ``leasesAnswered(_:)`` must be called.
     var onRead: (() -> Void)?
     /// Containers with these numbers have ended, and with `pod` so has their whole pod.
@@ -122,6 +124,10 @@ final class PodAgent {
         }
         runtime?.takeOver { [weak self] in self?.takeOver() }
         probe()
+        PodRuntime.probeEgress(loop: loop, initPath: options.initPath) { [weak self] obstacle in
+            guard let self, let obstacle, options.sandbox != .none else { return }
+            onLog?(.warning, "pods can not reach other hosts: \(obstacle)")
+        }
     }
 
     /// Goes on with the pods that the agent before has left.
@@ -229,7 +235,12 @@ final class PodAgent {
         if images.namesChanged() { reconcile() }
     }
 
-    private func updateDoors() { doors.update(services?() ?? [], isCurrent: leases.haveShownPods) }
+    /// Keeps the pods from the ports of the cluster. Until this node knows its cluster, the list of the agent before stays.
+    func membersChanged() {
+        if leases.haveShownPods, let ports = clusterPorts?() { runtime?.closePorts(ports) }
+    }
+
+    private func updateDoors() { doors.update(services?() ?? ServiceNames(), isCurrent: leases.haveShownPods) }
 
     /// Removes the data of claims that were deleted.
     private func removeVolumes() {
@@ -273,7 +284,7 @@ final class PodAgent {
             return report(key)
         }
         let pinned: PodSpec
-        switch images.prepare(record.spec) {
+        switch images.prepare(record.spec, key: key) {
         case .ready(let spec): pinned = spec
         case .waiting(let reason, let message): return wait(record, reason, message)
         }
@@ -304,7 +315,9 @@ final class PodAgent {
     private func follow(_ key: String, _ record: PodRecord) {
         guard var run = runs[key], !run.isGone, !run.wasAskedToStop, !stopping else { return }
         // Until its images are here, the pod goes on as it is.
-        guard case .ready(let pinned) = images.prepare(record.spec, running: runtime?.spec(key: key)) else { return }
+        guard case .ready(let pinned) = images.prepare(record.spec, key: key, running: runtime?.spec(key: key)) else {
+            return
+        }
         run.spec = record.spec
         do throws(CoterieError) {
             runtime?.change(key: key, to: try prepare(record, pinned, &run.holders))
@@ -396,7 +409,9 @@ final class PodAgent {
     /// Receives the pods of this node that a linearizable read has shown; nil if the cluster did not answer.
     func leasesAnswered(_ records: [PodRecord]?) {
         let isFirst = !leases.haveShownPods
-        for (record, end) in leases.answered(records) where !stopping && !record.shouldStop {
+        let granted = leases.answered(records)
+        if isFirst { membersChanged() }
+        for (record, end) in granted where !stopping && !record.shouldStop {
             let key = PodAgent.key(record)
             if runs[key] != nil {
                 runtime?.setLease(key: key, until: end)

@@ -109,11 +109,11 @@ final class SecretSeals {
         for i in pod.containers.indices { try change(&pod.containers[i]) }
         for i in pod.initContainers.indices { try change(&pod.initContainers[i]) }
         for i in pod.volumes.indices {
-            guard case .files(var files, let origin?) = pod.volumes[i].source, origin.object.kind == .secret else {
-                continue
+            pod.volumes[i].source = try pod.volumes[i].source.changingFiles { files, origin throws(CoterieError) in
+                var files = files
+                for (path, content) in files where origin.object.kind == .secret { files[path] = try bytes(content) }
+                return files
             }
-            for (path, content) in files { files[path] = try bytes(content) }
-            pod.volumes[i].source = .files(files, from: origin)
         }
         return pod
     }

@@ -27,7 +27,8 @@ final class ServiceDoors {
     private var keys: Keyring
     private var pause = ServiceDoors.shortestPause
     private var problem: String?
-    private var services: [ServiceRecord] = []
+    private var names = ServiceNames()
+    private let external: ExternalHosts
     /// The next steps of pods that the ambassador is draining, by the pods' keys.
     private var draining: [String: () -> Void] = [:]
     private var hasBegun = false
@@ -44,6 +45,9 @@ final class ServiceDoors {
         self.directory = directory
         self.keys = keys
         timer = LoopTimer(loop: loop)
+        external = ExternalHosts(loop: loop, file: directory.externalHostsPath)
+        external.onChange = { [weak self] in self?.tellPods() }
+        external.onFailure = { [weak self] in self?.onLog?(.warning, "a Service leads nowhere: \($0)") }
     }
 
     /// Goes on with the ambassador that an earlier agent has left. To be called when the pods that it left are known.
@@ -53,14 +57,22 @@ final class ServiceDoors {
     }
 
     /// `isCurrent`: the node knows the present state of the cluster, and not only what its disk has of it.
-    func update(_ services: [ServiceRecord], isCurrent: Bool) {
+    func update(_ names: ServiceNames, isCurrent: Bool) {
         guard let runtime, hasBegun, !isStopping, isCurrent else { return }
-        self.services = services
-        runtime.setServiceNames(services.map { ServiceName(address: $0.address, object: $0.spec.name) })
+        self.names = names
+        external.follow(Set(names.external.map(\.host)))
+        tellPods()
         if !self.isCurrent { ambassador?.send(AmbassadorMessage.follow.line) }
         self.isCurrent = true
-        let isNeeded = !services.isEmpty || runtime.livingSpecs.contains { !$0.hostPorts.isEmpty }
+        let isNeeded = !names.services.isEmpty || runtime.livingSpecs.contains { !$0.hostPorts.isEmpty }
         if isNeeded, ambassador == nil, !timer.isActive { start() }
+    }
+
+    private func tellPods() {
+        let outside = names.external.compactMap { service, host in
+            external.addresses[host].map { ServiceName(address: $0, object: service) }
+        }
+        runtime?.setServiceNames(names.known + outside)
     }
 
     func use(_ keys: Keyring) {
@@ -76,7 +88,7 @@ final class ServiceDoors {
     /// The pod is about to be asked to end, and no Service leads to it any more. `then` is called when the connections that it has from
     /// Services are through, or after a second.
     func drain(_ key: String, _ pod: PodSpec, then: @escaping () -> Void) {
-        let isBehindService = services.contains { $0.spec.selects(pod) }
+        let isBehindService = names.services.contains { $0.selects(pod) }
         guard isBehindService, let ambassador, draining[key] == nil else { return then() }
         draining[key] = then
         ambassador.send(AmbassadorMessage.drain(key: key).line)
@@ -89,6 +101,7 @@ final class ServiceDoors {
     func stop(keepingPods: Bool) {
         isStopping = true
         timer.close()
+        external.follow([])
         if !keepingPods, let ambassador {
             // The process may be that of an earlier agent, which this one can only ask to end.
             ambassador.send(AmbassadorMessage.retire.line)

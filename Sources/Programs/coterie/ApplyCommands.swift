@@ -154,13 +154,13 @@ enum GatherSeeds {
 
 struct DeleteCommand: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "delete", abstract: "Delete what files describe, or one object with its pods.",
+        commandName: "delete", abstract: "Delete what files describe, or objects with their pods.",
         discussion:
-            "coterie delete -f shop.yaml\ncoterie delete pod shop\ncoterie delete workqueue images\ncoterie delete pvc data"
+            "coterie delete -f shop.yaml\ncoterie delete pod shop cart\ncoterie delete workqueue images\ncoterie delete pvc data"
     )
     @Option(name: [.short, .customLong("file")], help: "A manifest; - is standard input; may be repeated.") var file:
         [String] = []
-    @Argument(help: "KIND and NAME.", completion: .list(KindName.words)) var target: [String] = []
+    @Argument(help: "KIND, and one NAME or more.", completion: .list(KindName.words)) var target: [String] = []
     @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
 
     func run() throws {
@@ -172,7 +172,9 @@ struct DeleteCommand: ParsableCommand {
             }
             let kinds =
                 ["Pod", "Gather", KindName.service, KindName.volumeClaim] + KindName.configs + KindName.patterns
-            targets = [try KindName.object(target, among: kinds, for: "delete")]
+            let isPaired = target.count == 1 || target[0].contains("/")
+            let objects = isPaired ? target.map { [$0] } : target.dropFirst().map { [target[0], $0] }
+            targets = try objects.map { try KindName.object($0, among: kinds, for: "delete") }
         } else {
             guard target.isEmpty else { throw CoterieError(.badInput, "delete: either -f FILE or KIND and NAME") }
             targets = try ManifestFiles.parse(file, mayLackObjects: true).objects.map { ($0.kind, $0.name) }

@@ -171,17 +171,24 @@ struct ImagePull: ParsableCommand {
             coterie image pull nginx:1.25
             """)
     @Argument(help: "The image.") var name: String
+    /// The digest of the image that the cluster has by this name. Agents pass it for pods with `imagePullPolicy: Always`.
+    @Option(help: .private) var unless: String?
     @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
 
     func run() throws {
-        let reference = try reference(name)
+        let (reference, known) = (try reference(name), unless)
         try Invocation.withClientAndLoop { client, loop in
             try await withImageDirectory { directory in
                 let source = reference.digest.map { "\(reference.repository)@\($0)" } ?? reference.name
                 let words = [
                     "copy", "--quiet", "--insecure-policy", "docker://" + source, "dir:" + directory + "/image",
                 ]
-                do throws(CoterieError) { try await loop.run("skopeo", words) } catch {
+                do throws(CoterieError) {
+                    if let known, try await ImagePull.digests(of: source, in: directory, loop).contains(known) {
+                        return
+                    }
+                    try await loop.run("skopeo", words)
+                } catch {
                     let isMissing = error.message.hasPrefix("cannot run")
                     throw CoterieError(
                         .failed,
@@ -192,12 +199,28 @@ struct ImagePull: ParsableCommand {
                             : nil)
                 }
                 show(try await upload(directory + "/image", names: [reference], client, loop))
+                // After a read, the node knows the new name too, and starts no pod with the image before.
+                _ = try await client.query("images")
             }
         }
     }
 }
 
 extension ImagePull {
+    /// Asks the registry for which images a name stands, one for each kind of machine. No layer is loaded.
+    private static func digests(of source: String, in directory: String, _ loop: EventLoop) async throws(CoterieError)
+        -> [String]
+    {
+        let path = directory + "/manifest"
+        let file = open(path, O_WRONLY | O_CREAT | O_CLOEXEC, 0o600)
+        guard file >= 0 else { throw CoterieError(.failed, "cannot make \(path): \(errnoText())") }
+        defer { close(file) }
+        try await loop.run("skopeo", ["inspect", "--raw", "docker://" + source], output: file)
+        let bytes = try readFile(path, limit: 4 << 20)
+        let listed = (try? JSONValue(parsing: bytes))?.list("manifests").map { $0.string("digest") } ?? []
+        return listed + [try? ContentHasher.digest(of: bytes).description].compactMap { $0 }
+    }
+
     /// The sentence in a line of skopeo's log: `time="…" level=fatal msg="…"`.
     static func reason(_ line: String) -> String {
         let mark = "msg=\""

@@ -154,15 +154,16 @@ extension EventLoop {
 
     /// Runs a program to its end. Throws with its last words if it fails.
     nonisolated(nonsending) func run(
-        _ program: String, _ arguments: [String], input: Int32? = nil, environment: [String]? = nil
+        _ program: String, _ arguments: [String], input: Int32? = nil, output: Int32? = nil,
+        environment: [String]? = nil
     ) async throws(CoterieError) {
         var options = ChildProcess.Options(program: program, arguments: arguments)
         options.environment = environment.map { ChildProcess.currentEnvironment + $0 }
         options.input = input.map { .descriptor($0) } ?? .null
-        options.output = .null
+        options.output = output.map { .descriptor($0) } ?? .null
         options.error = .pipe
         options.parentDeathSignal = SIGKILL
-        var output = OutputTail(limit: 2_000)
+        var errors = OutputTail(limit: 2_000)
         var child: ChildProcess?
         let status = await withCheckedContinuation {
             (continuation: CheckedContinuation<Result<ChildProcess.ExitStatus, UVError>, Never>) in
@@ -171,7 +172,7 @@ extension EventLoop {
                     // The last words may still be in the pipe.
                     self.beforeWaiting { continuation.resume(returning: .success(status)) }
                 }
-                process.error?.onBytes = { output.append($0) }
+                process.error?.onBytes = { errors.append($0) }
                 process.error?.onClose = { _ in }
                 process.error?.resumeReading()
                 child = process
@@ -183,7 +184,7 @@ extension EventLoop {
         switch status {
         case .success(.exited(0)): return
         case .success(let status):
-            let text = String(ending: output.bytes, limit: 2_000).split(separator: "\n").last.map(String.init)
+            let text = String(ending: errors.bytes, limit: 2_000).split(separator: "\n").last.map(String.init)
             throw CoterieError(.failed, "\(program): \(text ?? "ended with \(status)")")
         case .failure(let error): throw CoterieError(.failed, "cannot run \(program): \(error)")
         }

@@ -3,6 +3,7 @@ import ArgumentParser
 import Client
 import EventLoop
 import Glibc
+import Images
 import Journal
 import Model
 import Node
@@ -180,8 +181,20 @@ struct DoctorCommand: ParsableCommand {
                 findings.add(
                     "limits of pods", report.notEnforced.isEmpty,
                     (report.enforced + report.notEnforced).joined(separator: "; "), isNeeded: false)
+                let obstacle = await withCheckedContinuation { (continuation: CheckedContinuation<String?, Never>) in
+                    PodRuntime.probeEgress(loop: loop, initPath: programs.initProcess) {
+                        continuation.resume(returning: $0)
+                    }
+                }
+                findings.add("way out of pods", obstacle == nil, obstacle ?? "by libslirp", isNeeded: false)
             }
         }
+        let nft = ["/usr/sbin/nft", "/sbin/nft"].first { (path: String) in access(path, X_OK) == 0 }
+        findings.add("Services", nft != nil, nft ?? "need the program nft (apt install nftables)", isNeeded: false)
+        let users =
+            geteuid() == 0
+            ? "each pod has users of its own" : SubordinateUsers.first.map { "subordinate users from \($0) on" }
+        findings.add("images", users != nil, users ?? SubordinateUsers.remedy, isNeeded: false)
         let failed = findings.items.contains { $0["ok"] == .bool(false) && $0["needed"] == .bool(true) }
         Invocation.show(["ok": .bool(!failed), "checks": .array(findings.items)]) { document in
             var table = Table("CHECK", "", "")

@@ -9,22 +9,30 @@ import Wire
 
 struct PortForwardCommand: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "port-forward", abstract: "Lead ports of this machine to ports of a pod.",
+        commandName: "port-forward", abstract: "Lead ports of this machine to ports of a pod or a Service.",
         discussion: """
             Listens on 127.0.0.1, until Ctrl-C. Each connection goes to the pod's own localhost, on whichever node the pod runs. \
             Without LOCAL it is the same port here, and with 0 a free one, which is printed. REMOTE may be the name of a port in the \
-            pod's manifest.
+            pod's manifest. With service/NAME, REMOTE is a port of the Service, and one of its ready pods gets all connections.
 
             coterie port-forward shop 8080
             coterie port-forward shop 5000:80 0:metrics
+            coterie port-forward service/web 8080:80
             """)
-    @Argument(help: "The pod.") var pod: String
+    @Argument(help: "The pod, or service/NAME.") var pod: String
     @Argument(help: ArgumentHelp("[LOCAL:]REMOTE, once or more.", valueName: "ports")) var ports: [String]
     @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
 
     func run() throws {
-        let (pod, ports) = (pod, ports)
+        let target = try KindName.object(
+            pod.contains("/") ? [pod] : ["pod", pod], among: ["Pod", KindName.service], for: "port-forward")
+        let given = ports
         try SuppliedRun.run(givesUpOnNobody: true) { client, loop in
+            var (pod, ports) = (target.name, given)
+            if target.kind == KindName.service {
+                (pod, ports) = try PortForwardCommand.endpoint(
+                    of: await client.query("services/" + percentEncoded(target.name)), given)
+            }
             let document = try await client.query("pods/" + percentEncoded(pod))
             let row = PodRow(document: document)
             guard row.status["phase"] == "Running" else {
@@ -38,6 +46,33 @@ struct PortForwardCommand: ParsableCommand {
                 start: { for forward in forwards { try forward.start() } },
                 stopNow: { for forward in forwards { forward.stop() } })
         }
+    }
+
+    /// A ready pod of a Service, and the arguments with that pod's ports in place of the Service's.
+    private static func endpoint(of service: JSONValue, _ pairs: [String]) throws(CoterieError) -> (
+        pod: String, ports: [String]
+    ) {
+        let name = service["metadata"]?.string("name") ?? ""
+        let hint = "see: coterie describe service \(name)"
+        guard let pod = service["status"]?.list("endpoints").first else {
+            throw CoterieError(.failed, "the Service \(name) has no ready pod", hint: hint)
+        }
+        let ports = zip(service["spec"]?.list("ports") ?? [], pod.list("ports"))
+        var translated: [String] = []
+        for pair in pairs {
+            let parts = pair.split(separator: ":", maxSplits: 1, omittingEmptySubsequences: false).map(String.init)
+            guard
+                let (port, target) = ports.first(where: {
+                    [$0.0["name"]?.stringValue, $0.0.cell("port")].contains(parts.last)
+                }),
+                let remote = target.intValue
+            else {
+                throw CoterieError(
+                    .badInput, "port-forward: the Service \(name) has no port \(parts.last ?? "")", hint: hint)
+            }
+            translated.append("\(parts.count == 2 ? parts[0] : port.cell("port")):\(remote)")
+        }
+        return (pod.string("pod"), translated)
     }
 }
 

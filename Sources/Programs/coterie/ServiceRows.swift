@@ -7,6 +7,9 @@ enum ServiceRows {
             port.cell("port") + (port["nodePort"] == nil ? "" : ":" + port.cell("nodePort"))
         }.joined(separator: ",")
     }
+    private static func address(_ service: JSONValue) -> String {
+        (service["spec"]?["clusterIP"] ?? service["spec"]?["externalName"])?.stringValue ?? ""
+    }
     private static func pods(_ service: JSONValue) -> [String] {
         (service["status"]?.list("endpoints") ?? []).map { $0.string("pod") }
     }
@@ -19,7 +22,7 @@ enum ServiceRows {
         for service in services {
             table.add(
                 service["metadata"]?.string("name") ?? "", service["spec"]?.string("type") ?? "",
-                service["spec"]?.string("clusterIP") ?? "", ports(service), "\(pods(service).count)", age(service))
+                address(service), ports(service), "\(pods(service).count)", age(service))
         }
         return table.text()
     }
@@ -28,7 +31,7 @@ enum ServiceRows {
     static func text(_ service: JSONValue) -> String {
         var table = Table("name", service["metadata"]?.string("name") ?? "")
         table.add("type", service["spec"]?.string("type") ?? "")
-        table.add("address", service["spec"]?.string("clusterIP") ?? "")
+        table.add("address", address(service))
         table.add("ports", ports(service))
         table.add("selector", service["spec"]?.cell("selector") ?? "")
         table.add("ready pods", pods(service).isEmpty ? "none" : pods(service).joined(separator: ", "))

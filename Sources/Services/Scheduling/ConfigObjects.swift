@@ -151,7 +151,7 @@ extension PodSpec {
         for case .key(_, let object, _) in allContainers.flatMap({ $0.environment.map(\.value) }) {
             references.insert(object)
         }
-        for case .files(_, let origin?) in volumes.map(\.source) { references.insert(origin.object) }
+        for case .files(_, let origin?) in volumes.flatMap(\.source.parts) { references.insert(origin.object) }
         return references
     }
 
@@ -170,10 +170,9 @@ extension PodSpec {
         for i in pod.containers.indices { update(&pod.containers[i]) }
         for i in pod.initContainers.indices { update(&pod.initContainers[i]) }
         for i in pod.volumes.indices {
-            guard case .files(_, let origin?) = pod.volumes[i].source, origin.object == object.reference else {
-                continue
+            pod.volumes[i].source = pod.volumes[i].source.changingFiles { files, origin in
+                origin.object == object.reference ? origin.files(of: object.data) : files
             }
-            pod.volumes[i].source = .files(origin.files(of: object.data), from: origin)
         }
         return pod
     }

@@ -27,9 +27,7 @@ extension SchedulingMachine {
 
     mutating func applyService(_ spec: ServiceSpec, seconds: UInt64, index: UInt64) -> SchedulingResult {
         let present = serviceTable[spec.name]
-        guard (1...Limits.nameBytes).contains(spec.name.utf8.count),
-            (1...SchedulingLimits.servicePorts).contains(spec.ports.count), !spec.selector.isEmpty
-        else {
+        guard spec.isComplete else {
             return .refused(.badInput, "a Service needs a name, labels to select pods, and ports", hint: nil)
         }
         guard present != nil || serviceTable.count < SchedulingLimits.services else {
@@ -91,14 +89,14 @@ extension SchedulingMachine {
 
     /// `address` is that of a node, at which other nodes reach it.
     public func serviceDocument(_ name: String, address: (NodeID) -> SocketAddress? = { _ in nil }) -> JSONValue? {
-        serviceTable[name].map { document($0, among: readyPods, address) }
+        serviceTable[name].map { document($0, among: readyPods, addressedPods, address) }
     }
 
     public func serviceListDocument(address: (NodeID) -> SocketAddress?) -> JSONValue {
-        let pods = readyPods
+        let (pods, addressed) = (readyPods, addressedPods)
         return [
             "apiVersion": "v1", "kind": "ServiceList",
-            "items": .array(services.map { document($0, among: pods, address) }),
+            "items": .array(services.map { document($0, among: pods, addressed, address) }),
         ]
     }
 
@@ -108,32 +106,27 @@ extension SchedulingMachine {
     }
 
     private func document(
-        _ record: ServiceRecord, among pods: [PodRecord], _ address: (NodeID) -> SocketAddress?
+        _ record: ServiceRecord, among pods: [PodRecord], _ addressed: [AddressedPod],
+        _ address: (NodeID) -> SocketAddress?
     ) -> JSONValue {
-        let ports = record.spec.ports.map { port -> JSONValue in
-            var members: [JSONValue.Member] = []
-            if let name = port.name { members.append(.init("name", .string(name))) }
-            members.append(.init("port", JSONValue(port.port)))
-            switch port.target {
-            case .number(let number): members.append(.init("targetPort", JSONValue(number)))
-            case .name(let name): members.append(.init("targetPort", .string(name)))
+        var status = [JSONValue.Member("endpoints", .array(endpoints(of: record.spec, among: pods, address)))]
+        if record.spec.isHeadless {
+            let own = addressed.filter { record.spec.selects($0.record.spec) }.map { pod in
+                JSONValue.object(
+                    endpoint(pod.record, pod.ports.map { JSONValue($0) }, address) + [
+                        .init("address", .string(pod.address))
+                    ])
             }
-            if let number = port.nodePort { members.append(.init("nodePort", JSONValue(number))) }
-            return .object(members)
+            status.append(.init("addresses", .array(own)))
         }
         let created = LogTime.seconds(milliseconds: min(record.seconds, UInt64(UInt32.max)) * 1_000)
-        let isOpen = record.spec.ports.contains { $0.nodePort != nil }
         return [
             "apiVersion": "v1", "kind": "Service",
             "metadata": [
                 "name": .string(record.spec.name), "uid": .string(String(record.uid)),
                 "creationTimestamp": .string(created),
             ],
-            "spec": [
-                "type": .string(isOpen ? "NodePort" : "ClusterIP"), "clusterIP": .string(record.address),
-                "selector": JSONValue(record.spec.selector), "ports": .array(ports),
-            ],
-            "status": ["endpoints": .array(endpoints(of: record.spec, among: pods, address))],
+            "spec": record.spec.document(address: record.address), "status": .object(status),
         ]
     }
 
@@ -153,11 +146,17 @@ extension SchedulingMachine {
                     return found.map { JSONValue($0.port) } ?? .null
                 }
             }
-            var members: [JSONValue.Member] = [.init("pod", .string(pod.name)), .init("ports", .array(ports))]
-            if let node = pod.node.flatMap(address) { members.append(.init("node", .string(node.description))) }
-            if pod.spec.hostNetwork { members.append(.init("hostNetwork", true)) }
-            return .object(members)
+            return .object(endpoint(pod, ports, address))
         }
+    }
+
+    private func endpoint(_ pod: PodRecord, _ ports: [JSONValue], _ address: (NodeID) -> SocketAddress?) -> [JSONValue
+        .Member]
+    {
+        var members: [JSONValue.Member] = [.init("pod", .string(pod.name)), .init("ports", .array(ports))]
+        if let node = pod.node.flatMap(address) { members.append(.init("node", .string(node.description))) }
+        if pod.spec.hostNetwork { members.append(.init("hostNetwork", true)) }
+        return members
     }
 
     // MARK: - Codec
@@ -183,11 +182,25 @@ extension SchedulingMachine {
 }
 
 extension ServiceSpec {
-    public func selects(_ pod: PodSpec) -> Bool { selector.allSatisfy { pod.labels[$0.key] == $0.value } }
+    fileprivate var isComplete: Bool {
+        guard (1...Limits.nameBytes).contains(name.utf8.count), ports.count <= SchedulingLimits.servicePorts else {
+            return false
+        }
+        return switch kind {
+        case .balanced: !selector.isEmpty && !ports.isEmpty
+        case .headless: !selector.isEmpty && ports.allSatisfy { $0.nodePort == nil }
+        case .external(let name): !name.isEmpty && selector.isEmpty && ports.isEmpty
+        }
+    }
 
     func encode(into writer: inout ByteWriter) {
         writer.string(name)
         writer.stringMap(selector)
+        // At first all Services were balanced, and had ports. So a count of 0 is free to announce a kind.
+        if kind != .balanced || ports.isEmpty {
+            writer.count(0)
+            kind.encode(into: &writer)
+        }
         writer.count(ports.count)
         for port in ports {
             writer.optionalString(port.name)
@@ -208,7 +221,12 @@ extension ServiceSpec {
         self.init(
             name: try reader.string(max: Limits.nameBytes),
             selector: try reader.stringMap(maxCount: 256, keyBytes: 1_024, valueBytes: 1_024), ports: [])
-        for _ in 0..<(try reader.count(max: SchedulingLimits.servicePorts, itemBytes: 6)) {
+        var count = try reader.count(max: SchedulingLimits.servicePorts, itemBytes: 6)
+        if count == 0 {
+            kind = try Kind(decoding: &reader)
+            count = try reader.count(max: SchedulingLimits.servicePorts, itemBytes: 6)
+        }
+        for _ in 0..<count {
             let name = try reader.optionalString(max: Limits.nameBytes)
             let port = try reader.u16()
             let at = reader.position
@@ -220,6 +238,30 @@ extension ServiceSpec {
             }
             let nodePort = try reader.optional { (r: inout ByteReader) throws(WireError) in try r.u16() }
             ports.append(Port(name: name, port: port, target: target, nodePort: nodePort))
+        }
+    }
+}
+
+extension ServiceSpec.Kind {
+    fileprivate func encode(into writer: inout ByteWriter) {
+        switch self {
+        case .balanced: writer.u8(0)
+        case .headless(let listsUnready):
+            writer.u8(1)
+            writer.bool(listsUnready)
+        case .external(let name):
+            writer.u8(2)
+            writer.string(name)
+        }
+    }
+
+    fileprivate init(decoding reader: inout ByteReader) throws(WireError) {
+        let at = reader.position
+        switch try reader.u8() {
+        case 0: self = .balanced
+        case 1: self = .headless(listsUnready: try reader.bool())
+        case 2: self = .external(try reader.string(max: Limits.nameBytes))
+        default: throw .invalid(at: at, what: "kind of a Service")
         }
     }
 }

@@ -61,8 +61,64 @@ struct ServiceTests {
         #expect(document["status"]?["endpoints"] == [["pod": "one", "ports": [8_080]]])
     }
 
+    @Test func aServiceLeadsToPodsOfItsOwnNamespaceOnly() {
+        var pod = PodSpec(name: "web", labels: ["app": "web"], containers: [])
+        #expect(service("web").selects(pod))
+        pod.labels[PodSpec.namespaceLabel] = "staging"
+        #expect(!service("web").selects(pod))
+    }
+
+    private mutating func addHeadless(_ names: [String], listsUnready: Bool) {
+        let spec = ServiceSpec(
+            name: "db", selector: ["app": "db"], ports: [], kind: .headless(listsUnready: listsUnready))
+        _ = apply(.applyService(spec, seconds: 0))
+        let pods = names.map {
+            PodSpec(name: $0, labels: spec.selector, containers: [ContainerSpec(name: "c", image: "x")])
+        }
+        _ = apply(.createPods(pods, owner: nil))
+    }
+
+    @Test(arguments: [false, true]) mutating func aPodThatIsNotReadyHasItsNameButIsListedOnDemandOnly(
+        listsUnready: Bool
+    ) {
+        addHeadless(["one"], listsUnready: listsUnready)
+        #expect(machine.serviceNames.known.map(\.name) == (listsUnready ? ["one.db", "db"] : ["one.db"]))
+    }
+
+    @Test mutating func ofTwoPodsWhoseNamesGiveOneAddressTheOlderKeepsIt() throws {
+        var seen: [Int: String] = [:]
+        var pair: [String] = []
+        for name in (0...).lazy.map({ "db-\($0)" }) {
+            guard
+                let other = seen.updateValue(
+                    name, forKey: Int(CRC32C.checksum(name.utf8)) % ServiceAddress.podNumbers.count)
+            else { continue }
+            pair = [name, other]
+            break
+        }
+        addHeadless([pair[0]], listsUnready: false)
+        let older = try #require(machine.serviceNames.known.first)
+        addHeadless([pair[1]], listsUnready: false)
+        #expect(machine.serviceNames.known.contains(older))
+        #expect(Set(machine.serviceNames.known.map(\.address)).count == 2)
+    }
+
+    @Test mutating func anExternalNameIsAnotherServiceOrAHostToLookUp() {
+        _ = apply(.applyService(service("web.shop"), seconds: 0))
+        for (name, host) in [("near", "web.shop.svc.cluster.local"), ("far", "example.com")] {
+            _ = apply(
+                .applyService(ServiceSpec(name: name, selector: [:], ports: [], kind: .external(host)), seconds: 0))
+        }
+        #expect(machine.serviceNames.known.last == ServiceName(address: "127.64.0.1", object: "near"))
+        #expect(machine.serviceNames.external.map { [$0.service, $0.host] } == [["far", "example.com"]])
+    }
+
     @Test mutating func aSnapshotKeepsServicesAndImages() throws {
         _ = apply(.applyService(service("a", nodePort: 0), seconds: 5))
+        addHeadless(["one"], listsUnready: true)
+        _ = apply(
+            .applyService(ServiceSpec(name: "far", selector: [:], ports: [], kind: .external("x.org")), seconds: 0))
+        #expect(machine.services.count == 3)
         let digest = try #require(ContentDigest("sha256:" + String(repeating: "ab", count: 32)))
         let image = ImageRecord(name: "docker.io/library/x:1", manifest: digest, bytes: 7, seconds: 8)
         #expect(apply(.nameImage(image)) == .done)
