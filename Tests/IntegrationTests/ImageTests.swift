@@ -304,6 +304,30 @@ extension Integration {
             }
         }
 
+        @Test func onlyAContainerWithTheCapabilityBindsALowPortOfItsHost() async throws {
+            try await withCluster(1) { cluster in
+                try await cluster.ok(["image", "import", try save("root", user: "", in: cluster)])
+                let cases = [
+                    ("root", "{}", 981, true), ("user", "{runAsUser: 1000}", 982, false),
+                    ("dropped", "{capabilities: {drop: [NET_BIND_SERVICE]}}", 983, false),
+                    ("high", "{runAsUser: 1000}", Int(try PortHolder.freePort()), true),
+                ]
+                let containers = cases.map { name, rights, port, _ in
+                    "{name: \(name), image: \"root:1\", securityContext: \(rights), args: [\"busybox httpd -p 127.0.0.1:\(port) 2>&1 && echo bound\"]}"
+                }
+                let spec =
+                    "{hostNetwork: true, restartPolicy: Never, containers: [\(containers.joined(separator: ", "))]}"
+                try await cluster.ok(
+                    ["apply", "-f", "-"], input: "{apiVersion: v1, kind: Pod, metadata: {name: web}, spec: \(spec)}")
+                for (name, _, _, mayBind) in cases {
+                    let line: String = try await eventually("\(name) has tried") {
+                        try await cluster.ok(["logs", "web", "-c", name]).lines.first
+                    }
+                    #expect(line == (mayBind ? "bound" : "httpd: bind: Permission denied"), "\(name)")
+                }
+            }
+        }
+
         @Test func aPodSaysWhyItsImageIsMissingAndStartsWhenItHasCome() async throws {
             try await withCluster(1) { cluster in
                 let file = try cluster.file(
