@@ -58,20 +58,14 @@ extension Integration {
             "udp:192.0.0.3:7000",
         ]
 
-        private func withHosts(_ flag: String, _ body: (NamespaceHosts) async throws -> Void) async throws {
-            let hosts = try await NamespaceHosts.up(2, flags: [flag])
-            do {
+        private func withServers(_ flag: String, _ body: (NamespaceHosts) async throws -> Void) async throws {
+            try await withHosts(2, flags: [flag]) { hosts in
                 for host in hosts.names {
                     let server = try hosts.launch(on: host, ["/usr/bin/python3", "-c", Self.server])
                     try await eventually("the server of \(host) listens") { server.output == "listening\n" }
                 }
                 try await body(hosts)
-            } catch {
-                hosts.printLogs()
-                await hosts.down()
-                throw error
             }
-            await hosts.down()
         }
 
         private func pod(_ name: String, egress: String = "all", _ command: [String], _ spec: String) throws -> String {
@@ -89,7 +83,7 @@ extension Integration {
         }
 
         @Test func aPodReachesWhatItsNodeReachesExceptItsLoopbackAndTheClustersPorts() async throws {
-            try await withHosts("--keep-pods") { hosts in
+            try await withServers("--keep-pods") { hosts in
                 @discardableResult func coterie(_ words: [String]) async throws -> [String] {
                     let outcome = try await hosts.run(words, extra: ["COTERIE_ADDRESS": hosts.socket("h1")])
                     guard outcome.code == 0 else { throw TestFailure("\(outcome)") }
@@ -141,7 +135,7 @@ extension Integration {
 
         @Test(arguments: [0, 65_534])
         func aPodUsesTheNameServerOnItsHostsLoopbackWithAndWithoutRoot(user: Int) async throws {
-            try await withHosts("--no-agents") { hosts in
+            try await withServers("--no-agents") { hosts in
                 let open = Self.reachable + ["tcp:far.example:7000"]
                 _ = try hosts.file(
                     "pod.yaml",

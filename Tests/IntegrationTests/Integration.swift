@@ -1,5 +1,5 @@
 // Tests of the built programs as a user meets them: real processes, sockets, disks and signals. They compete for the machine,
-// so they run one after another.
+// so within a process they run one after another.
 import Foundation
 import TestSupport
 import Testing
@@ -23,6 +23,19 @@ func withCluster(
         throw error
     }
     await cluster.stop()
+}
+
+/// The same with hosts that are network namespaces. `flags` are those of `scripts/hosts up`.
+func withHosts(_ count: Int, flags: [String] = [], _ body: (NamespaceHosts) async throws -> Void) async throws {
+    let hosts = try await NamespaceHosts.up(count, flags: flags)
+    do {
+        try await body(hosts)
+    } catch {
+        hosts.printLogs()
+        await hosts.down()
+        throw error
+    }
+    await hosts.down()
 }
 
 /// Runs the body with a directory of its own and no cluster.

@@ -5,18 +5,6 @@ import TestSupport
 import Testing
 import Wire
 
-private func withHosts(_ count: Int, _ body: (NamespaceHosts) async throws -> Void) async throws {
-    let hosts = try await NamespaceHosts.up(count)
-    do {
-        try await body(hosts)
-    } catch {
-        hosts.printLogs()
-        await hosts.down()
-        throw error
-    }
-    await hosts.down()
-}
-
 extension Integration {
     @Suite(.enabled(if: NamespaceHosts.obstacle == nil, "\(NamespaceHosts.obstacle ?? "")"))
     struct Partitions {
