@@ -212,6 +212,33 @@ extension Integration {
             }
         }
 
+        @Test func aBusyPodAnswersTheConnectionsThatWaitForItBeforeItEnds() async throws {
+            let port = try PortHolder.freePort()
+            let program = """
+                import select, socket, time; own = socket.create_server(('', 80)); select.select([own], [], []); print('busy', flush=True); \
+                time.sleep(4); own.accept()[0].send(b'served'); time.sleep(1000)
+                """
+            let manifest = """
+                {apiVersion: v1, kind: Service, metadata: {name: busy}, spec: {type: NodePort, selector: {app: busy}, ports: [{port: 80, nodePort: \(port)}]}}
+                ---
+                apiVersion: v1
+                kind: Pod
+                metadata: {name: busy, labels: {app: busy}}
+                spec: {containers: [{name: app, image: localhost/host, command: [/usr/bin/python3, -c, "\(program)"]}]}
+                """
+            try await withCluster(1) { cluster in
+                try await cluster.ok(["apply", "-f", "-", "--wait"], input: manifest)
+                let client = try cluster.start(
+                    program: "/bin/bash",
+                    ["-c", "until exec 3</dev/tcp/127.0.0.1/\(port); do sleep 0.05; done; cat <&3"])
+                try await eventually("the connection waits in the pod") {
+                    try await cluster.ok(["logs", "busy"]).stdout == "busy\n"
+                }
+                try await cluster.ok(["delete", "pod", "busy"])
+                #expect(try await cluster.finish(client).stdout == "served")
+            }
+        }
+
         /// Repeats each line that it gets.
         private static let echo = """
             import socketserver

@@ -25,15 +25,17 @@ public final class SecureStream {
     /// Whether ``shutdown()`` was called. During the handshake, the shutdown is postponed until the handshake
     /// is complete.
     private var saidAll = false
+    /// Whether the peer has sent anything yet.
+    public private(set) var hasReceived = false
 
     /// The handshake is complete. No data is delivered before. On a plain stream, this is called at once.
     public var onEstablished: (() -> Void)?
     public var onBytes: ((ArraySlice<UInt8>) -> Void)?
-    /// The peer will send nothing more.
     /// Gets the bytes of a stream without encryption in place of ``onBytes``, without a copy. They are valid only during the call.
     var onPlainBytes: ((UnsafeRawBufferPointer) -> Void)?
     /// Sees the first bytes of the peer before TLS does. If the result is true, the receiver has taken the connection.
     public var onFirstBytes: ((UnsafeRawBufferPointer) -> Bool)?
+    /// The peer will send nothing more.
     public var onEnd: (() -> Void)?
     /// The stream has ended. The error is nil if both sides ended it in an orderly way. Never called after this side's
     /// own ``close()``.
@@ -176,6 +178,7 @@ public final class SecureStream {
     public func cut(_ error: CoterieError) { fail(error) }
 
     private func received(_ bytes: UnsafeRawBufferPointer) {
+        hasReceived = true
         guard let tls else {
             if let onPlainBytes { onPlainBytes(bytes) } else { onBytes?(Array(bytes)[...]) }
             return

@@ -86,9 +86,10 @@ final class ServiceDoors {
     }
 
     /// The pod is about to be asked to end, and no Service leads to it any more. `then` is called when the connections that it has from
-    /// Services are through, or after a second.
+    /// Services are through, or have had their time.
     func drain(_ key: String, _ pod: PodSpec, then: @escaping () -> Void) {
-        let isBehindService = names.services.contains { $0.selects(pod) }
+        // An agent that has just started does not know the Services yet.
+        let isBehindService = !isCurrent || names.services.contains { $0.selects(pod) }
         guard isBehindService, let ambassador, draining[key] == nil else { return then() }
         draining[key] = then
         ambassador.send(AmbassadorMessage.drain(key: key).line)
