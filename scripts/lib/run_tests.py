@@ -17,9 +17,9 @@ INTEGRATION = "IntegrationTests."
 
 
 def groups(program):
-    """The beginnings of the tests' names: one for each suite of the integration tests, and one for each other target."""
+    """The beginnings of the tests' names: one for each target, or for each suite of the two targets that take longest."""
     names = subprocess.run([*program, "--list-tests"], check=True, capture_output=True, text=True).stdout.splitlines()
-    found = {re.match(rf"{re.escape(INTEGRATION)}(Integration/)?\w+\W|\w+\.", name).group() for name in names}
+    found = {re.match(rf"{re.escape(INTEGRATION)}(Integration/)?\w+\W|NodeCoreTests\.\w+\W|\w+\.", name).group() for name in names}
     # The targets first: their simulations take longest, and shall not run alone at the end.
     return sorted(found, key=lambda group: (group.startswith(INTEGRATION), group))
 

@@ -225,7 +225,7 @@ extension EventLoopTests {
                     writer.shutdown()
                 }
                 reader.onBytes = { chunk in
-                    #expect(chunk.elementsEqual(bytes[got.value..<got.value + chunk.count]))
+                    #expect(memcmp(Array(chunk), Array(bytes[got.value..<got.value + chunk.count]), chunk.count) == 0)
                     got.value += chunk.count
                     // The reader pauses after each piece.
                     reader.pauseReading()

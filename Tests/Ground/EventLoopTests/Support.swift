@@ -179,6 +179,12 @@ func pipePair() throws -> (Int32, Int32) {
     return (pair[0], pair[1])
 }
 
+/// A plain loop: without optimisation, `map` takes seconds for some megabytes, which count against the time limit of a test.
 func pattern(_ count: Int) -> [UInt8] {
-    (0..<count).map { UInt8(truncatingIfNeeded: ($0 &* 2_654_435_761) >> 11) }
+    [UInt8](unsafeUninitializedCapacity: count) { bytes, made in
+        while made < count {
+            bytes[made] = UInt8(((made &* 2_654_435_761) >> 11) & 255)
+            made += 1
+        }
+    }
 }
