@@ -239,6 +239,52 @@ extension Integration {
             }
         }
 
+        @Test func aNodeWithoutItsAgentLeadsNobodyToAPodThatIsEnding() async throws {
+            // This server goes on answering after its SIGTERM, so that every connection that still reaches it is seen.
+            let server =
+                "import signal; signal.signal(signal.SIGTERM, lambda *_: print('ending', flush=True))\n" + Self.server
+            func pod(_ name: String, on node: String, _ app: String, _ program: String) -> String {
+                """
+                ---
+                apiVersion: v1
+                kind: Pod
+                metadata: {name: \(name), labels: {app: \(app)}}
+                spec:
+                  nodeName: \(node)
+                  containers: [{name: app, image: localhost/host, command: [/usr/bin/python3, -c, \(String(decoding: JSONValue.string(program).utf8, as: UTF8.self))]}]
+
+                """
+            }
+            let manifest =
+                "{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {selector: {app: web}, ports: [{port: 80}]}}\n"
+                + pod("ends", on: "n0", "web", server) + pod("stays", on: "n0", "web", Self.server)
+                + pod("client", on: "n1", "client", Self.client)
+            try await withCluster(2, extra: ["--pods-on-exit", "keep"]) { cluster in
+                try await cluster.ok(["apply", "-f", "-", "--wait"], input: manifest)
+                let pods = cluster.nodes[1].data + "/pods/"
+                let client = try #require(
+                    try FileManager.default.contentsOfDirectory(atPath: pods).first { $0.hasPrefix("client") })
+                func answers() throws -> [Substring] {
+                    try String(contentsOfFile: pods + client + "/run/logs/app.log", encoding: .utf8).split(
+                        separator: "\n"
+                    )
+                    .compactMap { $0.split(separator: " ").last }
+                }
+                try await eventually("both pods answer") { try Set(answers()).isSuperset(of: ["ends", "stays"]) }
+                try await cluster.kill9(cluster.nodes[1])
+                try await cluster.ok(["delete", "pod", "ends"])
+                try await eventually("the pod has its SIGTERM") {
+                    try await cluster.ok(["logs", "ends"]).stdout == "ending\n"
+                }
+                // The client may not have printed its last answer yet.
+                let before = try answers().count + 1
+                try await eventually("more answers come") { try answers().count > before + 30 }
+                #expect(try Set(answers()[before..<before + 30]) == ["stays"])
+                _ = try await cluster.coterie(["exec", "ends", "--", "pkill", "-9", "python3"])
+                try await cluster.restart(cluster.nodes[1])
+            }
+        }
+
         /// Repeats each line that it gets.
         private static let echo = """
             import socketserver

@@ -222,8 +222,7 @@ final class PodAgent {
                 runtime?.forget(key: key)
             } else if !run.wasAskedToStop {
                 // The pod was assigned to another node or deleted, so no one needs a final report.
-                runs[key]?.wasAskedToStop = true
-                runtime?.stop(key: key, grace: nil)
+                drainAndStop(key)
             }
         }
     }
@@ -392,8 +391,13 @@ final class PodAgent {
             return report(key)
         }
         guard !run.wasAskedToStop else { return }
+        drainAndStop(key)
+    }
+
+    private func drainAndStop(_ key: String) {
         runs[key]?.wasAskedToStop = true
-        doors.drain(key, record.spec) { [weak self] in self?.runtime?.stop(key: key, grace: nil) }
+        guard let spec = runtime?.spec(key: key) else { return }
+        doors.drain(key, spec) { [weak self] in self?.runtime?.stop(key: key, grace: nil) }
     }
 
     // MARK: - Leases of single pods
