@@ -82,9 +82,10 @@ extension EventLoopTests {
             _ host: SocketAddress
         ) throws {
             try withLoop { loop in
-                let dead = Set(try deadAddresses(60, host))
                 let (socket, live) = (try UDPSocket(loop: loop, bind: host), try UDPSocket(loop: loop, bind: host))
                 let to = try #require(live.localAddress)
+                // A port that is free for TCP may be that of one of the two sockets.
+                let dead = Set(try deadAddresses(60, host)).subtracting([to, try #require(socket.localAddress)])
                 let (refused, heard, inside) = (Cell<Set<SocketAddress>>([]), Cell(0), Cell(false))
                 func check() { if refused.value == dead && heard.value == dead.count { loop.stop() } }
                 socket.onRefused = { address in
