@@ -58,12 +58,16 @@ extension Integration {
                     }
                     node 127.0.0.2 one
                     coterie work moves -- cat >done 2>>log &
-                    until grep -q one done; do sleep 0.1; done
+                    worker=$!
+                    # A job whose end the node has not heard of would run again.
+                    until grep -q one done && ! coterie --json queue list | grep -q '"reserved": *1'; do sleep 0.1; done
                     kill -9 $agent; wait $agent || true
                     node 127.0.0.3 two
                     for i in $(seq 150); do grep -q two done && break; sleep 0.1; done
                     cat done
-                    kill %2 $agent; wait || true
+                    # The worker ends first: it may still have to tell the node that its job is done.
+                    kill $worker; wait $worker || true
+                    kill $agent; wait || true
                     """
                 let path = try bench.file("moved.sh", script)
                 let done = try await bench.run(program: "/usr/bin/unshare", ["--mount", "bash", path], within: 60)
