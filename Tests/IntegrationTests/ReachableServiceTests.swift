@@ -212,6 +212,7 @@ extension Integration {
             }
         }
 
+        /// The program is busy for 4 s, which is longer than the second that connections with an answer get.
         @Test func aBusyPodAnswersTheConnectionsThatWaitForItBeforeItEnds() async throws {
             let port = try PortHolder.freePort()
             let program = """
