@@ -20,6 +20,15 @@ extension TestCluster {
     }
 }
 
+extension TestNode {
+    /// Another thread writes the audit log, so a line may appear after the client has had its answer.
+    func untilAudited(_ action: String) async throws {
+        try await eventually("the audit log of \(name) tells of \(action)") {
+            try String(contentsOfFile: data + "/audit.log", encoding: .utf8).contains(action)
+        }
+    }
+}
+
 extension Integration {
     @Suite struct Access {
         @Test func aCredentialOpensItsDoorsUntilItIsRevoked() async throws {

@@ -50,8 +50,7 @@ extension Integration {
                 let address = ["--address", cluster.nodes[0].address, "--key", key]
                 let outcome = try await cluster.run(address + ["exec", "shop", "--", "true"])
                 #expect(outcome.code == 125 && outcome.stderr.contains("does not allow pods"), "\(outcome)")
-                let audit = try String(contentsOfFile: cluster.nodes[0].data + "/audit.log", encoding: .utf8)
-                #expect(audit.contains("pod.exec"), "\(audit)")
+                try await cluster.nodes[0].untilAudited("pod.exec")
             }
         }
 

@@ -103,8 +103,7 @@ extension Integration {
                     forward.signal(SIGINT)
                     #expect(try await forward.ended(within: 20) == .exited(0))
                     #expect(throws: TestFailure.self) { _ = try RawConnection(port: ports[0]) }
-                    let audit = try String(contentsOfFile: node.data + "/audit.log", encoding: .utf8)
-                    #expect(audit.contains("pod.forward"), "\(audit)")
+                    try await node.untilAudited("pod.forward")
                 }
                 let bad = try await cluster.coterie(["port-forward", "net", "80:http"])
                 #expect(bad.code == 2 && bad.stderr.contains("80:http"), "\(bad)")

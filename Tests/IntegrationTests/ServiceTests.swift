@@ -116,9 +116,10 @@ extension Integration {
                 let programs = bench.directory + "/programs"
                 try FileManager.default.createDirectory(atPath: programs, withIntermediateDirectories: true)
                 try FileManager.default.copyItem(atPath: Programs.coterie, toPath: programs + "/coterie")
+                // The agent checks the way out of pods with the same program at the same time; that call must not be the one to hang.
                 let first = try bench.file(
                     "programs/coterie-init",
-                    "#!/bin/sh\nmkdir \(programs)/hung 2>/dev/null && exec sleep 1000\n"
+                    "#!/bin/sh\n[ \"$1\" != check-egress ] && mkdir \(programs)/hung 2>/dev/null && exec sleep 1000\n"
                         + "exec \(Programs.directory)/coterie-init \"$@\"\n")
                 chmod(first, 0o755)
                 let data = bench.directory + "/data"
