@@ -14,6 +14,8 @@ import time
 
 OWN_NETWORK = ["unshare", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh"]
 INTEGRATION = "IntegrationTests."
+LOG = ".build/test.log"
+REASON_LINES = 40
 
 
 def groups(program):
@@ -37,25 +39,38 @@ def run(command, group):
     return status == 0 and count > 0, count, f"== {group[:-1]} ({usage.ru_utime + usage.ru_stime:.0f} s of processor time)\n{output}"
 
 
+def reasons(output):
+    """The lines of a failed group that say why: its issues, or the end of its output if it crashed."""
+    lines = [line for line in output.splitlines()[1:] if line and not line.startswith(("◇", "✔"))]
+    first = next((index for index, line in enumerate(lines) if line.startswith("✘") or "Fatal error" in line), None)
+    return lines[-REASON_LINES:] if first is None else lines[first:first + REASON_LINES]
+
+
 def main():
     program = [sys.argv[1], "--testing-library", "swift-testing"]
     is_isolated = subprocess.run([*OWN_NETWORK, "true"], capture_output=True).returncode == 0
     command = OWN_NETWORK + program if is_isolated else program
     processors = min(len(os.sched_getaffinity(0)), 8)
-    begun, total, failed = time.monotonic(), 0, []
-    with concurrent.futures.ThreadPoolExecutor(2 * processors if is_isolated else 1) as pool:
+    begun, total, failed = time.monotonic(), 0, {}
+    print(f"== Running the tests. Their whole output goes to {LOG}.", flush=True)
+    with open(LOG, "w") as log, concurrent.futures.ThreadPoolExecutor(2 * processors if is_isolated else 1) as pool:
         runs = {pool.submit(run, command, group): group for group in groups(program)}
         try:
-            for done in concurrent.futures.as_completed(runs):
+            for number, done in enumerate(concurrent.futures.as_completed(runs), 1):
                 has_passed, count, output = done.result()
-                print(output, flush=True)
+                print(output, file=log, flush=True)
+                print(f"{'✔' if has_passed else '✘'} [{number}/{len(runs)}] {runs[done][:-1]}: {count} test{'' if count == 1 else 's'}",
+                      *re.findall(r"^➜ .* skipped.*", output, re.MULTILINE), sep="\n    ", flush=True)
                 total += count
                 if not has_passed:
-                    failed.append(runs[done][:-1])
+                    failed[runs[done][:-1]] = reasons(output)
         except KeyboardInterrupt:
             for pending in runs:
                 pending.cancel()
             sys.exit(130)
+    # At the end, because a terminal and the log of CI show only the last lines.
+    for group, lines in failed.items():
+        print(f"== Why {group} failed", *lines, "", sep="\n")
     summary = f"Test run with {total} tests in {len(runs)} groups {'failed' if failed else 'passed'} after {time.monotonic() - begun:.0f} seconds"
     print(f"✘ {summary}: {', '.join(failed)}." if failed else f"✔ {summary}.")
     sys.exit(1 if failed or not runs else 0)
