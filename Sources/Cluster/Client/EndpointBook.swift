@@ -81,6 +81,6 @@ final class EndpointBook {
     static func missingKey(_ address: SocketAddress) -> CoterieError {
         CoterieError(
             .notAllowed, "\(address) is reached with the cluster's key or a credential only, and none is given",
-            hint: "pass --key FILE or COTERIE_KEY_FILE")
+            hint: "set COTERIE_KEY_FILE, or pass --key FILE before the name of the command")
     }
 }

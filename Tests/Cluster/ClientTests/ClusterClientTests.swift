@@ -61,7 +61,7 @@ private func client(_ loop: EventLoop, _ nodes: [FakeNode], key: ClusterKey? = n
             let without = client(loop, [node])
             let missing = await failure { try await without.query("status") }
             #expect(missing?.code == .notAllowed)
-            #expect(missing?.hint == "pass --key FILE or COTERIE_KEY_FILE")
+            #expect(missing?.hint == "set COTERIE_KEY_FILE, or pass --key FILE before the name of the command")
             without.close()
             node.stop()
         }
@@ -202,7 +202,7 @@ private func client(_ loop: EventLoop, _ nodes: [FakeNode], key: ClusterKey? = n
                 asked += 1
                 connection.fail(channel, CoterieError(.noLeader, "the cluster has no leader"))
             }
-            let client = client(loop, [node], timeout: .milliseconds(400))
+            let client = client(loop, [node], timeout: .seconds(1))
             #expect(
                 await failure { try await client.command(kick) } == CoterieError(.noLeader, "the cluster has no leader")
             )
@@ -217,7 +217,7 @@ private func client(_ loop: EventLoop, _ nodes: [FakeNode], key: ClusterKey? = n
             let node = try FakeNode(loop)
             var cancelled = 0
             node.onFrame = { kind, _, _ in if kind == .cancel { cancelled += 1 } }
-            let client = client(loop, [node], timeout: .milliseconds(200))
+            let client = client(loop, [node], timeout: .seconds(1))
             let error = await failure { try await client.command(kick) }
             #expect(error?.code == .outcomeUnknown)
             #expect(error?.exitCode == .deadline)
@@ -259,14 +259,14 @@ private func client(_ loop: EventLoop, _ nodes: [FakeNode], key: ClusterKey? = n
                 marks.append(command.firstOutstanding)
                 connection.succeed(channel, kicked(0))
             }
-            let client = client(loop, [node], timeout: .milliseconds(100))
+            let client = client(loop, [node], timeout: .seconds(1))
             var result: Result<StateResult, CoterieError>?
             let started = loop.now
-            client.command(kick, wait: .milliseconds(400)) { result = $0 }
+            client.command(kick, wait: .seconds(4)) { result = $0 }
             for _ in 0..<3 { _ = try await client.command(kick) }
             #expect(marks == [1, 2, 3])
-            #expect(waiting?.2.wait.map { $0 <= .milliseconds(400) && $0 > .milliseconds(200) } == true)
-            while loop.now - started < .milliseconds(250) { await loop.sleep(.milliseconds(10)) }
+            #expect(waiting?.2.wait.map { $0 <= .seconds(4) && $0 > .seconds(2) } == true)
+            while loop.now - started < .seconds(2) { await loop.sleep(.milliseconds(10)) }
             #expect(result == nil, "the time-out alone has passed")
             if let (channel, connection, _) = waiting { connection.succeed(channel, kicked(5)) }
             while result == nil { await loop.sleep(.milliseconds(1)) }

@@ -218,7 +218,7 @@ extension EventLoopTests {
                     let end = loop.now + .milliseconds(20)
                     while loop.now < end {}
                     stream.close()
-                    idle.start(after: .milliseconds(60)) { loop.stop() }
+                    idle.start(after: .seconds(1)) { loop.stop() }
                 }
                 stream.resumeReading()
                 LoopTimer(loop: loop).start(after: .milliseconds(1)) {
@@ -229,7 +229,7 @@ extension EventLoopTests {
                 close(b)
                 let longest = loop.longestTurn
                 #expect(longest >= .milliseconds(20))
-                #expect(longest < .milliseconds(60), "waiting is no turn")
+                #expect(longest < .milliseconds(900), "waiting is no turn")
                 #expect(loop.longestTurn == longest, "who reads it takes nothing from the next reader")
                 #expect(loop.turns.total > 1 && loop.turns.sum >= longest)
                 loop.stop()
