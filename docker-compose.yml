@@ -10,7 +10,8 @@
 x-node: &node
   build: .
   image: coterie:local
-  cap_add: [SYS_ADMIN, NET_ADMIN]
+  # With SYS_PTRACE, `exec`, probes and hooks can enter the containers of a pod.
+  cap_add: [SYS_ADMIN, NET_ADMIN, SYS_PTRACE]
   security_opt: ["seccomp=unconfined", "apparmor=unconfined"]
   # For the way out of pods.
   devices: [/dev/net/tun]

@@ -74,6 +74,26 @@ extension Integration {
             }
         }
 
+        /// Docker starts an agent without this capability, unless it is told otherwise.
+        @Test func anAgentThatMayNotEnterContainersNamesTheCapability() async throws {
+            try await withBench { bench in
+                let data = bench.directory + "/data"
+                let agent = try bench.start(
+                    program: "/usr/bin/setpriv",
+                    ["--bounding-set=-sys_ptrace", "--inh-caps=-sys_ptrace", Programs.coterie]
+                        + ["agent", "--name", "n0", "--data", data, "--bind", "127.0.0.1:0", "--pods-on-exit", "end"])
+                try await eventually("the agent is ready") { agent.output.contains("\"ready\":true") }
+                let address = ["COTERIE_ADDRESS": "unix:" + data + "/agent.sock"]
+                let manifest = try bench.file("pods.yaml", pod("shop", node: "n0"))
+                let applied = try await bench.run(["apply", "--wait", "-f", manifest], extra: address)
+                #expect(applied.code == 0, "\(applied)")
+                let outcome = try await bench.run(["exec", "shop", "--", "true"], extra: address)
+                #expect(outcome.code != 0 && outcome.stderr.contains("SYS_PTRACE"), "\(outcome)")
+                agent.signal(SIGTERM)
+                try await agent.ended()
+            }
+        }
+
         @Test func aCommandEndsWithItsClient() async throws {
             try await withCluster(1) { cluster in
                 try await cluster.ok(["apply", "-f", try cluster.file("pods.yaml", pod("shop", node: "n0"))])
