@@ -266,7 +266,8 @@ private func client(_ loop: EventLoop, _ nodes: [FakeNode], key: ClusterKey? = n
             for _ in 0..<3 { _ = try await client.command(kick) }
             #expect(marks == [1, 2, 3])
             #expect(waiting?.2.wait.map { $0 <= .seconds(4) && $0 > .seconds(2) } == true)
-            while loop.now - started < .seconds(2) { await loop.sleep(.milliseconds(10)) }
+            // No event can be awaited: the test is that nothing happens when the time-out passes.
+            while loop.now - started < .milliseconds(2_500) { await loop.sleep(.milliseconds(10)) }
             #expect(result == nil, "the time-out alone has passed")
             if let (channel, connection, _) = waiting { connection.succeed(channel, kicked(5)) }
             while result == nil { await loop.sleep(.milliseconds(1)) }
