@@ -6,7 +6,7 @@
 # with the kernel's reason.
 #
 # The console of node1 is at http://127.0.0.1:7631 of the Docker host. It has no password: COTERIE_CONSOLE=0.0.0.0:7631 in the
-# environment lets everybody read it who reaches the Docker host (docs/security.md).
+# environment lets everybody read it who reaches the Docker host (docs/operations/security.md).
 x-node: &node
   build: .
   image: coterie:local

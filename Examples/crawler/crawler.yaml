@@ -1,4 +1,4 @@
-# A web crawler made of all six patterns. docs/tutorial.md runs it, and kills a host while it works.
+# A web crawler made of all six patterns. docs/start/tutorial.md runs it, and kills a host while it works.
 #
 #   numbers     the site: a hundred pages that link to each other, behind a Service
 #   scheduler   leader election: of three replicas one decides which pages are fetched

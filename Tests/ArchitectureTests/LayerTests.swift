@@ -2,13 +2,13 @@ import Foundation
 import Testing
 
 /// SwiftPM lets a target import every module that was built. These tests compare three things: the imports in Sources,
-/// the dependencies that Package.swift declares, and the table of docs/ARCHITECTURE.md.
+/// the dependencies that Package.swift declares, and the table of docs/internals/architecture.md.
 struct LayerTests {
     /// The package's own directory, also when it was built through a link to it.
     static let root = URL(fileURLWithPath: #filePath).resolvingSymlinksInPath().deletingLastPathComponent()
         .deletingLastPathComponent().deletingLastPathComponent()
 
-    /// One target in the table of docs/ARCHITECTURE.md.
+    /// One target in the table of docs/internals/architecture.md.
     struct Row: Hashable {
         var folder: String
         /// The position of the folder in the table. A folder builds on those with a smaller position.
@@ -18,7 +18,8 @@ struct LayerTests {
 
     /// The rows `| **`FOLDER`** or empty | `TARGET`, `TARGET` | duty | yes or empty |`.
     static func table() throws -> [String: Row] {
-        let text = try String(contentsOf: root.appendingPathComponent("docs/ARCHITECTURE.md"), encoding: .utf8)
+        let text = try String(
+            contentsOf: root.appendingPathComponent("docs/internals/architecture.md"), encoding: .utf8)
         var rows: [String: Row] = [:]
         var folder = ""
         var position = 0
@@ -95,7 +96,7 @@ struct LayerTests {
         let targets = try LayerTests.targets()
         try #require(!table.isEmpty && !targets.isEmpty)
         for (target, folder) in targets {
-            #expect(table[target]?.folder == folder, "\(folder)/\(target) is missing in docs/ARCHITECTURE.md")
+            #expect(table[target]?.folder == folder, "\(folder)/\(target) is missing in docs/internals/architecture.md")
         }
         for target in table.keys { #expect(targets[target] != nil, "\(target) is in the table but not in Sources") }
     }

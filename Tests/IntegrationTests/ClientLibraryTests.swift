@@ -186,7 +186,8 @@ extension Integration {
 
         @Test func thePageShowsTheExampleAsItIs() throws {
             let root = ClientLibrary.root
-            let page = try String(contentsOf: root.appendingPathComponent("docs/swift-client.md"), encoding: .utf8)
+            let page = try String(
+                contentsOf: root.appendingPathComponent("docs/guides/swift-client.md"), encoding: .utf8)
             let source = try String(
                 contentsOf: root.appendingPathComponent("Examples/invoices/main.swift"), encoding: .utf8)
             #expect(page.contains("```swift\n" + source + "```"))

@@ -1,5 +1,5 @@
-// docs/cli.md against the programs: exit codes, error codes and the members of JSON documents. Other programs rely on them
-// (docs/contract.md).
+// docs/reference/cli.md against the programs: exit codes, error codes and the members of JSON documents. Other programs rely on them
+// (docs/reference/compatibility.md).
 import CoterieClient
 import Foundation
 import TestSupport
@@ -11,7 +11,8 @@ extension Integration {
         private static let page: String = {
             let root = URL(fileURLWithPath: #filePath).resolvingSymlinksInPath().deletingLastPathComponent()
                 .deletingLastPathComponent().deletingLastPathComponent()
-            return (try? String(contentsOf: root.appendingPathComponent("docs/cli.md"), encoding: .utf8)) ?? ""
+            return (try? String(contentsOf: root.appendingPathComponent("docs/reference/cli.md"), encoding: .utf8))
+                ?? ""
         }()
 
         /// The text below a heading of the page.

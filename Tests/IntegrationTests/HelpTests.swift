@@ -183,7 +183,7 @@ extension Integration {
             try await withBench { bench in
                 let (root, _) = try await CommandInfo.load(bench)
                 let page = try String(
-                    contentsOf: Help.repository.appendingPathComponent("docs/cli.md"), encoding: .utf8)
+                    contentsOf: Help.repository.appendingPathComponent("docs/reference/cli.md"), encoding: .utf8)
                 func check(_ command: CommandInfo, _ path: [String]) async throws {
                     for child in command.shown where child.commandName != "help" {
                         let words = path + [child.commandName]

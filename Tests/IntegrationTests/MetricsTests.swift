@@ -1,4 +1,4 @@
-// /metrics as a monitoring system sees it, against what is written about it: docs/metrics.md, the alert rules and the dashboard.
+// /metrics as a monitoring system sees it, against what is written about it: docs/reference/metrics.md, the alert rules and the dashboard.
 import Foundation
 import TestSupport
 import Testing
@@ -50,7 +50,7 @@ extension Integration {
                 try await cluster.ok(["queue", "reserve", "mail0"])
                 let told = try await metrics(cluster)
                 let families = Set(told.matches(of: /TYPE (\w+)/).map { String($0.1) })
-                let page = try Metrics.text("docs/metrics.md")
+                let page = try Metrics.text("docs/reference/metrics.md")
                 let rows = page.split(separator: "\n").filter { $0.hasPrefix("| `") && !$0.hasPrefix("| `Coterie") }
                 let documented = Set(rows.compactMap { $0.firstMatch(of: /^\| `([a-z_]+)`/).map { String($0.1) } })
                 #expect(documented == families, "differs: \(documented.symmetricDifference(families).sorted())")

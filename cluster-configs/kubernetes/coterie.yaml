@@ -1,4 +1,4 @@
-# Three Coterie nodes on Kubernetes, also for namespaces with Pod Security "restricted". docs/kubernetes.md tells the rest.
+# Three Coterie nodes on Kubernetes, also for namespaces with Pod Security "restricted". docs/operations/kubernetes.md tells the rest.
 #
 #   coterie keygen --for kubernetes | kubectl create -f -      # once: the cluster's key
 #   kubectl apply -k cluster-configs/kubernetes

@@ -1,4 +1,4 @@
-# Puts a saved state into the volume of coterie-0, which founds the cluster anew: docs/kubernetes.md, "From hosts to Kubernetes".
+# Puts a saved state into the volume of coterie-0, which founds the cluster anew: docs/operations/kubernetes.md, "From hosts to Kubernetes".
 apiVersion: v1
 kind: Pod
 metadata:

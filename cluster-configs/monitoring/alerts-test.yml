@@ -73,7 +73,7 @@ tests:
           - exp_labels: {severity: critical, job: coterie}
             exp_annotations:
               summary: the cluster has no leader
-              description: "Nothing can be put, reserved or started. See docs/operate.md#no-quorum"
+              description: "Nothing can be put, reserved or started. See docs/operations/recovery.md#no-quorum"
 
   - name: a node is fenced and its disk failed
     interval: 15s

@@ -1,4 +1,4 @@
-# Alert rules for Prometheus. docs/metrics.md says what each metric means; alerts-test.yml tests the rules:
+# Alert rules for Prometheus. docs/reference/metrics.md says what each metric means; alerts-test.yml tests the rules:
 #   promtool test rules alerts-test.yml
 groups:
   - name: coterie
@@ -9,7 +9,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} does not answer"
-          description: "The agent or its console is down. Start it again, or replace the node: docs/operate.md#replace-a-node"
+          description: "The agent or its console is down. Start it again, or replace the node: docs/operations/recovery.md#replace-a-node"
 
       - alert: CoterieNoLeader
         expr: max by (job) (coterie_raft_has_leader) == 0
@@ -17,7 +17,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "the cluster has no leader"
-          description: "Nothing can be put, reserved or started. See docs/operate.md#no-quorum"
+          description: "Nothing can be put, reserved or started. See docs/operations/recovery.md#no-quorum"
 
       - alert: CoterieNoSpareVoter
         expr: max by (job) (coterie_voters_alive) <= max by (job) (coterie_voters_needed) and max by (job) (coterie_voters) > 1
@@ -25,21 +25,21 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "the next loss of a voter stops the cluster"
-          description: "{{ $value }} voters are alive. Start the others again, or replace them: docs/operate.md#replace-a-node"
+          description: "{{ $value }} voters are alive. Start the others again, or replace them: docs/operations/recovery.md#replace-a-node"
 
       - alert: CoterieFenced
         expr: coterie_raft_role{role="fenced"} == 1
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} is fenced"
-          description: "Its data no longer belong to the cluster. See docs/operate.md#a-fenced-node"
+          description: "Its data no longer belong to the cluster. See docs/operations/recovery.md#a-fenced-node"
 
       - alert: CoterieLeaderChanges
         expr: max by (job) (increase(coterie_raft_leader_changes_total[15m])) > 4
         labels: {severity: warning}
         annotations:
           summary: "the cluster had {{ $value | humanize }} new leaders within 15 minutes"
-          description: "The leader is too slow for its voters: look at disks, load and network. See docs/metrics.md#the-cluster"
+          description: "The leader is too slow for its voters: look at disks, load and network. See docs/reference/metrics.md#the-cluster"
 
       - alert: CoterieSlowDisk
         expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(coterie_disk_sync_duration_seconds_bucket[5m]))) > 0.05
@@ -47,7 +47,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "the disk of {{ $labels.instance }} takes {{ $value | humanizeDuration }} for a sync"
-          description: "Every change waits for the disks of a majority. See docs/metrics.md#the-log-and-the-disk"
+          description: "Every change waits for the disks of a majority. See docs/reference/metrics.md#the-log-and-the-disk"
 
       - alert: CoterieSlowCommits
         expr: histogram_quantile(0.99, sum by (job, le) (rate(coterie_raft_commit_duration_seconds_bucket[5m]))) > 0.1
@@ -55,7 +55,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "a change takes {{ $value | humanizeDuration }} until it is committed"
-          description: "Compare the disks; if they are fast, it is the network. See docs/metrics.md#the-log-and-the-disk"
+          description: "Compare the disks; if they are fast, it is the network. See docs/reference/metrics.md#the-log-and-the-disk"
 
       - alert: CoterieDiskFailed
         expr: coterie_disk_failed == 1
@@ -78,7 +78,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "the queues have used {{ $value | humanizePercentage }} of their memory"
-          description: "At the limit, puts are refused. See docs/operate.md#full-queues"
+          description: "At the limit, puts are refused. See docs/operations/recovery.md#full-queues"
 
       - alert: CoterieQueueStuck
         expr: max by (job) (coterie_queue_jobs{state="ready"}) > 0 and sum by (job) (increase(coterie_queue_reservations_total[10m])) == 0
@@ -86,7 +86,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} jobs wait, and no worker takes them"
-          description: "Start workers, or look why they stand still. See docs/metrics.md#queues"
+          description: "Start workers, or look why they stand still. See docs/reference/metrics.md#queues"
 
       - alert: CoterieBuriedJobs
         expr: max by (job) (coterie_queue_jobs{state="buried"}) > 0

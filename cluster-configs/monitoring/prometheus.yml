@@ -1,4 +1,4 @@
-# Prometheus for a Coterie cluster: put the addresses of your nodes' consoles here. docs/metrics.md explains the metrics.
+# Prometheus for a Coterie cluster: put the addresses of your nodes' consoles here. docs/reference/metrics.md explains the metrics.
 global:
   scrape_interval: 15s
   evaluation_interval: 15s

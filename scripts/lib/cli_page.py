@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Writes the second half of docs/cli.md: what `coterie COMMAND --help` prints, for every command that is shown.
+"""Writes the second half of docs/reference/cli.md: what `coterie COMMAND --help` prints, for every command that is shown.
 
     scripts/lib/cli_page.py [COTERIE]        the built program; default .build/debug/coterie
 """
@@ -10,7 +10,7 @@ import subprocess
 import sys
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent.parent
-PAGE = ROOT / "docs/cli.md"
+PAGE = ROOT / "docs/reference/cli.md"
 MARK = "## Every command\n"
 
 
