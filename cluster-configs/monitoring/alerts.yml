@@ -78,7 +78,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "the queues have used {{ $value | humanizePercentage }} of their memory"
-          description: "At the limit, puts are refused. See docs/operations/recovery.md#full-queues"
+          description: "At the limit, puts are refused. See docs/operations/troubleshooting.md#full-queues"
 
       - alert: CoterieQueueStuck
         expr: max by (job) (coterie_queue_jobs{state="ready"}) > 0 and sum by (job) (increase(coterie_queue_reservations_total[10m])) == 0

@@ -1,4 +1,4 @@
-"""A booted Debian 12 with systemd and cgroup version 2, in which Coterie's package is installed: see scripts/boot and docs/operations/hosts.md.
+"""A booted Debian 12 with systemd and cgroup version 2, in which Coterie's package is installed: see scripts/boot and docs/internals/fault-testing.md.
 
 The machine has no network. Its console goes to console.log, and its second serial port brings what boot-checks.sh finds, a line for
 each check. Its disk is made from a directory, so that no loop device is needed.

@@ -1,10 +1,8 @@
-"""What the consensus of Coterie is to reach beside etcd (issue 3): each goal's row of scripts/bench-consensus, whether it is a
+"""What the consensus of Coterie is to reach beside etcd: each goal's row of scripts/bench-consensus, whether it is a
 gate, what it is, and how its figure is found in the report and judged."""
-
 
 def rate_ratio(name, peer):
     return lambda rows, row: rows[row]["ratios"][name][peer]["rate"]
-
 
 def goals():
     def largest(system, key, what):
@@ -40,7 +38,6 @@ def goals():
     for count, limit in ((100_000, 150), (1_000_000, 700)):
         yield ("restart", False, f"restart to serving after {count} writes, ms",
                lambda rows, row, count=count: rows[row][f"coterie {count}"]["milliseconds"]["one follower"]["median"], "<=", limit)
-
 
 def judge(rows):
     found = []

@@ -1,4 +1,4 @@
-"""Hosts as network namespaces on one bridge, a coterie agent in each: see scripts/hosts and docs/operations/hosts.md.
+"""Hosts as network namespaces on one bridge, a coterie agent in each: see scripts/hosts and docs/internals/fault-testing.md.
 
 Nothing of the machine's own network is touched: the bridge lives in a namespace of its own, so every run has the same
 addresses (10.20.0.0/24, those of cluster-configs/hosts) and runs beside others. What a run has made stands in hosts.json of
