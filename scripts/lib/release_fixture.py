@@ -1,0 +1,86 @@
+"""Has the programs of a release write the stored state that StoredStateTests opens.
+
+DIRECTORY/state.tar.gz holds:
+  crashed/    the data directory of a running agent, as a crash leaves it
+  stopped/    the same directory after an orderly stop
+  saved.snap  the output of `snapshot save`
+  restored/   the data directory that `snapshot restore` made of it, which has a snapshot instead of a log
+  *.key       the keys of this throwaway cluster
+DIRECTORY/answers.json holds what the release itself said about that state.
+"""
+
+import argparse
+import json
+import signal
+import subprocess
+import tarfile
+from pathlib import Path
+from typing import Any
+
+from release_cluster import TIMEOUT, Client, program_directory, run_isolated, stop, workspace
+from release_state import has_levels, populated_node
+
+QUESTIONS = ["queue list", "gather list", "get pods", *(f"queue peek {job}" for job in range(2, 8))]
+LEVEL_1_QUESTIONS = [
+    "credential list", "key list", "image list", "rollout history deployment/rolled",
+    "get deployments", "get statefulsets", "get daemonsets", "get jobs", "get cronjobs", "get workqueues",
+    "get leaderelections", "get services", "get pvc", "get configmaps", "get secrets",
+]
+# These change with time, with the directory, or when the pods start again.
+VOLATILE = {"file", "status", "generation", "nodeName", "waiting", "nextAgeMilliseconds"}
+
+
+def stable(value: Any) -> Any:
+    if isinstance(value, dict):
+        return {key: stable(member) for key, member in value.items() if key not in VOLATILE}
+    return [stable(item) for item in value] if isinstance(value, list) else value
+
+
+def archived(entry: tarfile.TarInfo) -> tarfile.TarInfo | None:
+    """Leaves out preallocated segments, and the scratch directories of pods, which hold files of the host."""
+    if "/spare-" in entry.name or "/pods/" in entry.name:
+        return None
+    entry.uname = entry.gname = ""
+    entry.mtime = 0
+    return entry
+
+
+def record(programs: Path, target: Path) -> None:
+    # Stored pods may name the program, so it runs from a neutral path.
+    subprocess.run(["mount", "-t", "tmpfs", "-o", "mode=755", "tmpfs", "/mnt"], check=True, timeout=TIMEOUT)
+    subprocess.run(["mount", "--mkdir", "--bind", programs, "/mnt/bin"], check=True, timeout=TIMEOUT)
+    programs = Path("/mnt/bin")
+    target.mkdir(parents=True, exist_ok=True)
+    with workspace("/mnt") as directory, tarfile.open(target / "state.tar.gz", "w:gz") as archive:
+        with populated_node(programs, directory) as node:
+            client = node.client
+            client.run("cordon", node.name)
+            questions = list(QUESTIONS)
+            if has_levels(client):
+                client.run("upgrade", "hold")
+                questions += LEVEL_1_QUESTIONS
+            answers = {question: stable(client.json(*question.split())) for question in questions}
+            client.run("snapshot", "save", "saved.snap")
+            answers["snapshot inspect saved.snap"] = stable(client.json("snapshot", "inspect", "saved.snap"))
+            node.process.send_signal(signal.SIGSTOP)
+            try:
+                archive.add(node.data, "crashed", filter=archived)
+            finally:
+                node.process.send_signal(signal.SIGCONT)
+            stop(node.process, signal.SIGINT)
+        archive.add(node.data, "stopped", filter=archived)
+        Client(programs, directory).run("snapshot", "restore", "saved.snap", "--data", "restored")
+        (directory / "cluster.key").write_bytes((node.data / "keys/cluster.key").read_bytes())
+        for path in [directory / "restored", directory / "saved.snap", *sorted(directory.glob("*.key"))]:
+            archive.add(path, path.name, filter=archived)
+    lines = [f"{json.dumps(question)}: {json.dumps(answer)}" for question, answer in answers.items()]
+    (target / "answers.json").write_text("{\n" + ",\n".join(lines) + "\n}\n")
+
+
+if __name__ == "__main__":
+    parser = argparse.ArgumentParser(
+        prog="scripts/record-fixture", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("programs", type=program_directory, help="the directory with the programs of the release")
+    parser.add_argument("directory", type=Path, help="where to write, such as testdata/releases/COMMIT")
+    options = parser.parse_args()
+    run_isolated(lambda: record(options.programs, options.directory), ["--mount"])

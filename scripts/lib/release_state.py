@@ -1,0 +1,84 @@
+"""Fills a one-node cluster with every kind of replicated state that its release can hold."""
+
+import contextlib
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import image_archive
+from release_cluster import RELEASES, Client, Node, is_ready, until
+
+write_image: Callable[..., None] = image_archive.write
+
+
+@contextlib.contextmanager
+def populated_node(programs: Path, directory: Path, *flags: str) -> Iterator[Node]:
+    Client(programs, directory).run("keygen", "cluster.key")
+    with Node(programs, directory, 0, "--expect", "1", *flags) as node:
+        client = node.client
+        until("a leader", lambda: client.json("status")["leader"])
+        add_removed_node(node)
+        add_jobs(client)
+        add_gathers(client)
+        client.run("apply", "-f", str(RELEASES / "level-0.yaml"))
+        if has_levels(client):
+            add_level_1(client)
+        until("all pods have settled", lambda: have_pods_settled(client))
+        with client.running("elect", "elect", "billing", "--ttl", "10m", "--", "sleep", "3600"):
+            until("both elections are held", lambda: sum(
+                bool(entry["holder"]) for entry in client.json("election", "list")["elections"]
+                if entry["name"] in ("billing", "reporter")) == 2)
+            yield node
+
+
+def has_levels(client: Client) -> bool:
+    return "featureLevel" in client.json("status")
+
+
+def add_removed_node(node: Node) -> None:
+    with Node(node.client.programs, node.directory, 1, "--join", node.address):
+        until("n1 is a learner", lambda: node.client.json("status")["learners"])
+        node.client.run("remove", "n1")
+
+
+def add_jobs(client: Client) -> None:
+    """Jobs 1 to 7: deleted, buried, reserved, delayed, ready with a key, binary, and in a paused tube."""
+    client.run("queue", "set", "mail", "max-attempts=5", "backoff=2s", "job-size=100", "dedupe-window=1h")
+    for action in ("delete", "bury", "touch"):
+        client.run("queue", "put", "mail", "--ttr", "24h", stdin=action)
+        job = client.json("queue", "reserve", "mail")
+        client.run("queue", action, str(job["id"]), "--lease", str(job["lease"]))
+    client.run("queue", "put", "mail", "--delay", "24h", stdin="later")
+    client.run("queue", "put", "mail", "--priority", "7", "--key", "order-17", stdin="grüße")
+    client.run("queue", "put", "mail", stdin="\0\udcff\r\n")
+    client.run("queue", "set", "resize", "max-attempts=3")
+    client.run("queue", "put", "paused", stdin="waits")
+    client.run("queue", "pause", "paused", "24h")
+
+
+def add_gathers(client: Client) -> None:
+    client.run("scatter", "--lines", "1", "--parallel", "1", "--leaf", "cat", "--merge", "wc -l", stdin="a\nb\nc\n")
+    client.run("scatter", "--index", "1", "--leaf", "echo broken >&2; exit 65", "--propagate", code=65)
+
+
+def add_level_1(client: Client) -> None:
+    manifest = (RELEASES / "level-1.yaml").read_text()
+    # Two templates, so that the Deployment has a history.
+    client.run("apply", "-f", "-", stdin=manifest.replace("second-template", "first-template"))
+    client.run("apply", "-f", "-", stdin=manifest)
+    (client.directory / "greeting").write_text("hello\n")
+    write_image(client.directory / "image.tar", "greeting:1", [(client.directory / "greeting", "greeting", 0o644)], {})
+    client.run("image", "import", "image.tar")
+    client.run("credential", "create", "--allow", "queue:mail", "--name", "shop", "--expires", "36500d", "--file", "shop.key")
+    client.run("credential", "create", "--role", "reader", "--name", "revoked", "--file", "revoked.key")
+    client.run("credential", "revoke", "revoked")
+    client.run("key", "rotate")
+    until("db-0 takes a file", lambda: client.run("exec", "-i", "db-0", "--", "tee", "/data/row", stdin="kept"))
+
+
+def have_pods_settled(client: Client) -> bool:
+    pods = {pod["metadata"]["name"]: pod for pod in client.json("get", "pods")["items"]}
+    return (
+        "message" in pods.pop("unplaced")["status"]
+        and all(pods.pop(name)["status"]["phase"] == "Succeeded" for name in ("batch-0", "batch-1"))
+        and all(is_ready(pod) and not name.startswith("gather-") for name, pod in pods.items())
+    )
