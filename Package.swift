@@ -1,6 +1,6 @@
 // swift-tools-version: 6.2
 // One list of targets for each folder of Sources, in the order in which they build on each other: a target names only
-// targets of its own folder and of the lists above. docs/ARCHITECTURE.md says what each target is for, and
+// targets of its own folder and of the lists above. docs/internals/architecture.md says what each target is for, and
 // Tests/ArchitectureTests holds that page, this file and the imports against each other.
 import PackageDescription
 
@@ -211,7 +211,7 @@ let wholeTests: [Target] = [
         ]),
 ]
 
-/// A program as a user of the client library would write it. docs/swift-client.md shows it.
+/// A program as a user of the client library would write it. docs/guides/swift-client.md shows it.
 let example = Target.executableTarget(
     name: "invoices", dependencies: ["CoterieClient"], path: "Examples/invoices")
 

@@ -1,5 +1,5 @@
 // What clients of a cluster saw, and the judge of it. The record is the clients' own: nothing in it comes from a node's log or
-// disk. The rules follow from what is promised (docs/LIMITS.md), so a history that breaks one is not linearizable, or lost or
+// disk. The rules follow from what is promised (docs/reference/guarantees.md), so a history that breaks one is not linearizable, or lost or
 // doubled something. Times are nanoseconds of the monotonic clock of the test's process.
 import Foundation
 

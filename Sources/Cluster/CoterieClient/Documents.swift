@@ -1,4 +1,4 @@
-// The status and members of a cluster, as values. The nodes answer with the JSON documents of docs/contract.md.
+// The status and members of a cluster, as values. The nodes answer with the JSON documents of docs/reference/compatibility.md.
 import Model
 import Queues
 import Wire

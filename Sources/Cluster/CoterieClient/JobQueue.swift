@@ -1,4 +1,4 @@
-// Queues: durable, replicated, with beanstalkd's rules (docs/queues.md).
+// Queues: durable, replicated, with beanstalkd's rules (docs/guides/queues.md).
 import Client
 import Model
 import Queues
@@ -138,7 +138,7 @@ public struct JobQueue: Sendable {
         }
     }
 
-    /// Changes settings, for example `["max-attempts": "5"]`. An empty value restores the default. docs/queues.md lists
+    /// Changes settings, for example `["max-attempts": "5"]`. An empty value restores the default. docs/guides/queues.md lists
     /// them.
     public func set(_ settings: [String: String]) async throws {
         guard case .done = try await cluster.queue(.setTube(name: name, settings: settings)) else {

@@ -1,4 +1,4 @@
-// The bytes of a segment. `docs/journal.md` has tables of them. All integers are little-endian.
+// The bytes of a segment. `docs/internals/storage.md` has tables of them. All integers are little-endian.
 //
 // Three checksums protect each record:
 //

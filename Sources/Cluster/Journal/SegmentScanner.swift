@@ -1,5 +1,5 @@
 // Reads one segment and distinguishes three cases: the end of the log, a batch that a crash cut short (a *torn* batch),
-// and damage. `docs/journal.md` has a table of all cases.
+// and damage. `docs/internals/storage.md` has a table of all cases.
 //
 // **Torn or damaged?** A batch is written only after the previous one was synced. So everything before a valid record
 // of a later batch was durable, and is damaged if it is unreadable. Only the last batch of the last segment can be

@@ -4,7 +4,7 @@
 //     health u8 | kind u8 | body of that kind | records until the end: type u8, length varint, body
 //
 // Newer versions may append fields to a record's body; older readers skip them. Older readers also skip whole records
-// of an unknown type if bit 7 of the type is set. `docs/membership.md` lists all kinds and types.
+// of an unknown type if bit 7 of the type is set. `docs/internals/gossip.md` lists all kinds and types.
 import Model
 import Wire
 

@@ -1,4 +1,4 @@
-// The JSON documents with which this node answers reads. docs/cli.md describes them.
+// The JSON documents with which this node answers reads. docs/reference/cli.md describes them.
 import Consensus
 import Credentials
 import Leases

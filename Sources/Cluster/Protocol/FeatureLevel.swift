@@ -1,5 +1,5 @@
 // Feature levels: which commands and formats the log of a cluster may contain. During an upgrade two releases run side by side,
-// and the log keeps to what both can apply. See docs/consensus.md, "Feature levels".
+// and the log keeps to what both can apply. See docs/internals/raft.md, "Feature levels".
 import Scheduling
 import Wire
 

@@ -1,6 +1,6 @@
 // Brings work from other threads to the loop: posted closures, and jobs of Swift's concurrency. The serial executor and
 // the task executor are two objects on purpose: a single object in both roles made every switch ten times slower
-// (measured; see the notes on executors in docs/HACKING.md).
+// (measured; see the notes on executors in docs/internals/development.md).
 import CUV
 import Glibc
 

@@ -1,6 +1,6 @@
 // The errors that users see, and the exit codes that follow from them.
 
-/// The exit codes of all commands, as listed in `docs/cli.md`.
+/// The exit codes of all commands, as listed in `docs/reference/cli.md`.
 public enum ExitCode: Int32, Sendable {
     case done = 0
     case failed = 1

@@ -1,4 +1,4 @@
-// Converts the node's documents into the Prometheus text format (version 0.0.4). docs/metrics.md says what each metric is good for;
+// Converts the node's documents into the Prometheus text format (version 0.0.4). docs/reference/metrics.md says what each metric is good for;
 // a test holds that page, the alert rules and the dashboard against what stands here.
 import Wire
 

@@ -1,4 +1,4 @@
-// Parses the options that every command understands (docs/cli.md, Global options). They are accepted anywhere before
+// Parses the options that every command understands (docs/reference/cli.md, Global options). They are accepted anywhere before
 // `--`, because they are removed from the arguments before the command itself is parsed.
 import Client
 import Model

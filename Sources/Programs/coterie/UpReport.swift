@@ -1,4 +1,4 @@
-// The output of `coterie up`. Programs get the lines documented in docs/cli.md. A person at a terminal sees which nodes
+// The output of `coterie up`. Programs get the lines documented in docs/reference/cli.md. A person at a terminal sees which nodes
 // run, where to look, and what to try next.
 import Model
 import Wire

@@ -3,7 +3,7 @@ import Glibc
 import Manifests
 import Model
 
-// The entry point of `coterie`. Each failure prints one line on stderr, and sets an exit code listed in docs/cli.md.
+// The entry point of `coterie`. Each failure prints one line on stderr, and sets an exit code listed in docs/reference/cli.md.
 signal(SIGPIPE, SIG_IGN)
 signal(SIGINT) { _ in _exit(130) }
 let arguments = Array(CommandLine.arguments.dropFirst())

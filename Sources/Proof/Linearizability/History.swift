@@ -87,7 +87,7 @@ public struct History: Hashable, Sendable {
     /// True if times are nanoseconds of one clock, so that leases and TTRs can be checked. False if times only tell the
     /// order.
     public var isTimed = true
-    /// Whether a reservation may end before its TTR: see docs/simulation.md, "Histories".
+    /// Whether a reservation may end before its TTR: see docs/internals/simulation.md, "Histories".
     public var mayGiveJobsBack = false
     /// How many nanoseconds early a lease or TTR may end, because of rounding to milliseconds and clocks of different
     /// speeds.

@@ -1,6 +1,6 @@
 // Rolling upgrades. All nodes begin with a release that knows one feature level less, and get the next release one after another,
 // under load and during all faults; some of them return to the release before. The cluster may take the next level only when that
-// harms nobody. See docs/consensus.md, "Feature levels".
+// harms nobody. See docs/internals/raft.md, "Feature levels".
 import Consensus
 import Model
 import NodeCore

@@ -10,7 +10,7 @@
 //
 // ``ClusterOracle`` checks at every step the rules that must always hold. After the last fault, the other stages must
 // finish within bounded time. Equal seeds give equal traces in every process, so a failing seed can be replayed. See
-// docs/simulation.md.
+// docs/internals/simulation.md.
 import Consensus
 import Linearizability
 import Model

@@ -1,4 +1,4 @@
-// Settings of a tube that beanstalkd does not have: limits, attempts, backoff, dedupe window. See docs/queues.md.
+// Settings of a tube that beanstalkd does not have: limits, attempts, backoff, dedupe window. See docs/guides/queues.md.
 import Model
 import Wire
 

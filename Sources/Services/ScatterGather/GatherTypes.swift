@@ -83,7 +83,7 @@ public enum AttemptOutcome: Hashable, Sendable {
         }
     }
 
-    /// Exit codes of a leaf's command (see docs/scatter-gather.md): 0 done; 75 retry on another node; 64–74, 76–78, 126
+    /// Exit codes of a leaf's command (see docs/reference/scatter-jobs.md): 0 done; 75 retry on another node; 64–74, 76–78, 126
     /// and 127 final failure; any other code retry.
     public static func verdict(ofExit code: Int32) -> Verdict {
         switch code {

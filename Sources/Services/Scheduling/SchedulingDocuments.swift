@@ -1,5 +1,5 @@
 // The JSON documents that `get`, `describe` and `gather` print. Pods have the form of Kubernetes, gathers the form in
-// docs/cli.md.
+// docs/reference/cli.md.
 import Model
 import Wire
 
@@ -40,7 +40,7 @@ extension SchedulingMachine {
         ]
     }
 
-    /// The gather's progress as documented in docs/cli.md, with the description of the job added.
+    /// The gather's progress as documented in docs/reference/cli.md, with the description of the job added.
     public func gatherDocument(_ record: GatherRecord) -> JSONValue {
         var progress = record.progress
         if record.state != .succeeded { progress = record.seed.counted(progress) }

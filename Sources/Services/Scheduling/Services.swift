@@ -1,5 +1,5 @@
 // Services as objects of the cluster. Each has an address on the loopback interface of every pod, and a node hands connections to that
-// address to a ready pod: see `docs/network.md`.
+// address to a ready pod: see `docs/guides/networking.md`.
 import Model
 import Wire
 

@@ -1,5 +1,5 @@
 // What one member costs and how fast the death of one is known, in clusters of growing size. The figures stand in
-// docs/scale.md. The everyday run compares two small clusters; COTERIE_TEST_MEMBERS=10000 adds a large one.
+// docs/internals/scale.md. The everyday run compares two small clusters; COTERIE_TEST_MEMBERS=10000 adds a large one.
 import Foundation
 import Model
 import Testing

@@ -26,7 +26,7 @@ private struct Request {
     var asked: AccessRequest
 }
 
-/// A client's door and what was granted to it, in the words of docs/security.md.
+/// A client's door and what was granted to it, in the words of docs/reference/permissions.md.
 private struct Client {
     var authority: Authority
     var grants: [String]

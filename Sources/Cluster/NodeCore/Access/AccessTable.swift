@@ -10,7 +10,7 @@
 //     queue port                  queuePort      every queue, but nothing else
 //     agent.sock, the console     console        read
 //
-// docs/security.md has the same for people.
+// docs/reference/permissions.md has the same for people.
 import Credentials
 import Leases
 import Model
