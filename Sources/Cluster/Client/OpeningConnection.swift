@@ -29,7 +29,9 @@ final class OpeningConnection {
 
     private let loop: EventLoop
     private let address: SocketAddress
-    private let key: (any AccessKey)?
+    private var key: (any AccessKey)?
+    /// The node refused the key. A second handshake now finds out whether the cause is the node's release.
+    private var keyRefusal: OpenFailure?
     private var link: FrameLink?
     private let timer: LoopTimer
     private var done: ((Result<OpenConnection, OpenFailure>) -> Void)?
@@ -87,14 +89,18 @@ final class OpeningConnection {
         }
         let link = FrameLink(SecureStream(loop: loop, stream: stream, tls: tls))
         self.link = link
-        link.onEstablished = { [weak link] in
+        link.onEstablished = { [weak self, weak link] in
+            if let self, keyRefusal != nil {
+                keyRefusal = nil
+                let error = Hello.versionMismatch(older: "the node at \(address)")
+                return finish(.failure(OpenFailure(error: error, isFinal: true)))
+            }
             link?.send(kind: FrameKind.hello.rawValue, payload: Hello(role: .client).encoded)
         }
         link.onFrame = { [weak self] frame in self?.received(frame) }
         link.onClose = { [weak self] error in
             let error = error ?? CoterieError(.unavailable, "the node closed the connection")
-            // Among TLS failures only a wrong key has this code. An interrupted handshake may succeed next time.
-            self?.finish(.failure(OpenFailure(error: error, isFinal: error.code == .notAllowed)))
+            self?.closed(error)
         }
         timer.start(after: OpeningConnection.welcomeTimeout) { [weak self] in
             self?.finish(
@@ -103,6 +109,19 @@ final class OpeningConnection {
                         error: CoterieError(.unavailable, "no welcome within \(OpeningConnection.welcomeTimeout)"))))
         }
         link.start()
+    }
+
+    private func closed(_ error: CoterieError) {
+        // Among TLS failures only a wrong key has this code. An interrupted handshake may succeed next time.
+        let failure = OpenFailure(error: error, isFinal: error.code == .notAllowed)
+        guard failure.isFinal, done != nil, let refused = key as? ClusterKey, let legacy = try? LegacyKey(refused)
+        else {
+            return finish(.failure(failure))
+        }
+        keyRefusal = failure
+        key = legacy
+        link = nil
+        start()
     }
 
     private func received(_ frame: Frame) {
@@ -127,7 +146,7 @@ final class OpeningConnection {
     private func finish(_ result: Result<OpenConnection, OpenFailure>) {
         guard let done else { return }
         cancel()
-        done(result)
+        done(result.mapError { keyRefusal ?? $0 })
     }
 }
 

@@ -61,19 +61,20 @@ extension NodeCore {
         case ("elections", 1): return .success(state.leases.listDocument(now: state.milliseconds))
         case ("elections", 2):
             return .success(state.leases.document(LeaseMachine.electionPrefix + parts[1], now: state.milliseconds))
-        case ("pods", 1): return .success(state.scheduling.podListDocument(node: nodeForPod))
+        case ("pods", 1):
+            return .success(state.scheduling.podListDocument(lastLegacyUID: state.lastLegacyUID, node: nodeForPod))
         case ("pods", 2):
             guard let pod = state.scheduling.pod(named: parts[1]) else { return missing("pod", parts[1]) }
-            return .success(state.scheduling.podDocument(pod, node: nodeForPod))
+            return .success(state.scheduling.podDocument(pod, lastLegacyUID: state.lastLegacyUID, node: nodeForPod))
         case ("workloads", 2):
             return .success(state.scheduling.workloadListDocument(kind: parts[1], revision: revision))
         case ("workloads", 3):
-            guard let workload = state.scheduling.workload(WorkloadID(kind: parts[1], name: parts[2])) else {
+            guard let workload = state.scheduling.listedWorkload(WorkloadID(kind: parts[1], name: parts[2])) else {
                 return missing(parts[1], parts[2])
             }
             return .success(state.scheduling.workloadDocument(workload, revision: revision))
         case ("workloads", 4) where parts[3] == "history":
-            guard let workload = state.scheduling.workload(WorkloadID(kind: parts[1], name: parts[2])) else {
+            guard let workload = state.scheduling.listedWorkload(WorkloadID(kind: parts[1], name: parts[2])) else {
                 return missing(parts[1], parts[2])
             }
             return .success(state.scheduling.historyDocument(workload, revision: revision))

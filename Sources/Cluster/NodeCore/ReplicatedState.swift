@@ -68,6 +68,10 @@ struct ReplicatedState: Sendable {
     private(set) var level = 0
     /// An operator keeps the level as it is.
     private(set) var isLevelHeld = false
+    /// The highest uid of the pods that existed when the cluster went from level 0 to level 2 or higher.
+    private var lastMigratedUID: UInt64 = 0
+    /// Pods up to this uid were stored at level 0.
+    var lastLegacyUID: UInt64 { level == 0 ? .max : lastMigratedUID }
 
     /// The result of one command of an entry.
     struct Applied {
@@ -140,6 +144,7 @@ struct ReplicatedState: Sendable {
         case .credential(let credential): result = .credential(credentials.apply(credential, now: milliseconds))
         case .level(.raise(let level)):
             // The operator's order may have come between the leader's decision and this entry.
+            if !isLevelHeld, self.level == 0, level >= 2 { lastMigratedUID = scheduling.migrateLegacyPods() }
             if !isLevelHeld { self.level = max(self.level, level) }
             return (.done, false)
         case .level(.hold(let isHeld)):
@@ -181,6 +186,7 @@ struct ReplicatedState: Sendable {
     /// Parts that came to the format later. Each stands in a snapshot only if there is something in it.
     private enum LaterPart: UInt8 {
         case credentials = 1
+        case migratedPods = 2
     }
 
     var encoded: [UInt8] {
@@ -217,6 +223,10 @@ struct ReplicatedState: Sendable {
             writer.u8(LaterPart.credentials.rawValue)
             credentials.encode(into: &writer)
         }
+        if lastMigratedUID > 0 {
+            writer.u8(LaterPart.migratedPods.rawValue)
+            writer.varint(lastMigratedUID)
+        }
         try visit(writer.take())
     }
 
@@ -246,6 +256,7 @@ struct ReplicatedState: Sendable {
             let at = reader.position
             switch LaterPart(rawValue: try reader.u8()) {
             case .credentials: credentials = try CredentialMachine(decoding: &reader)
+            case .migratedPods: lastMigratedUID = try reader.varint()
             case nil: throw .invalid(at: at, what: "part of the state")
             }
         }

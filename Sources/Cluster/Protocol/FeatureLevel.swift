@@ -6,7 +6,7 @@ import Wire
 public enum FeatureLevel {
     /// The highest level whose log this release can apply. A release that writes something new into the log raises this number,
     /// and names the new commands in ``StateCommand/neededLevel``. Releases before the first level count as level 0.
-    public static let highest = 1
+    public static let highest = 2
     /// The largest number that is accepted from outside.
     public static let limit = 10_000
 }
@@ -27,8 +27,10 @@ extension StateCommand {
             .scheduling(.applyConfig), .scheduling(.deleteConfig), .scheduling(.nameImage), .scheduling(.removeImage),
             .scheduling(.applyService), .scheduling(.deleteService):
             1
-        case .scheduling(.createPods(let pods, _)), .scheduling(.applyPods(let pods, _)),
-            .scheduling(.createGather(_, let pods)):
+        case .scheduling(.createPods(let pods, _)), .scheduling(.applyPods(let pods, _)):
+            // Documents hide the values of pods that were stored at level 0, at which a new cluster begins too.
+            pods.contains { $0.needsFeatureLevel || $0.hasLiteralValues } ? 1 : 0
+        case .scheduling(.createGather(_, let pods)):
             pods.contains(where: \.needsFeatureLevel) ? 1 : 0
         case .queue, .lease, .scheduling, .tick, .endSession: 0
         }

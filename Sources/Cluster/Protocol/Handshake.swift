@@ -83,6 +83,13 @@ public struct Hello: Hashable, Sendable {
             hint: "releases that follow each other understand each other: upgrade over the releases between")
     }
 
+    /// The error if one side has the right key but runs the release before feature level 1.
+    public static func versionMismatch(older side: String) -> CoterieError {
+        CoterieError(
+            .notAllowed, "version mismatch: \(side) runs an older release with an incompatible protocol",
+            hint: "the key is correct; stop all nodes of that release, then upgrade them and their clients")
+    }
+
     public var encoded: [UInt8] {
         var writer = ByteWriter()
         writer.u8(minimum)

@@ -46,7 +46,7 @@ public struct Keyring: AccessKey, CustomStringConvertible, CustomReflectable {
         self.issuer = issuer
         self.olderIssuers = olderIssuers
         self.secretsKey = secretsKey
-        var accepted = AcceptedKeys(issuers: [issuer] + olderIssuers)
+        var accepted = AcceptedKeys(issuers: [issuer] + olderIssuers, legacy: (newest.name, newest.psk))
         for key in [newest] + older { accepted.clusterKeys[key.name] = key.psk }
         context = try TLSContext(identity: ClusterKey.identity(newest.name), psk: newest.psk, accepted: accepted)
     }

@@ -11,6 +11,8 @@ public struct ShownKey: Hashable, Sendable {
     public var name: String
     /// Nil if the client has a cluster key.
     public var credential: CredentialID?
+    /// The client announced the key as a ``LegacyKey``.
+    public var isLegacy = false
 }
 
 /// The keys by which a server knows its clients. There may be several, because keys are replaced while clients still have the
@@ -21,11 +23,16 @@ struct AcceptedKeys: Sendable {
     var issuers: [IssuingKey] = []
     /// The credential that a server shares with all its clients.
     var shared: (identity: String, psk: [UInt8], id: CredentialID)?
+    /// The cluster key that a client means if it names none.
+    var legacy: (name: String, psk: [UInt8])?
 
     /// The pre-shared key for a TLS identity, and what it proves. Nil if no key has that name.
     func find(_ identity: String) -> (psk: [UInt8], shown: ShownKey)? {
         if let shared, shared.identity == identity {
             return (shared.psk, ShownKey(name: "", credential: shared.id))
+        }
+        if let legacy, identity == LegacyKey.identity {
+            return (legacy.psk, ShownKey(name: legacy.name, isLegacy: true))
         }
         if let parts = CredentialKey.parts(of: identity) {
             guard let issuer = issuers.first(where: { $0.name == parts.issuer }),

@@ -231,6 +231,9 @@ final class ClientServer {
         guard frame.kind == FrameKind.hello.rawValue, let hello = try? Hello(decoding: frame.payload) else {
             return refuse(CoterieError(.badInput, "the connection did not begin with a hello"))
         }
+        if connection.link.stream.shownKey?.isLegacy == true {
+            return refuse(Hello.versionMismatch(older: "this program"))
+        }
         guard let agreed = hello.agreedProtocol else { return refuse(hello.incompatibility) }
         var answer = welcome
         answer.agreedProtocol = agreed

@@ -30,9 +30,27 @@ struct ImageList: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "list", abstract: "List the images that the cluster knows by name.",
         discussion: "coterie image list\ncoterie image list --json")
+    @Option(help: "List instead the root file systems that an older release kept in this data directory.")
+    var data: String?
     @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
 
+    /// Needs no cluster, and prints what that release printed.
+    private func listRootFileSystems(in data: String) throws {
+        var names = ["localhost/host"]
+        if let stream = opendir(data + "/images") {
+            defer { closedir(stream) }
+            while let entry = readdir(stream) { names.append(entryName(entry)) }
+        } else if errno != ENOENT || access(data, F_OK) != 0 {
+            throw CoterieError(
+                .badInput, "cannot read \(data)/images: \(errnoText())", hint: "--data names a node's data directory")
+        }
+        let images = names.filter { !$0.hasPrefix(".") && !["blobs", "layers"].contains($0) }.sorted()
+        Invocation.show(["images": .array(images.map { .string($0) })]) { _ in images.map { $0 + "\n" }.joined() }
+        writeError("coterie: pods now use imported or pulled images; list those without --data")
+    }
+
     func run() throws {
+        if let data { return try listRootFileSystems(in: data) }
         try Invocation.withClient { client in
             let document = try await client.query("images")
             Invocation.show(document) { document in

@@ -18,6 +18,9 @@ struct WorkloadRow {
     private var ready: String { "\(status.int("readyReplicas"))/\(wanted)" }
     private var age: String { document["metadata"]?["creationTimestamp"]?.stringValue.flatMap(ago) ?? "-" }
 
+    static let legacyNote = "an older release stored only its pods; apply its manifest again to manage it"
+    var isLegacy: Bool { document["metadata"]?["annotations"]?[WorkloadRecord.legacyAnnotation] != nil }
+
     /// Whether there are exactly the wanted pods, all from the template in force, and ready.
     var isRolledOut: Bool {
         ["replicas", "updatedReplicas", "readyReplicas"].allSatisfy { status.int($0) == wanted }
@@ -82,6 +85,7 @@ struct WorkloadRow {
         for (number, reason) in status.list("waiting").compactMap(\.stringValue).enumerated() {
             table.add(number == 0 ? "waits for" : "", reason)
         }
+        if isLegacy { table.add("note", WorkloadRow.legacyNote) }
         table.add("age", age)
         table.add("revision", status.string("revision"))
         if !status.list("earlierRevisions").isEmpty { table.add("earlier", status.cell("earlierRevisions")) }
@@ -113,7 +117,14 @@ extension WorkloadID {
         throws
     {
         try Invocation.withClient { client in
-            let result = try await schedule(.workload(try await command(client)), client)
+            let result: SchedulingResult
+            do {
+                result = try await schedule(.workload(try await command(client)), client)
+            } catch let error as CoterieError where error.code == .notFound {
+                let listed = try? await client.query("workloads/\(kind)/\(percentEncoded(name))")
+                guard let listed, WorkloadRow(document: listed).isLegacy else { throw error }
+                throw CoterieError(.notFound, "\(text): \(WorkloadRow.legacyNote)", hint: "coterie apply -f FILE")
+            }
             let what = result == .unchanged ? "unchanged" : done
             Invocation.show(["kind": .string(kind), "name": .string(name), "result": .string(what)]) { _ in
                 "\(text) \(what)\n"

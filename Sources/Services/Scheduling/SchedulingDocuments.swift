@@ -8,7 +8,7 @@ extension SchedulingMachine {
     public typealias NodeNames = (NodeID) -> (name: String, hostIP: String)?
 
     /// `{"apiVersion":"v1","kind":"Pod","metadata":…,"spec":…,"status":…}`.
-    public func podDocument(_ record: PodRecord, node: NodeNames) -> JSONValue {
+    public func podDocument(_ record: PodRecord, lastLegacyUID: UInt64 = 0, node: NodeNames) -> JSONValue {
         var metadata: [JSONValue.Member] = [
             .init("name", .string(record.name)), .init("uid", .string(String(record.uid))),
             .init("labels", JSONValue(record.spec.labels)), .init("annotations", JSONValue(record.spec.annotations)),
@@ -24,7 +24,7 @@ extension SchedulingMachine {
         }
         if record.deleting { metadata.append(.init("deletionRequested", true)) }
         let place = record.node.flatMap(node)
-        var spec = record.spec
+        var spec = printableSpec(of: record, lastLegacyUID: lastLegacyUID)
         spec.nodeName = place?.name ?? spec.nodeName
         return [
             "apiVersion": "v1", "kind": "Pod", "metadata": .object(metadata), "spec": spec.document(withDefaults: true),
@@ -33,10 +33,10 @@ extension SchedulingMachine {
     }
 
     /// `{"apiVersion":"v1","kind":"PodList","items":[…]}`.
-    public func podListDocument(node: NodeNames) -> JSONValue {
+    public func podListDocument(lastLegacyUID: UInt64 = 0, node: NodeNames) -> JSONValue {
         [
             "apiVersion": "v1", "kind": "PodList",
-            "items": .array(pods.map { podDocument($0, node: node) }),
+            "items": .array(pods.map { podDocument($0, lastLegacyUID: lastLegacyUID, node: node) }),
         ]
     }
 

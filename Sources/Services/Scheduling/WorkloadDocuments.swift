@@ -11,7 +11,8 @@ extension SchedulingMachine {
     /// The workloads of a kind, ordered by name.
     public func workloadListDocument(kind: String, revision: (PodSpec) -> String) -> JSONValue {
         let pods = Dictionary(grouping: pods, by: \.owner)
-        let items = workloads.filter { $0.id.kind == kind }.map {
+        let listed = workloads.filter { $0.id.kind == kind } + legacyWorkloads(kind: kind)
+        let items = listed.sorted { $0.name < $1.name }.map {
             workloadDocument($0, pods[$0.id.owner] ?? [], revision)
         }
         return ["apiVersion": "v1", "kind": .string(kind + "List"), "items": .array(items)]
@@ -33,6 +34,7 @@ extension SchedulingMachine {
         -> JSONValue
     {
         let seed = record.seed
+        let isLegacy = workload(record.id) == nil
         // Without the pods of a surge, so that all are up to date only when those that stay are.
         let updated = pods.count {
             !$0.deleting && record.matches($0)
@@ -43,13 +45,14 @@ extension SchedulingMachine {
         let created = LogTime.seconds(milliseconds: min(seed.seconds, UInt64(UInt32.max)) * 1_000)
         var status: [JSONValue.Member] = [
             .init("replicas", JSONValue(pods.count)), .init("readyReplicas", JSONValue(pods.count(where: \.isReady))),
-            .init("updatedReplicas", JSONValue(updated)), .init("revision", .string(revision(seed.template))),
+            .init("updatedReplicas", JSONValue(isLegacy ? record.replicas : updated)),
+            .init("revision", .string(revision(seed.template))),
             .init("earlierRevisions", .array(record.earlier.map { .string(revision($0)) })),
             .init("waiting", .array(waiting.map { .string($0) })),
         ]
         switch seed.rules {
         case .everyNode: status.append(.init("desiredNumberScheduled", JSONValue(record.replicas)))
-        case .job: status += record.jobStatus(pods)
+        case .job: status += record.jobStatus(pods, hasTimes: !isLegacy)
         case .schedule:
             let active = jobs(of: record.name).filter { $0.job?.state == .running }
             status.append(.init("active", .array(active.map { .string($0.name) })))
@@ -59,12 +62,14 @@ extension SchedulingMachine {
             }
         case .rolling, .recreate, .ordered: break
         }
+        var metadata: [JSONValue.Member] = [
+            .init("name", .string(record.name)), .init("generation", JSONValue(record.generation)),
+            .init("creationTimestamp", isLegacy ? .null : .string(created)),
+        ]
+        if isLegacy { metadata.append(.init("annotations", .object([.init(WorkloadRecord.legacyAnnotation, "true")]))) }
         return [
             "apiVersion": .string(record.apiVersion), "kind": .string(seed.id.kind),
-            "metadata": [
-                "name": .string(record.name), "generation": JSONValue(record.generation),
-                "creationTimestamp": .string(created),
-            ],
+            "metadata": .object(metadata),
             "spec": .object(record.specDocument), "status": .object(status),
         ]
     }
@@ -145,7 +150,7 @@ extension WorkloadRecord {
         ]
     }
 
-    fileprivate func jobStatus(_ pods: [PodRecord]) -> [JSONValue.Member] {
+    fileprivate func jobStatus(_ pods: [PodRecord], hasTimes: Bool) -> [JSONValue.Member] {
         guard let job else { return [] }
         var conditions: [JSONValue] = []
         if job.state != .running {
@@ -159,7 +164,9 @@ extension WorkloadRecord {
         return [
             .init("active", JSONValue(pods.count { !$0.status.phase.isTerminal })),
             .init("succeeded", JSONValue(job.succeeded.count)), .init("failed", JSONValue(job.failures)),
-            .init("durationSeconds", job.state == .running ? .null : JSONValue((job.ended - job.started) / 1_000)),
+            .init(
+                "durationSeconds",
+                job.state == .running || !hasTimes ? .null : JSONValue((job.ended - job.started) / 1_000)),
             .init("conditions", .array(conditions)),
         ]
     }
