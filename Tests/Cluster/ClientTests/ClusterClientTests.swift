@@ -43,6 +43,21 @@ private func client(_ loop: EventLoop, _ nodes: [FakeNode], key: ClusterKey? = n
         }
     }
 
+    @Test func anOlderReleaseIsNotReportedAsAWrongKey() throws {
+        try onLoop { loop in
+            let key = try ClusterKey.random()
+            let node = try FakeNode(loop, key: try LegacyKey(key))
+            defer { node.stop() }
+            for (shown, text) in [(key, "version mismatch"), (try ClusterKey.random(), "different cluster keys")] {
+                let asking = client(loop, [node], key: shown)
+                let refused = await failure { try await asking.query("status") }
+                #expect(refused?.code == .notAllowed)
+                #expect(refused?.message.contains(text) == true)
+                asking.close()
+            }
+        }
+    }
+
     @Test func aNodeOnTheStreamPortIsReachedWithTheKey() throws {
         try onLoop { loop in
             let key = try ClusterKey([UInt8](repeating: 1, count: 32))

@@ -51,7 +51,7 @@ final class FakeNode {
     }
 
     private let loop: EventLoop
-    private let key: ClusterKey?
+    private let key: (any AccessKey)?
     private let listener: Listener
     private(set) var connections: [Connection] = []
     private(set) var connectionCount = 0
@@ -59,7 +59,7 @@ final class FakeNode {
     var onFrame: ((FrameKind, Frame, Connection) -> Void)?
 
     /// On a Unix socket without a key, else on a free port of the loopback interface.
-    init(_ loop: EventLoop, key: ClusterKey? = nil) throws {
+    init(_ loop: EventLoop, key: (any AccessKey)? = nil) throws {
         self.loop = loop
         self.key = key
         let address = key == nil ? FakeNode.freshSocket() : .loopback(port: 0)

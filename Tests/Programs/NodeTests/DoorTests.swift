@@ -121,6 +121,20 @@ private final class Doors {
         }
     }
 
+    @Test func aClientOfAnOlderReleaseIsToldOfTheVersionMismatch() throws {
+        try onLoop { loop in
+            let doors = try Doors(loop)
+            defer { doors.stop() }
+            doors.server.use(try Keyring(doors.key))
+            let old = try await Speaker(loop, try doors.address, key: try LegacyKey(doors.key))
+            let stranger = try await Speaker(loop, try doors.address, key: try LegacyKey(ClusterKey.random()))
+            await until(loop, "a connection stays open") { old.isClosed && stranger.isClosed }
+            var reader = ByteReader(try #require(old.frames.first).payload)
+            #expect(try CoterieError(decoding: &reader).message.hasPrefix("version mismatch"))
+            #expect(!old.heard(.welcome) && stranger.frames.isEmpty)
+        }
+    }
+
     @Test func strangersKeepNobodyOutWhoHasTheKey() throws {
         try onLoop { loop in
             let doors = try Doors(loop)

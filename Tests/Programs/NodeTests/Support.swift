@@ -77,7 +77,7 @@ final class Speaker {
     private(set) var frames: [Frame] = []
     private(set) var isClosed = false
 
-    init(_ loop: EventLoop, _ address: SocketAddress, key: ClusterKey? = nil) async throws {
+    init(_ loop: EventLoop, _ address: SocketAddress, key: (any AccessKey)? = nil) async throws {
         let stream = try await connect(loop, address)
         link = FrameLink(
             SecureStream(loop: loop, stream: stream, tls: try key.map { try TLSSession(role: .client, key: $0) }))

@@ -1,0 +1,71 @@
+// Runs today's agent on the state that scripts/record-fixture recorded with an earlier release.
+import Foundation
+import TestSupport
+import Testing
+import Wire
+
+struct ReleaseFixture {
+    static let repository = URL(fileURLWithPath: #filePath).deletingLastPathComponent().deletingLastPathComponent()
+        .deletingLastPathComponent().path
+    static let releases = repository + "/testdata/releases"
+
+    let bench: TestBench
+    let socket: String
+    let address: String
+
+    /// `source` is a data directory in the release's archive, or `saved.snap`.
+    static func open(_ release: String, _ source: String, _ body: (ReleaseFixture) async throws -> Void) async throws {
+        try await withBench { bench in
+            let unpacked = try await bench.run(program: "/bin/tar", ["-xzf", "\(releases)/\(release)/state.tar.gz"])
+            try #require(unpacked.code == 0, "\(unpacked)")
+            try await start(source, in: bench, body)
+        }
+    }
+
+    static func start(_ source: String, in bench: TestBench, _ body: (ReleaseFixture) async throws -> Void) async throws
+    {
+        let data = bench.directory + "/" + source.replacing(".snap", with: "")
+        if source.hasSuffix(".snap") {
+            let restored = try await bench.run(["snapshot", "restore", source, "--data", data])
+            try #require(restored.code == 0, "\(restored)")
+        }
+        let agent = try bench.start([
+            "agent", "--name", "n0", "--data", data, "--bind", "127.0.0.1:0", "--key", "cluster.key", "--pods-on-exit",
+            "end",
+        ])
+        do {
+            let address: String = try await eventually("the agent is ready", within: 60) {
+                try JSONValue(parsing: agent.output)["address"]?.stringValue
+            }
+            try await body(ReleaseFixture(bench: bench, socket: "unix:\(data)/agent.sock", address: address))
+        } catch {
+            Issue.record(error, "log of the agent: \(agent.errors.suffix(4_000))")
+        }
+        agent.signal(SIGINT)
+        try await agent.ended(within: 60)
+    }
+
+    /// Runs a command line whose words have no spaces.
+    @discardableResult
+    func run(_ command: String, input: String? = nil, code: Int32 = 0) async throws -> Outcome {
+        let outcome = try await bench.run(
+            command.components(separatedBy: " "), input: input, extra: ["COTERIE_ADDRESS": socket])
+        guard outcome.code == code else { throw TestFailure("\(outcome)") }
+        return outcome
+    }
+
+    func json(_ command: String) async throws -> JSONValue { try await run("--json " + command).json() }
+
+    /// Ends the hold and the cordon with which the state was recorded.
+    func finishUpgrade() async throws {
+        try await run("upgrade finish")
+        try await run("uncordon n0")
+    }
+
+    /// The output of a command in a pod, once the pod runs.
+    func exec(_ pod: String, _ command: String) async throws -> String {
+        try await eventually("\(pod) runs \(command)", within: 60, every: 0.2) {
+            try await run("exec \(pod) -- \(command)").stdout
+        }
+    }
+}

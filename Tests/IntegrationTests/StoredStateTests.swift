@@ -1,0 +1,74 @@
+// Data directories and snapshots that the programs of earlier releases wrote. scripts/lib/release_state.py says what they hold.
+import Foundation
+import TestSupport
+import Testing
+import Wire
+
+extension Integration {
+    @Suite(.enabled(if: Programs.canRunPods, "pods need root")) struct StoredState {
+        /// What `now` lacks of `recorded`. Objects may have gained members.
+        private func differences(_ recorded: JSONValue, _ now: JSONValue?, at path: String) -> [String] {
+            switch (recorded, now) {
+            case (.object(let members), .object?):
+                members.flatMap { differences($0.value, now?[$0.key], at: "\(path).\($0.key)") }
+            case (.array(let old), .array(let new)?) where old.count == new.count:
+                old.indices.flatMap { differences(old[$0], new[$0], at: "\(path)[\($0)]") }
+            default: recorded == now ? [] : ["\(path) was \(recorded.text()), is \(now?.text() ?? "missing")"]
+            }
+        }
+
+        private func expectRecordedAnswers(_ node: ReleaseFixture, of release: String) async throws {
+            let text = try String(contentsOfFile: "\(ReleaseFixture.releases)/\(release)/answers.json", encoding: .utf8)
+            for answer in try #require(try JSONValue(parsing: text).objectValue) {
+                var found = differences(answer.value, try await node.json(answer.key), at: answer.key)
+                // These may be secret, and are no longer printed. The containers show that they are kept.
+                if release == "3777284" { found.removeAll { $0.contains(/\.env\[\d+\]\.value was/) } }
+                #expect(found.isEmpty)
+            }
+        }
+
+        @Test(arguments: ["3777284", "cf94399"], ["crashed", "restored", "saved.snap"])
+        func everythingIsThere(release: String, source: String) async throws {
+            try await ReleaseFixture.open(release, source) { node in
+                try await expectRecordedAnswers(node, of: release)
+                try await node.run("queue peek 1", code: 4)
+                try await node.run("queue reserve paused", code: 4)
+                #expect(try await node.run("queue put mail --key order-17", input: "grüße").lines == ["5"])
+                try await node.run("queue put mail", input: String(repeating: "x", count: 101), code: 2)
+                #expect(try await node.run("queue put mail", input: "new").lines == ["8"])
+                // A restore frees all leases, and makes a new node.
+                let isSameNode = source == "crashed"
+                #expect(try await node.json("election show billing")["holder"]?.isNull == !isSameNode)
+                let status = try await node.json("status")
+                if isSameNode { #expect(status["cordoned"] == ["n0"]) }
+                #expect(status["learners"] == [])
+                if release != "3777284" {
+                    #expect(status["featureLevel"]?["cluster"] == 1 && status["featureLevel"]?["held"] == true)
+                    try await node.run("--address \(node.address) --key shop.key queue peek mail")
+                    try await node.run("--address \(node.address) --key shop.key get pods", code: 5)
+                    try await node.run("--address \(node.address) --key revoked.key status", code: 5)
+                }
+                try await node.finishUpgrade()
+                #expect(try await node.exec("web-0", "printenv password") == "fixture-password\n")
+            }
+        }
+
+        @Test(arguments: ["3777284", "cf94399"], ["crashed", "stopped"])
+        func podsRunAgainWithTheirData(release: String, source: String) async throws {
+            try await ReleaseFixture.open(release, source) { node in
+                try await node.finishUpgrade()
+                #expect(
+                    try await node.exec("plain", "printenv PASSWORD COLOUR MODE")
+                        == "fixture-password\ngreen\nliteral\n")
+                #expect(try await node.exec("plain", "cat /login/password /settings/colour") == "fixture-passwordgreen")
+                if release != "3777284" { #expect(try await node.exec("db-0", "cat /data/row") == "kept") }
+                try await node.run("queue put resize", input: "a picture\n")
+                try await eventually("the worker has taken the job", within: 60, every: 0.2) {
+                    try await node.json("queue stats resize")["cmd-delete"] == 1
+                }
+                #expect(
+                    try await node.json("get pod batch-0")["metadata"]?["generation"] == 1, "a finished pod ran again")
+            }
+        }
+    }
+}

@@ -1,0 +1,34 @@
+// Nothing that a release offered may disappear. The lists are the output of scripts/list-surface for the programs of that release.
+// ReleasedClientAPI.swift does the same for the Swift library.
+import Foundation
+import TestSupport
+import Testing
+
+extension Integration {
+    @Suite struct Surface {
+        private static let releases = ["cf94399"]
+
+        private func expectNothingMissing(from part: String) async throws {
+            try await withBench { bench in
+                let listed = try await bench.run(
+                    program: ReleaseFixture.repository + "/scripts/list-surface", [Programs.directory, part],
+                    within: 400)
+                try #require(listed.code == 0, "\(listed)")
+                // A key that was null in the release is pinned without a type.
+                let offered = Set(listed.lines + listed.lines.map { $0.components(separatedBy: " = ")[0] })
+                for release in Surface.releases {
+                    let path = "\(ReleaseFixture.releases)/\(release)/surface-\(part).txt"
+                    let pinned = try String(contentsOfFile: path, encoding: .utf8).split(separator: "\n")
+                    try #require(!pinned.isEmpty)
+                    let missing = pinned.filter { !offered.contains(String($0)) }
+                    #expect(missing.isEmpty, "\(release) had:\n\(missing.joined(separator: "\n"))")
+                }
+            }
+        }
+
+        @Test func releasedCommandsAndFlagsRemain() async throws { try await expectNothingMissing(from: "commands") }
+
+        @Test(.enabled(if: Programs.canRunPods, "pods need root"))
+        func releasedJSONKeysRoutesAndMetricsRemain() async throws { try await expectNothingMissing(from: "cluster") }
+    }
+}

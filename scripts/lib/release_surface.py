@@ -1,0 +1,178 @@
+"""Prints the public surface of a build, one item a line, by running its programs.
+
+The part `commands` lists commands, arguments and flags. Hidden ones are left out: they are internal, or only refuse.
+The part `cluster` lists JSON keys with their types, HTTP routes and metrics. It starts a node with pods and needs root.
+SurfaceTests fails when a line of testdata/releases/*/surface-PART.txt is no longer printed.
+"""
+
+import argparse
+import contextlib
+import http.client
+import json
+import re
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+from release_cluster import RELEASES, TIMEOUT, Client, Node, program_directory, run_isolated, until, workspace
+from release_state import populated_node
+
+CONSOLE_PORT = 7631
+ELECTOR_PORT = 14040
+OBJECTS = [
+    "pod plain", "deployment web", "statefulset db", "daemonset everywhere", "job batch", "cronjob nightly",
+    "leaderelection reporter", "workqueue resize", "service web", "persistentvolumeclaim data-db-0", "configmap settings",
+    "secret login", "node n0", "gather GATHER",
+]
+# In order: later commands change or delete what earlier ones show.
+COMMANDS = [
+    *(f"get {item.split()[0]}s" for item in OBJECTS),
+    *(f"{verb} {item}" for verb in ("get", "describe") for item in OBJECTS),
+    "status", "members", "leader", "version", "top", "events", "rtt n0 n0", "log-level n0",
+    "queue list", "queue stats", "queue stats mail", "queue stats --job 3", "queue peek 5", "queue peek 6",
+    "queue put mail", "queue reserve mail", "queue kick mail", "queue set mail backoff=1s", "queue pause paused 1s",
+    "queue delete 7", "queue purge paused", "gather list", "gather show GATHER", "election list", "election show reporter",
+    "credential create --role reader --name a", "credential create --role reader --file b.key", "credential list",
+    "credential revoke a", "key rotate", "key list", "keygen other.key", "image list", "image import image.tar",
+    "image remove greeting:1", "validate -f MANIFEST", "expand -f MANIFEST", "apply -f MANIFEST",
+    "rollout status deployment/web", "rollout history deployment/rolled", "rollout undo deployment/rolled",
+    "rollout restart deployment/rolled", "scale deployment/web --replicas 1", "delete deployment rolled",
+    "cordon n0", "uncordon n0", "upgrade hold", "upgrade finish", "snapshot save saved.snap",
+]
+OFFLINE_COMMANDS = [
+    "snapshot inspect saved.snap", "snapshot restore saved.snap --data restored", "journal verify --data n0",
+    "journal dump --data n0", "recover --force-new-cluster --data n0",
+]
+CONSOLE_ROUTES = [
+    "/", "/healthz", "/readyz", "/metrics", "/v1/status", "/v1/members", "/v1/leader", "/v1/version", "/v1/queues",
+    "/v1/queues/mail", "/v1/elections", "/v1/elections/reporter", "/v1/gathers", "/v1/gathers/GATHER",
+    "/v1/gathers/GATHER/attempts?after=0", "/v1/reservations?after=0", "/v1/pods", "/v1/pods/plain",
+    "/v1/pods/plain/logs?tail=1&container=app", "/v1/pods/plain/logs?follow=1", "/v1/events?after=0",
+]
+ELECTOR_ROUTES = ["GET /", "GET /v1", "GET /v1/watch", "GET /v1/check?token=1", "POST /v1/resign"]
+# The keys below these are data, not part of the format.
+MAPS = {"labels", "matchLabels", "annotations", "tags", "data", "nodeSelector"}
+TYPES = {bool: "boolean", int: "number", float: "number", str: "string", list: "array", dict: "object"}
+
+
+def command_tree(command: Any, parent: str = "") -> Iterator[str]:
+    path = f"{parent} {command['commandName']}".strip()
+    yield f"command {path}"
+    arguments = [argument for argument in command.get("arguments", []) if argument["shouldDisplay"]]
+    for position in range(sum(argument["kind"] == "positional" for argument in arguments)):
+        yield f"argument {path} {position + 1}"
+    for argument in arguments:
+        for name in argument.get("names", []):
+            if name["name"] not in ("h", "help"):
+                yield f"{argument['kind']} {path} {'--' if name['kind'] == 'long' else '-'}{name['name']}"
+    for child in command.get("subcommands", []):
+        if child.get("shouldDisplay", True):
+            yield from command_tree(child, path)
+
+
+def commands(programs: Path, directory: Path) -> Iterator[str]:
+    yield from command_tree(json.loads(Client(programs, directory).run("--experimental-dump-help"))["command"])
+    usage = subprocess.check_output([programs / "coterie-console", "--help"], text=True, timeout=TIMEOUT)
+    for flag in re.findall(r"--[a-z-]+", usage.split("\n\n")[0]):
+        yield f"option coterie-console {flag}"
+
+
+def key_paths(value: Any, path: str) -> Iterator[str]:
+    """A null has no type, and neither has a round-trip time, which is null until it is measured."""
+    if isinstance(value, list):
+        for item in value:
+            yield from key_paths(item, path + "[]")
+    elif isinstance(value, dict):
+        for key, member in value.items():
+            is_typed = member is not None and key != "rttMilliseconds"
+            yield f"{path}.{key}" + (f" = {TYPES[type(member)]}" if is_typed else "")
+            if key not in MAPS:
+                yield from key_paths(member, f"{path}.{key}")
+
+
+def documents(source: str, text: str) -> Iterator[str]:
+    """The keys of one JSON document, or of a stream of them."""
+    while text := text.lstrip():
+        value, end = json.JSONDecoder().raw_decode(text)
+        yield from key_paths(value, f"json {source}: ")
+        text = text[end:]
+
+
+def route(name: str, port: int, request: str) -> Iterator[str]:
+    method, path = request.split()
+    with contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, timeout=TIMEOUT)) as connection:
+        connection.request(method, path)
+        response = connection.getresponse()
+        kind = response.headers.get_content_type()
+        yield f"route {name}: {response.status} {kind}"
+        if kind == "application/json":
+            yield from documents(name, response.read().decode())
+        elif path == "/metrics":
+            yield from metrics(response.read().decode())
+
+
+def metrics(text: str) -> Iterator[str]:
+    for name, kind in re.findall(r"^# TYPE (\w+) (\w+)", text, re.MULTILINE):
+        yield f"metric {name} = {kind}"
+    for name, labels in re.findall(r"^(\w+)\{(.*)\}", text, re.MULTILINE):
+        for label in re.findall(r'(\w+)="[^"]*"', labels):
+            yield f"label {name} {label}"
+
+
+def running_node(node: Node) -> Iterator[str]:
+    client = node.client
+    gather = client.json("gather", "list")["gathers"][-1]["id"]
+    yield from key_paths(client.first_document(node.name), "json agent: ")
+    until("the console answers", lambda: list(route("", CONSOLE_PORT, "GET /healthz")))
+    for path in CONSOLE_ROUTES:
+        yield from route(f"console GET {path}", CONSOLE_PORT, "GET " + path.replace("GATHER", gather))
+    values = {"GATHER": gather, "MANIFEST": str(RELEASES / "level-0.yaml")}
+    for command in COMMANDS:
+        words = [values.get(word, word) for word in command.split()]
+        yield from documents(command, client.run("--json", *words, stdin="x"))
+    yield from key_paths(client.json("queue", "delete", "999", code=4), "json error: ")
+    yield from key_paths(client.json("validate", "-f", "-", stdin="kind: Pod", code=2), "json error in a file: ")
+    client.run("scatter", "--index", "1", "--leaf", "true", "--summary", "summary.json")
+    yield from documents("scatter --summary", (node.directory / "summary.json").read_text())
+    with client.running("forward", "--json", "port-forward", "reporter-0", f"{ELECTOR_PORT}:4040"):
+        yield from key_paths(client.first_document("forward"), "json port-forward: ")
+        for request in ELECTOR_ROUTES:
+            yield from route(f"elector {request}", ELECTOR_PORT, request)
+
+
+def cluster(programs: Path, directory: Path) -> Iterator[str]:
+    with populated_node(programs, directory, "--http", f"127.0.0.1:{CONSOLE_PORT}") as node:
+        yield from running_node(node)
+    client = Client(programs, directory)
+    for command in OFFLINE_COMMANDS:
+        yield from documents(command, client.run("--json", *command.split()))
+    started = client.run("--json", "up", "--nodes", "1", "--detach", "--data", "local")
+    try:
+        listed = client.run("--json", "clusters")
+    finally:
+        stopped = client.run("--json", "down", "--data", "local")
+    for command, text in (("up", started), ("clusters", listed), ("down", stopped)):
+        yield from documents(command, text)
+
+
+def main() -> None:
+    parts = {"commands": commands, "cluster": cluster}
+    parser = argparse.ArgumentParser(
+        prog="scripts/list-surface", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("programs", type=program_directory, help="the directory with the programs")
+    parser.add_argument("part", choices=parts)
+    options = parser.parse_args()
+
+    def show() -> None:
+        with workspace("/tmp") as directory:
+            print("\n".join(sorted(set(parts[options.part](options.programs, directory)))))
+
+    if options.part == "cluster":
+        run_isolated(show)
+    else:
+        show()
+
+
+if __name__ == "__main__":
+    main()
