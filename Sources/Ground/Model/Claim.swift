@@ -212,7 +212,7 @@ extension PodSpec {
 
     private static func name(after option: String, in words: ArraySlice<String>) -> String? {
         // A star in a command is a character of the name, but in a claim it would stand for other names too.
-        words.value(of: option).flatMap { $0.isEmpty || $0.contains("*") ? nil : $0 }
+        words.value(of: option).flatMap { $0.isEmpty || $0.contains("*") ? nil : expandReferences($0, [:]) }
     }
 }
 

@@ -62,6 +62,8 @@ public struct ScatterGatherSpec: Hashable, Sendable {
     /// Number of further attempts of a shard after the first.
     public var retries: Int
     public var hedge: Hedge
+    /// Exit codes of the leaf command that count as success. 0 always does.
+    public var okExit: [Int32] = []
     /// Share of shards (0…1) that must succeed for the job to succeed.
     public var minSuccess: Double
     /// Whether results are returned as they arrive instead of in the order of shards. Cannot be combined
@@ -86,7 +88,7 @@ public struct ScatterGatherSpec: Hashable, Sendable {
     public init(
         name: String, leaf: String, merge: String? = nil, mergeFiles: Bool = false, sharder: Sharder,
         parallel: Int = ScatterGatherSpec.defaultParallel, shardTimeout: TimeSpan? = nil, deadline: TimeSpan? = nil,
-        retries: Int = ScatterGatherSpec.defaultRetries, hedge: Hedge = .automatic, minSuccess: Double = 1,
+        retries: Int = ScatterGatherSpec.defaultRetries, hedge: Hedge = .off, minSuccess: Double = 1,
         unordered: Bool = false,
         streamLeaf: Bool = false, image: String = ImageReference.host, nodeSelector: [String: String] = [:],
         files: [String: [UInt8]] = [:], input: [UInt8]? = nil

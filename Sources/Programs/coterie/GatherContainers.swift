@@ -94,6 +94,7 @@ struct LeafCommand: StrictCommand {
     var leaf: String?
     @Flag(help: "Work for all jobs of a pool.") var pool = false
     @Flag(help: "The command gets its shard as $1.") var args = false
+    @Option(help: ExitCodeList.help, transform: ExitCodeList.init) var okExit: ExitCodeList?
     @Option(
         help: ArgumentHelp("Longest time of one attempt.", valueName: "duration"), transform: parsePositiveDuration)
     var shardTimeout: TimeSpan?
@@ -112,6 +113,7 @@ struct LeafCommand: StrictCommand {
         }
         var options = GatherLeafOptions(gather: gather, root: root, leaf: leaf)
         options.arguments = args
+        options.okExit = okExit?.codes ?? []
         options.shardTimeout = shardTimeout
         options.files = files
         return options

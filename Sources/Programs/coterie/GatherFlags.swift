@@ -40,9 +40,10 @@ struct GatherFlags: ParsableArguments {
     var retries = ScatterGatherSpec.defaultRetries
     @Option(
         help: ArgumentHelp(
-            "When a slow shard is started a second time: auto, off or a duration (default auto).", valueName: "when"),
+            "When a slow shard is started a second time: auto, off or a duration (default off).", valueName: "when"),
         transform: parseHedge)
-    var hedge = ScatterGatherSpec.Hedge.automatic
+    var hedge = ScatterGatherSpec.Hedge.off
+    @Option(help: ExitCodeList.help, transform: ExitCodeList.init) var okExit: ExitCodeList?
     @Option(
         help: ArgumentHelp("The share of shards that must succeed, 0 to 1 (default 1).", valueName: "share"),
         transform: parseShare)
@@ -65,6 +66,23 @@ struct GatherFlags: ParsableArguments {
         }
         if case .bytes(0) = sharder { throw CoterieError(.badInput, "--bytes 0: a shard needs room", hint: "1MiB") }
         return sharder
+    }
+}
+
+/// The value of `--ok-exit`.
+struct ExitCodeList {
+    static var help: ArgumentHelp {
+        ArgumentHelp("Exit codes of the leaf that count as success, such as 0,1 for grep.", valueName: "codes")
+    }
+
+    let codes: [Int32]
+
+    @Sendable init(_ text: String) throws {
+        let listed: [Int32] = try text.split(separator: ",", omittingEmptySubsequences: false).map { word in
+            guard let code = UInt8(word) else { throw ValidationError("expected codes from 0 to 255, such as 0,1") }
+            return Int32(code)
+        }
+        codes = Set(listed).sorted()
     }
 }
 

@@ -19,7 +19,7 @@ struct ScatterCommand: ParsableCommand {
             standard input, its result on standard output. A leaf's exit code 0 is done, 75 is tried again elsewhere, 64-74, 76-78, 126 \
             and 127 are final. Results come in shard order, or through --merge. Progress goes to stderr on a terminal.
 
-            coterie scatter --leaf 'wc -l' --merge 'paste -sd+ | bc' --shards 12 --input big.log
+            coterie scatter --leaf 'grep ERROR' --ok-exit 0,1 --shards 12 --input big.log
             seq 100 | coterie scatter --leaf './step "$1"' --args --file step
             coterie scatter --leaf 'echo $COTERIE_SHARD' --index 4 --summary summary.json
             """)
@@ -119,11 +119,13 @@ struct ScatterCommand: ParsableCommand {
         for path in file where access(path, R_OK) != 0 {
             throw CoterieError(.badInput, "cannot read the file \(path): \(errnoMessage())")
         }
-        return ScatterGatherSpec(
+        var spec = ScatterGatherSpec(
             name: id, leaf: leaf, merge: flags.merge, mergeFiles: flags.mergeFiles, sharder: sharder,
             parallel: flags.parallel, shardTimeout: flags.shardTimeout, deadline: flags.deadline,
             retries: flags.retries, hedge: flags.hedge, minSuccess: flags.minSuccess, unordered: flags.unordered,
             image: image, nodeSelector: try parsePairs(on, for: "--on"))
+        spec.okExit = flags.okExit?.codes ?? []
+        return spec
     }
 }
 

@@ -5,7 +5,7 @@ import Model
 public struct GatherOptions: Hashable, Sendable {
     /// Attempts of a shard that may follow a failure.
     public var retries = ScatterGatherSpec.defaultRetries
-    public var hedge = ScatterGatherSpec.Hedge.automatic
+    public var hedge = ScatterGatherSpec.Hedge.off
     /// Per attempt.
     public var shardTimeout: TimeSpan?
     /// Since the job began.

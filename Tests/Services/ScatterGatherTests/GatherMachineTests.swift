@@ -9,6 +9,7 @@ private struct Bench {
 
     init(shards: Int, _ change: (inout GatherOptions) -> Void = { _ in }) {
         var options = GatherOptions()
+        options.hedge = .automatic
         change(&options)
         machine = GatherMachine(options: options, now: MonotonicTime(nanoseconds: 1_000_000_000))
         for _ in 0..<shards { machine.addShard(bytes: 1, now: now) }
@@ -286,6 +287,7 @@ private struct Bench {
 
     @Test func theShareThatMustSucceedIsRoundedUp() {
         var options = GatherOptions()
+        options.hedge = .automatic
         options.minSuccess = 0.95
         #expect(options.required(of: 64) == 61)
         #expect(options.required(of: 100) == 95)

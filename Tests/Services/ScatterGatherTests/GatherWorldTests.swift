@@ -33,6 +33,7 @@ private struct World {
     ) {
         generator = SeededGenerator(seed: seed)
         var options = GatherOptions()
+        options.hedge = .automatic
         change(&options)
         machine = GatherMachine(options: options, now: .zero)
         self.faults = faults
