@@ -10,7 +10,8 @@ public enum AmbassadorMessage: Hashable, Sendable {
     /// All keys of the cluster, as `Keyring` writes them.
     case keys([UInt8])
     /// The network of a pod: a listening socket that gets the pod's connections to Services, and a socket that gives a new socket of the
-    /// pod's network for each byte. `ports` are those of the node that lead to the pod, each with the pod's own.
+    /// pod's network for each byte. `ports` are those of the node that lead to the pod, each with the pod's own. A netfilter socket follows if
+    /// the pod has just installed the routes and rules of this release.
     case pod(key: String, name: String, ports: [UInt16: UInt16])
     case podGone(key: String)
     /// The pod will be asked to end. Its Services lead to others already: say when the connections that it has are through.

@@ -81,7 +81,7 @@ final class PodAgent {
         self.loop = loop
         id = directory.id
         renewal = LoopTimer(loop: loop)
-        doors = ServiceDoors(loop: loop, options: options, directory: directory, keys: keys)
+        doors = ServiceDoors(loop: loop, options: options, directory: directory, address: address, keys: keys)
         images = ImageKeeper(loop: loop, directory: directory, program: options.programs.coterie)
         var settings = PodRuntimeOptions(
             podsDirectory: directory.podsPath, imageDirectory: directory.imagesPath,

@@ -14,10 +14,14 @@ import Security
 final class ServiceDoors {
     private static let shortestPause = TimeSpan.milliseconds(100)
     private static let longestPause = TimeSpan.seconds(10)
+    /// Raise this when running ambassadors must be replaced although the version of the program stays the same.
+    private static let revision = 2
 
     private let loop: EventLoop
     private let program: String
-    private let version: String
+    /// An ambassador that greets with another identity is replaced.
+    private let identity: String
+    private let arguments: [String]
     private let directory: DataDirectory
     private let timer: LoopTimer
     private var ambassador: DescriptorLines?
@@ -31,6 +35,7 @@ final class ServiceDoors {
     private let external: ExternalHosts
     /// The next steps of pods that the ambassador is draining, by the pods' keys.
     private var draining: [String: () -> Void] = [:]
+    private var isAdopted = false
     private var hasBegun = false
     private var isCurrent = false
     private var isStopping = false
@@ -38,10 +43,14 @@ final class ServiceDoors {
     weak var runtime: PodRuntime?
     var onLog: ((LogLevel, String) -> Void)?
 
-    init(loop: EventLoop, options: AgentOptions, directory: DataDirectory, keys: Keyring) {
+    init(loop: EventLoop, options: AgentOptions, directory: DataDirectory, address: SocketAddress, keys: Keyring) {
         self.loop = loop
         program = options.programs.coterie
-        version = options.version
+        identity = "\(options.version)/\(ServiceDoors.revision)/\(address)"
+        arguments = [
+            "ambassador", "services", "--address", "unix:\(directory.socketPath)", "--identity", identity,
+            "--node-address", address.description, "--init-path", options.programs.initProcess,
+        ]
         self.directory = directory
         self.keys = keys
         timer = LoopTimer(loop: loop)
@@ -121,8 +130,7 @@ final class ServiceDoors {
             defer { Glibc.close(later) }
             let (ours, theirs) = try UnixSocket.pair()
             defer { Glibc.close(theirs) }
-            var options = ChildProcess.Options(
-                program: program, arguments: ["ambassador", "services", "--address", "unix:\(directory.socketPath)"])
+            var options = ChildProcess.Options(program: program, arguments: arguments)
             options.extraDescriptors = [theirs, later]
             // Nothing that waits for the end of the agent's output shall wait for the ambassador.
             options.output = .null
@@ -138,6 +146,8 @@ final class ServiceDoors {
                 throw error
             }
             talk(to: ours)
+            // Do not wait for the greeting: a pod that starts without its rules would connect to itself at every Service address.
+            if ambassador != nil { adopt([]) }
         } catch {
             onLog?(.error, "the ambassador for Services can not be started: \(error)")
             restart()
@@ -152,6 +162,7 @@ final class ServiceDoors {
     private func talk(to socket: Int32) {
         guard let lines = try? DescriptorLines(loop: loop, adopting: socket) else { return restart() }
         ambassador = lines
+        isAdopted = false
         lines.onLine = { [weak self] line, descriptors in self?.received(AmbassadorMessage(line), descriptors) }
         lines.onClose = { [weak self] in
             guard let self else { return }
@@ -165,7 +176,9 @@ final class ServiceDoors {
 
     private func received(_ message: AmbassadorMessage?, _ descriptors: [Int32]) {
         switch message {
-        case .greeting(version, let pods): adopt(pods)
+        case .greeting(identity, let pods):
+            pause = ServiceDoors.shortestPause
+            if !isAdopted { adopt(pods) }
         case .greeting: ambassador?.send(AmbassadorMessage.retire.line)
         case .pod, .port: return inherited.append((message ?? .retire, descriptors))
         case .retire:
@@ -186,7 +199,7 @@ final class ServiceDoors {
 
     /// Tells the ambassador all that it needs to know. It has the networks of these pods.
     private func adopt(_ pods: [String]) {
-        pause = ServiceDoors.shortestPause
+        isAdopted = true
         ambassador?.send(AmbassadorMessage.keys(keys.bytes).line)
         var known = Set(pods)
         for (message, descriptors) in inherited {
@@ -194,6 +207,8 @@ final class ServiceDoors {
             if case .pod(let key, _, _) = message { known.insert(key) }
         }
         forgetInherited()
+        // A retired ambassador does not finish its drains.
+        for key in draining.keys { ambassador?.send(AmbassadorMessage.drain(key: key).line) }
         if isCurrent { ambassador?.send(AmbassadorMessage.follow.line) }
         runtime?.openDoors(except: known) { [weak self] key, name, result in
             guard let self else { return }

@@ -163,13 +163,17 @@ struct AmbassadorQueue: StrictCommand {
 struct AmbassadorServices: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "services", abstract: "Serve the Services of this node's pods.", shouldDisplay: false)
+    @Option(help: "The identity with which to greet agents.") var identity = programVersion
+    @Option(help: "The address that the node advertises.") var nodeAddress = "127.0.0.1:7630"
+    @Option(help: "The path of coterie-init.") var initPath = "coterie-init"
     @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
 
     func run() throws {
+        let node = try resolveAddress(nodeAddress, for: "--node-address").host
         try SuppliedRun.run { client, loop in
             SuppliedRun(
                 try ServiceAmbassador(
-                    loop: loop, version: programVersion, client: client, agent: 3, agents: 4))
+                    loop: loop, version: identity, client: client, agent: 3, agents: 4, node: node, initPath: initPath))
         }
     }
 }

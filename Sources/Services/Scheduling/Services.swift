@@ -114,7 +114,8 @@ extension SchedulingMachine {
             let own = addressed.filter { record.spec.selects($0.record.spec) }.map { pod in
                 JSONValue.object(
                     endpoint(pod.record, pod.ports.map { JSONValue($0) }, address) + [
-                        .init("address", .string(pod.address))
+                        .init("address", .string(pod.address)),
+                        .init("running", .bool(pod.record.status.containers.contains { $0.state == .running })),
                     ])
             }
             status.append(.init("addresses", .array(own)))
