@@ -301,6 +301,9 @@ extension NodeCore {
     /// The pods bound to this node, as far as it has applied the log.
     public var ownPods: [PodRecord] { history.fence == nil ? state.scheduling.pods(on: options.id) : [] }
 
+    /// The name of the CronJob to which a pod belongs, if any.
+    public func cronJob(of pod: PodRecord) -> String? { state.scheduling.cronJob(of: pod) }
+
     /// The volume claims whose data are on this node, as far as it has applied the log; nil if its log is not the cluster's.
     public var ownVolumes: NodeVolumes? { history.fence == nil ? state.scheduling.volumes(on: options.id) : nil }
 

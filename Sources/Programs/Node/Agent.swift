@@ -207,6 +207,7 @@ public final class Agent {
         pods.onReports = { [weak self] reports in self?.input(.podReports(reports)) }
         pods.onConnection = { [weak self] pod, stream in self?.clients.serve(pod: pod, stream: stream) }
         pods.volumes = { [weak self] in self?.core.ownVolumes }
+        pods.cronJob = { [weak self] in self?.core.cronJob(of: $0) }
         wirePodNeeds()
         pods.onRead = { [weak self] in
             guard let self else { return }

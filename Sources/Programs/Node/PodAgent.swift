@@ -44,6 +44,8 @@ final class PodAgent {
     var newHolder: (() -> UInt64)?
     /// The claims whose data are on this node, as far as it has applied the log; nil if nothing follows from its log.
     var volumes: (() -> NodeVolumes?)?
+    /// The name of the CronJob to which a pod belongs, if any.
+    var cronJob: ((PodRecord) -> String?)?
     /// All Services of the cluster.
     var services: (() -> ServiceNames?)?
     /// The ports of all nodes, which pods may not reach.
@@ -291,13 +293,20 @@ final class PodAgent {
             let spec = try prepare(record, pinned, &run.holders)
             run.startedAt = loop.now
             runs[key] = run
-            try runtime.start(spec, key: key, lease: lease)
+            try runtime.start(spec, key: key, lease: lease, identity: identity(of: record))
         } catch {
             run.status = PodStatus(phase: .failed, reason: "StartRefused", message: error.description)
             run.isGone = true
             runs[key] = run
             report(key)
         }
+    }
+
+    /// The runs of a CronJob have ever new names, but continue each other's work on the same files.
+    private func identity(of record: PodRecord) -> PodIdentity {
+        if let cronJob = cronJob?(record) { return PodIdentity(name: "cronjob/" + cronJob, isBatch: false) }
+        if case .gather = record.owner { return PodIdentity(name: record.name, isBatch: true) }
+        return PodIdentity(name: record.name, isBatch: record.spec.restartPolicy != .always)
     }
 
     /// Reports that a pod cannot start yet, unless the cluster knows that. It is started when ``ImageKeeper/onChange`` says that its

@@ -9,6 +9,12 @@ extension SchedulingMachine {
             .sorted { ($0.seed.seconds, $0.name) < ($1.seed.seconds, $1.name) }
     }
 
+    /// The name of the CronJob to which a pod belongs, if any.
+    public func cronJob(of pod: PodRecord) -> String? {
+        guard case .pattern(_, let name) = pod.owner, let parent = workloadTable[name]?.job?.parent else { return nil }
+        return parent.isEmpty ? nil : parent
+    }
+
     /// Notes how the status of a pod has changed, if the pod belongs to a Job.
     mutating func noteJob(of pod: PodRecord, after status: PodStatus, now: UInt64) {
         // A pod that somebody has deleted counts neither way.
