@@ -304,8 +304,17 @@ extension NodeCore {
     /// The name of the CronJob to which a pod belongs, if any.
     public func cronJob(of pod: PodRecord) -> String? { state.scheduling.cronJob(of: pod) }
 
-    /// The volume claims whose data are on this node, as far as it has applied the log; nil if its log is not the cluster's.
-    public var ownVolumes: NodeVolumes? { history.fence == nil ? state.scheduling.volumes(on: options.id) : nil }
+    /// What to do about the volumes on this node's disk, as far as it has applied the log; nil if its log is not the cluster's.
+    public func ownVolumes(stored: [VolumeID]) -> NodeVolumes? {
+        guard history.fence == nil, let members = raft?.configuration.members else { return nil }
+        return state.scheduling.volumes(on: options.id, stored: stored) { other in
+            if state.scheduling.isRetired(other) { return true }
+            guard let member = membership.member(other) else { return !members.contains(other) }
+            // This node has taken the other's place.
+            return !member.state.isPresent
+                && (member.name == options.name || member.address == membership.member(options.id)?.address)
+        }
+    }
 
     /// The ports of all members: gossip and streams, consoles, and queues. Those of this node are also listed with a loopback address.
     public var clusterPorts: Set<SocketAddress> {

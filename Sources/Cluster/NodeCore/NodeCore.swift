@@ -192,6 +192,7 @@ public struct NodeCore: Sendable {
         case .podReports(let reports):
             podReports.add(reports)
             sendPodReports()
+        case .volumeReport(let report): if hasCaughtUp { submit(.scheduling(.reportVolumes(report))) }
         case .containersEnded(let holders, let pod): release(holders, leases: pod)
         case .shutdown: beginShutdown()
         }

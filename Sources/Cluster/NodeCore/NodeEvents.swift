@@ -66,6 +66,8 @@ public enum NodeInput: Sendable {
     case cancel(RequestID)
     case connectionClosed(UInt64)
     case podReports([PodReport])
+    /// May get lost. The driver repeats it until the state shows its effect.
+    case volumeReport(VolumeReport)
     /// No process is left of these containers, which reserved jobs under these numbers. With `pod`, none is left of their
     /// whole pod, so that it leads nothing any more.
     case containersEnded([UInt64], pod: Bool)

@@ -140,7 +140,7 @@ struct ReplicatedState: Sendable {
             result = .queue(queues.apply(queue, index: index, now: milliseconds, payload: payload))
         case .lease(let lease): result = .lease(leases.apply(lease, index: index, now: milliseconds))
         case .scheduling(let scheduling):
-            result = .scheduling(self.scheduling.apply(scheduling, index: index, now: milliseconds))
+            result = .scheduling(self.scheduling.apply(scheduling, index: index, now: milliseconds, level: level))
         case .credential(let credential): result = .credential(credentials.apply(credential, now: milliseconds))
         case .level(.raise(let level)):
             // The operator's order may have come between the leader's decision and this entry.

@@ -23,6 +23,7 @@ extension StateCommand {
     /// The lowest feature level at which the log may contain this command.
     public var neededLevel: Int {
         switch self {
+        case .scheduling(.reportVolumes): 2
         case .credential, .level, .scheduling(.workload), .scheduling(.applyClaim), .scheduling(.deleteClaim),
             .scheduling(.applyConfig), .scheduling(.deleteConfig), .scheduling(.nameImage), .scheduling(.removeImage),
             .scheduling(.applyService), .scheduling(.deleteService):

@@ -206,7 +206,9 @@ public final class Agent {
         audit.onFailure = { [weak self] text in self?.log(.error, text) }
         pods.onReports = { [weak self] reports in self?.input(.podReports(reports)) }
         pods.onConnection = { [weak self] pod, stream in self?.clients.serve(pod: pod, stream: stream) }
-        pods.volumes = { [weak self] in self?.core.ownVolumes }
+        pods.volumes.compare = { [weak self] in self?.core.ownVolumes(stored: $0) }
+        pods.volumes.onReport = { [weak self] in self?.input(.volumeReport($0)) }
+        pods.volumes.onLog = { [weak self] level, text in self?.log(level, text) }
         pods.cronJob = { [weak self] in self?.core.cronJob(of: $0) }
         wirePodNeeds()
         pods.onRead = { [weak self] in

@@ -34,6 +34,7 @@ final class PodAgent {
     /// From the order to start a pod, whose images are here, until all that it needs was running.
     private(set) var starts = Histogram.ofEvents
     private let renewal: LoopTimer
+    let volumes: VolumeAgent
     let images: ImageKeeper
     let doors: ServiceDoors
 
@@ -42,8 +43,6 @@ final class PodAgent {
     var onLog: ((LogLevel, String) -> Void)?
     /// A new number under which a container can hold jobs and leases until this process ends.
     var newHolder: (() -> UInt64)?
-    /// The claims whose data are on this node, as far as it has applied the log; nil if nothing follows from its log.
-    var volumes: (() -> NodeVolumes?)?
     /// The name of the CronJob to which a pod belongs, if any.
     var cronJob: ((PodRecord) -> String?)?
     /// All Services of the cluster.
@@ -82,6 +81,7 @@ final class PodAgent {
         self.seals = seals
         self.loop = loop
         id = directory.id
+        volumes = VolumeAgent(loop: loop, directory: directory)
         renewal = LoopTimer(loop: loop)
         doors = ServiceDoors(loop: loop, options: options, directory: directory, address: address, keys: keys)
         images = ImageKeeper(loop: loop, directory: directory, program: options.programs.coterie)
@@ -99,6 +99,7 @@ final class PodAgent {
         do throws(CoterieError) {
             let runtime = try PodRuntime(loop: loop, options: self.options)
             self.runtime = runtime
+            volumes.runtime = runtime
             doors.runtime = runtime
         } catch {
             // Continue without pods: the node can still be a member and a voter, and serve queues.
@@ -119,6 +120,7 @@ final class PodAgent {
             guard let run = self?.runs[key] else { return stream.close() }
             self?.onConnection?(run.name, stream)
         }
+        volumes.onAttached = { [weak self] in self?.reconcile() }
         images.running = { [weak self] in self?.runtime?.livingSpecs ?? [] }
         images.onChange = { [weak self] in
             self?.reconcile()
@@ -192,7 +194,7 @@ final class PodAgent {
 
     private func reconcile() {
         guard isProbed, hasTakenOver, let assignedRecords else { return }
-        removeVolumes()
+        updateVolumes()
         var wanted: Set<String> = []
         for record in assignedRecords {
             let key = PodAgent.key(record)
@@ -231,7 +233,7 @@ final class PodAgent {
 
     /// Follows changes of the cluster that concern the node's pods, but are no assignments.
     func clusterChanged() {
-        removeVolumes()
+        updateVolumes()
         updateDoors()
         if images.namesChanged() { reconcile() }
     }
@@ -243,24 +245,19 @@ final class PodAgent {
 
     private func updateDoors() { doors.update(services?() ?? ServiceNames(), isCurrent: leases.haveShownPods) }
 
-    /// Removes the data of claims that were deleted.
-    private func removeVolumes() {
-        // Until then the pods that use them are not all known.
-        guard isProbed, hasTakenOver, assignedRecords != nil, let runtime, let volumes = volumes?() else { return }
-        runtime.removeVolumes(except: Set(volumes.claims.values), upTo: volumes.newest)
+    private func updateVolumes() {
+        if hasTakenOver, leases.haveShownPods, !stopping { volumes.update() }
     }
 
-    /// The pod's specification with the ids by which the runtime finds the data of its claims. The state that bound the pod to
-    /// this node has bound its claims too.
-    private func findingVolumes(_ spec: PodSpec) -> PodSpec {
-        guard !spec.volumeClaims.isEmpty, let claims = volumes?()?.claims else { return spec }
-        var spec = spec
-        for i in spec.volumes.indices {
-            guard case .claim(var use) = spec.volumes[i].source else { continue }
-            use.uid = claims[use.claim(ofPod: spec.name)] ?? 0
-            spec.volumes[i].source = .claim(use)
+    /// Whether a pod that the cluster no longer knows still runs here, with this pod's name or on one of its claims.
+    private func hasPredecessor(_ record: PodRecord) -> Bool {
+        let claims = Set(record.spec.volumeClaims.map(\.name))
+        guard !claims.isEmpty || record.mustBeSingle else { return false }
+        let assigned = Set((assignedRecords ?? []).map(PodAgent.key))
+        return runs.contains { key, run in
+            guard !run.isGone, !assigned.contains(key), let spec = runtime?.spec(key: key) else { return false }
+            return run.name == record.name || spec.volumeClaims.contains { claims.contains($0.name) }
         }
-        return spec
     }
 
     private func start(_ key: String, _ record: PodRecord, lease: MonotonicTime? = nil) {
@@ -283,6 +280,12 @@ final class PodAgent {
             run.isGone = true
             runs[key] = run
             return report(key)
+        }
+        if volumes.isAttaching(for: record.spec) {
+            return wait(record, "AttachingVolume", "its node re-attaches a volume, which needs feature level 2")
+        }
+        if hasPredecessor(record) {
+            return wait(record, "PreviousPodRuns", "an earlier pod with its name or claim is still terminating")
         }
         let pinned: PodSpec
         switch images.prepare(record.spec, key: key) {
@@ -343,7 +346,7 @@ final class PodAgent {
     private func prepare(
         _ record: PodRecord, _ pinned: PodSpec, _ holders: inout [String: UInt64]
     ) throws(CoterieError) -> PodSpec {
-        var spec = findingVolumes(pinned)
+        var spec = volumes.resolving(pinned)
         if !spec.claims.isEmpty {
             let first = spec.initContainers.count
             for i in spec.initContainers.indices { number(&spec.initContainers[i], i, record, &holders) }
@@ -551,6 +554,7 @@ final class PodAgent {
     /// soon as nothing of it is left here. With `keepingPods` they go on, for the next agent of this data directory.
     func shutdown(keepingPods: Bool, then: @escaping () -> Void) {
         stopping = true
+        volumes.stop()
         images.stop()
         let areKept = keepingPods && options.outlivesAgent
         doors.stop(keepingPods: areKept)

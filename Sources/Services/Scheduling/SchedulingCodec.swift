@@ -189,6 +189,9 @@ extension SchedulingCommand {
         case .deleteService(let name):
             writer.u8(26)
             writer.string(name)
+        case .reportVolumes(let report):
+            writer.u8(27)
+            report.encode(into: &writer)
         }
     }
 
@@ -245,6 +248,7 @@ extension SchedulingCommand {
         case 24: self = .removeImage(try reader.string(max: 1_024))
         case 25: self = .applyService(try ServiceSpec(decoding: &reader), seconds: try reader.varint())
         case 26: self = .deleteService(try reader.string(max: Limits.nameBytes))
+        case 27: self = .reportVolumes(try VolumeReport(decoding: &reader))
         default: throw .invalid(at: at, what: "scheduling command")
         }
     }
@@ -381,16 +385,19 @@ extension SchedulingMachine {
     private static let versionWithConfigs: UInt8 = 5
     /// Written only if there are images or Services, which follow the ConfigMaps.
     private static let versionWithServices: UInt8 = 6
+    /// Written only if nodes still have data of deleted claims, which follow the Services.
+    private static let versionWithDeletions: UInt8 = 7
 
     public func encode(into writer: inout ByteWriter) {
         // Earlier builds can read the snapshot too, as long as nothing is in it that they do not know.
-        let version =
+        var version =
             !imageTable.isEmpty || !serviceTable.isEmpty
             ? SchedulingMachine.versionWithServices
             : !configTable.isEmpty
                 ? SchedulingMachine.versionWithConfigs
                 : !volumeClaims.table.isEmpty
                     ? SchedulingMachine.versionWithClaims : workloadTable.isEmpty ? 2 : SchedulingMachine.version
+        if !volumeClaims.deleted.isEmpty { version = SchedulingMachine.versionWithDeletions }
         writer.u8(version)
         writer.varint(lastUID)
         let pods = pods
@@ -413,13 +420,14 @@ extension SchedulingMachine {
         guard version >= SchedulingMachine.versionWithServices else { return }
         encodeImages(into: &writer)
         encodeServices(into: &writer)
+        if version >= SchedulingMachine.versionWithDeletions { volumeClaims.encodeDeleted(into: &writer) }
     }
 
     public init(decoding reader: inout ByteReader) throws(WireError) {
         self.init()
         let start = reader.position
         let version = try reader.u8()
-        guard (1...SchedulingMachine.versionWithServices).contains(version) else {
+        guard (1...SchedulingMachine.versionWithDeletions).contains(version) else {
             throw .invalid(at: start, what: "version of scheduling")
         }
         lastUID = try reader.varint()
@@ -468,5 +476,6 @@ extension SchedulingMachine {
         guard version >= SchedulingMachine.versionWithServices else { return }
         try decodeImages(from: &reader)
         try decodeServices(from: &reader)
+        if version >= SchedulingMachine.versionWithDeletions { try volumeClaims.decodeDeleted(from: &reader) }
     }
 }

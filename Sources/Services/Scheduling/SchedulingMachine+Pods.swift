@@ -197,6 +197,19 @@ extension SchedulingMachine {
         }
     }
 
+    /// Takes a pod from a node that no longer has its claim.
+    mutating func detach(_ record: PodRecord) {
+        if record.deleting {
+            remove(record.name)
+        } else if record.owner == nil, record.spec.restartPolicy == .never,
+            record.status.phase == .running || record.mayStillRun
+        {
+            fail(record.name, reason: "NodeLost", message: "its node died or was removed")
+        } else {
+            unbind(record.name)
+        }
+    }
+
     /// Makes the pod pending again, so that the scheduler places it anew.
     mutating func unbind(_ name: String) {
         change(name) {

@@ -2,24 +2,9 @@
 import Model
 import Wire
 
-/// The claims whose data are on one node, in the state that the node has applied.
-public struct NodeVolumes: Hashable, Sendable {
-    /// The ids of the claims, by name.
-    public var claims: [String: UInt64]
-    /// The highest id that was given to any object so far. Whether a claim with a higher id exists is not known yet.
-    public var newest: UInt64
-}
-
 extension SchedulingMachine {
-    /// The claims whose data are on a node.
-    public func volumes(on node: NodeID) -> NodeVolumes {
-        let claims = volumeClaims.table.values.filter { $0.node == node }
-        return NodeVolumes(
-            claims: Dictionary(claims.map { ($0.name, $0.uid) }, uniquingKeysWith: { $1 }), newest: lastUID)
-    }
-
     /// Creates a claim, or changes the size that is noted for it.
-    mutating func applyClaim(_ spec: VolumeClaimSpec, seconds: UInt64, index: UInt64) -> SchedulingResult {
+    mutating func applyClaim(_ spec: VolumeClaimSpec, seconds: UInt64, index: UInt64, level: Int) -> SchedulingResult {
         guard (1...Limits.nameBytes).contains(spec.name.utf8.count) else {
             return .refused(
                 .badInput, "the name of a PersistentVolumeClaim has 1 to \(Limits.nameBytes) bytes", hint: nil)
@@ -36,7 +21,7 @@ extension SchedulingMachine {
             return .created([claim.uid])
         }
         guard present.spec != spec else { return .unchanged }
-        guard present.spec.terms.access == spec.terms.access else {
+        guard present.spec.terms.access == spec.terms.access || level >= 2 && present.spec.terms == .unknown else {
             return .refused(
                 .conflict,
                 "the PersistentVolumeClaim \(spec.name) is \(present.spec.terms.access.rawValue), and that can not be changed",
@@ -48,15 +33,48 @@ extension SchedulingMachine {
     }
 
     /// Deletes a claim that no pod on a node uses. The node then removes the data.
-    mutating func deleteClaim(_ name: String) -> SchedulingResult {
+    mutating func deleteClaim(_ name: String, level: Int) -> SchedulingResult {
         guard let claim = volumeClaims[name] else { return .notFound("PersistentVolumeClaim \(name)") }
-        if let pod = claim.node.flatMap({ users(ofClaim: name, on: $0).first }) {
+        let users = claim.node.map { self.users(ofClaim: name, on: $0) } ?? []
+        // Pods wait for a node that is down until their claim is given up.
+        if let pod = users.first(where: { level < 2 || !$0.isDoubted }) {
             let message = "the pod \(pod.name) uses the PersistentVolumeClaim \(name)"
             guard !pod.deleting else { return .refused(.busy, message, hint: "try again when the pod has ended") }
             let command = pod.owner == nil ? "first: coterie delete pod \(pod.name)" : "by deleting what it belongs to"
             return .refused(.conflict, message, hint: "end the pod \(command)")
         }
+        for pod in users { detach(pod) }
+        if let node = claim.node {
+            let list = level >= 2 ? \VolumeClaims.deleted : \.deletedBelowLevel2
+            if volumeClaims[keyPath: list].count == SchedulingLimits.volumeClaims {
+                volumeClaims[keyPath: list].removeFirst()
+            }
+            volumeClaims[keyPath: list].append(DeletedClaim(volume: claim.volume, node: node))
+        }
         volumeClaims[name] = nil
+        haveWorkloadsChanged = true
+        return .done
+    }
+
+    /// Binds claims to the node that has found their data, and forgets deleted claims whose data is gone.
+    mutating func take(_ report: VolumeReport) -> SchedulingResult {
+        let removed = Set(report.removed)
+        volumeClaims.deleted.removeAll { $0.node == report.node && removed.contains($0.volume) }
+        let deleted = Set(volumeClaims.deleted.map(\.volume))
+        for found in report.found
+        where found.volume.isValid && !deleted.contains(found.volume) && !isRetired(report.node) {
+            let (name, present) = (found.volume.claim, volumeClaims[found.volume.claim])
+            guard present?.node == found.boundTo,
+                present != nil || volumeClaims.table.count < SchedulingLimits.volumeClaims
+            else { continue }
+            if let old = found.boundTo, old != report.node {
+                for pod in users(ofClaim: name, on: old) { detach(pod) }
+            }
+            lastUID = max(lastUID, found.volume.uid)
+            volumeClaims[name] = VolumeClaimRecord(
+                spec: present?.spec ?? VolumeClaimSpec(name: name, terms: .unknown), uid: found.volume.uid,
+                seconds: present?.seconds ?? 0, node: report.node)
+        }
         haveWorkloadsChanged = true
         return .done
     }
@@ -113,4 +131,9 @@ extension SchedulingMachine {
         ]
         return claim.spec.document(metadata: metadata, with: [.init("status", status)])
     }
+}
+
+extension VolumeClaimTerms {
+    /// The terms of a claim that was recreated for data on a node's disk, until the claim is applied again.
+    fileprivate static let unknown = VolumeClaimTerms(bytes: 0)
 }

@@ -126,8 +126,10 @@ public struct SchedulingMachine: Sendable {
     // MARK: - Commands
 
     /// Applies one command. `index` is the command's position in the log and `now` the log time in milliseconds.
-    /// Neither ever decreases.
-    public mutating func apply(_ command: SchedulingCommand, index: UInt64, now: UInt64) -> SchedulingResult {
+    /// `level` is the feature level of the cluster, which selects the rules. None of them ever decreases.
+    public mutating func apply(_ command: SchedulingCommand, index: UInt64, now: UInt64, level: Int = .max)
+        -> SchedulingResult
+    {
         switch command {
         case .createPods(let specs, let owner): return create(specs, owner, isApply: false, index: index, now: now)
         case .applyPods(let specs, let owner): return create(specs, owner, isApply: true, index: index, now: now)
@@ -182,8 +184,9 @@ public struct SchedulingMachine: Sendable {
         case .drain(let node): return drain(node)
         case .retire(let node, let forget): return retire(node, forget: forget)
         case .workload(let command): return apply(command, index: index, now: now)
-        case .applyClaim(let spec, let seconds): return applyClaim(spec, seconds: seconds, index: index)
-        case .deleteClaim(let name): return deleteClaim(name)
+        case .applyClaim(let spec, let seconds): return applyClaim(spec, seconds: seconds, index: index, level: level)
+        case .deleteClaim(let name): return deleteClaim(name, level: level)
+        case .reportVolumes(let report): return take(report)
         case .applyConfig(let object, let seconds): return applyConfig(object, seconds: seconds, index: index, now: now)
         case .deleteConfig(let reference): return deleteConfig(reference)
         case .nameImage(let image): return nameImage(image)

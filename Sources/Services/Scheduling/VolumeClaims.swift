@@ -24,11 +24,22 @@ public struct VolumeClaimRecord: Hashable, Sendable {
     public var node: NodeID?
 
     public var name: String { spec.name }
+    var volume: VolumeID { VolumeID(claim: name, uid: uid) }
+}
+
+/// The order to a node to remove the data of a deleted claim.
+struct DeletedClaim: Hashable, Sendable {
+    var volume: VolumeID
+    var node: NodeID
 }
 
 /// All claims. ``Placement`` and the replicated state decide by the same rules.
 public struct VolumeClaims: Sendable {
     private(set) var table: [String: VolumeClaimRecord] = [:]
+    /// Deleted claims whose nodes have not confirmed the removal of the data yet, oldest first.
+    var deleted: [DeletedClaim] = []
+    /// The same below feature level 2, where snapshots cannot hold them. Not part of the replicated state.
+    var deletedBelowLevel2: [DeletedClaim] = []
 
     public init() {}
 
@@ -100,6 +111,20 @@ extension VolumeClaims {
             writer.varint(claim.uid)
             writer.varint(claim.seconds)
             writer.optional(claim.node) { $0.nodeID($1) }
+        }
+    }
+
+    func encodeDeleted(into writer: inout ByteWriter) {
+        writer.count(deleted.count)
+        for claim in deleted {
+            claim.volume.encode(into: &writer)
+            writer.nodeID(claim.node)
+        }
+    }
+
+    mutating func decodeDeleted(from reader: inout ByteReader) throws(WireError) {
+        for _ in 0..<(try reader.count(max: SchedulingLimits.volumeClaims, itemBytes: 18)) {
+            deleted.append(DeletedClaim(volume: try VolumeID(decoding: &reader), node: try reader.nodeID()))
         }
     }
 

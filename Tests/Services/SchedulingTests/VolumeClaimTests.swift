@@ -136,7 +136,7 @@ import Wire
         world.apply(.createPods([spec("b", uses: VolumeClaimUse(name: "data"))], owner: nil))
         world.bind("b", to: 1)
         let after = world.machine.volumes(on: Fixture.node(1))
-        #expect(after.claims["data"] != before.claims["data"] && after.newest > before.newest)
+        #expect(after.claims["data"] != before.claims["data"])
     }
 
     @Test func readWriteOncePodServesOnePodAtATime() {

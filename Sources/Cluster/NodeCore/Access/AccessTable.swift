@@ -273,7 +273,8 @@ public enum AccessTable {
         case .workload(.apply(let seed)): .claims([.pods] + seed.template.claims)
         case .workload(.scale), .workload(.undo), .workload(.revert), .workload(.restart): .claims([.pods])
         // Nodes say these about themselves, and leaders about nodes and workloads.
-        case .bind, .explain, .report, .nodeGone, .nodeDown, .retire, .workload(.take), .workload(.adjust),
+        case .bind, .explain, .report, .reportVolumes, .nodeGone, .nodeDown, .retire, .workload(.take),
+            .workload(.adjust),
             .workload(.start):
             .claims([.admin])
         }

@@ -1,0 +1,52 @@
+// Compares the volumes on a node's disk with the claims of the cluster. After a recovery, a restore or a reset, the disk may know
+// more than the cluster. So a volume is removed only on the record that its claim was deleted, never because it is unknown.
+import Model
+
+/// What one node has to do about its volumes.
+public struct NodeVolumes: Hashable, Sendable {
+    /// The ids of the claims that are bound to the node, by name.
+    public var claims: [String: UInt64]
+    /// Volumes to remove.
+    public var deleted: [VolumeID] = []
+    /// Volumes that stay unused, because their claims have other data.
+    public var unattached: [VolumeID] = []
+    public var report: VolumeReport
+}
+
+extension SchedulingMachine {
+    /// - Parameters:
+    ///   - stored: the volumes on the node's disk.
+    ///   - hasLeft: whether another node is gone for good. If it may return, a volume here is only a copy of its data.
+    public func volumes(on node: NodeID, stored: [VolumeID] = [], hasLeft: (NodeID) -> Bool = { _ in false })
+        -> NodeVolumes
+    {
+        var result = NodeVolumes(
+            claims: volumeClaims.table.compactMapValues { $0.node == node ? $0.uid : nil },
+            report: VolumeReport(node: node))
+        let present = Set(stored)
+        let deleted = Set(
+            (volumeClaims.deleted + volumeClaims.deletedBelowLevel2.filter { $0.node == node }).map(\.volume))
+        let removed = volumeClaims.deleted.filter { $0.node == node && !present.contains($0.volume) }
+        result.report.removed = removed.prefix(VolumeReport.limit).map(\.volume)
+
+        func belongs(_ volume: VolumeID, to claim: VolumeClaimRecord?) -> Bool {
+            guard let claim, let home = claim.node else { return true }
+            guard home == node || hasLeft(home) else { return false }
+            // The claim may have been deleted and made again after the snapshot from which the cluster was restored.
+            return volume.uid == claim.uid || volume.uid > claim.uid && !present.contains(claim.volume)
+        }
+        var chosen: Set<String> = []
+        for volume in stored.sorted(by: { ($0.uid, $0.claim) > ($1.uid, $1.claim) })
+        where volume.isValid && result.claims[volume.claim] != volume.uid {
+            let claim = volumeClaims[volume.claim]
+            if deleted.contains(volume) {
+                result.deleted.append(volume)
+            } else if !belongs(volume, to: claim) || !chosen.insert(volume.claim).inserted {
+                result.unattached.append(volume)
+            } else if result.report.found.count < VolumeReport.limit {
+                result.report.found.append(VolumeReport.Found(volume: volume, boundTo: claim?.node))
+            }
+        }
+        return result
+    }
+}
