@@ -163,7 +163,7 @@ extension Integration {
                     let status = try await node.process.ended(within: 20)
                     let said = node.process.errors
                     #expect(status == .exited(5), "\(node.name): \(status) \(said.suffix(500))")
-                    #expect(said.contains("epoch 1") && said.contains("empty data directory"), "\(said.suffix(500))")
+                    #expect(said.contains("epoch 1") && said.contains("coterie reset"), "\(said.suffix(500))")
                     node.forget()
                 }
                 #expect(try await cluster.status(survivor)["voters"]?.arrayValue?.count == 1)

@@ -41,7 +41,7 @@ public struct HistoryFence: Hashable, Sendable {
             .noLeader,
             "this node is fenced: entry \(entry) was committed here, but the cluster that \(leader) leads has another in its place",
             hint:
-                "stop it, then give it an empty data directory to take the cluster's data, or make a new cluster of its own with: "
+                "stop it, then run coterie reset to take the cluster's data, or make a new cluster of its own with: "
                 + "coterie recover --force-new-cluster --data \(dataDirectory)")
     }
 }

@@ -5,6 +5,10 @@ import Membership
 import Model
 
 extension NodeCore {
+    /// The remedy for a node whose state is of no use to its cluster.
+    public static let resetHint =
+        "to join as a new node, stop it and run: coterie reset --force --data DIR, which keeps its volumes"
+
     /// Whether messages of that history are for this node. A node without a cluster joins the history, but only after
     /// the history is on disk: entries stored later must never be mistaken for part of another history.
     mutating func belongs(to other: Lineage) -> Bool {
@@ -28,7 +32,7 @@ extension NodeCore {
                 .notAllowed,
                 "the cluster \(options.cluster) was recovered or restored without this node: \(member.name) is at epoch "
                     + "\(other.lineage.epoch), and the data here are of epoch \(lineage.epoch)",
-                hint: "to join as a new node, start it with an empty data directory"))
+                hint: NodeCore.resetHint))
     }
 
     mutating func joinThroughRaft() {
@@ -90,7 +94,7 @@ extension NodeCore {
         fence(
             CoterieError(
                 .notAllowed, "this node was removed from the cluster, as \(displayName(member)) says",
-                hint: "to join again as a new node, start it with an empty data directory"))
+                hint: NodeCore.resetHint))
     }
 
     /// How long a node without a leader waits for another one, before it believes that it is the double.

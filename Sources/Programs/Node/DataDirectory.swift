@@ -3,6 +3,7 @@ import CPlatform
 import EventLoop
 import Glibc
 import Model
+import NodeCore
 import Transport
 import Wire
 
@@ -43,6 +44,41 @@ public final class DataDirectory {
     public init(path: String) throws(CoterieError) {
         self.path = path
         try makeDirectory(path, mode: 0o700)
+        try NodeReset.refuseUnfinished(in: path)
+        lock = try DataDirectory.acquireLock(path)
+
+        for directory in ["journal", "pods", "keys", "images"] {
+            try makeDirectory(path + "/" + directory, mode: 0o700)
+        }
+
+        // Containers run under other uids and need access to their files. The directory itself stays closed to them;
+        // their parts are bind-mounted into the pods.
+        let identityPath = path + "/identity"
+        var counter: UInt64 = 0
+        if access(identityPath, F_OK) == 0 {
+            let bytes = try readFile(identityPath, limit: 4_096)
+            guard let (id, starts) = DataDirectory.decodeIdentity(bytes) else {
+                throw CoterieError(
+                    .failed, "\(identityPath) is damaged",
+                    hint: NodeCore.resetHint)
+            }
+            self.id = id
+            counter = starts
+            isNew = false
+        } else {
+            var system = SystemRandomNumberGenerator()
+            id = NodeID(using: &system)
+            isNew = true
+        }
+        counter += 1
+        startCounter = counter
+        try writeFileDurably(identityPath, DataDirectory.encodeIdentity(id, counter), mode: 0o600)
+    }
+
+    deinit { close(lock) }
+
+    /// Locks the directory until the returned descriptor is closed.
+    static func acquireLock(_ path: String) throws(CoterieError) -> Int32 {
         try DataDirectory.checkOwner(path)
         let lockPath = path + "/lock"
         let descriptor = open(lockPath, O_RDWR | O_CREAT | O_CLOEXEC, 0o600)
@@ -64,40 +100,11 @@ public final class DataDirectory {
                 .failed, "the data directory \(path) is in use by process \(holder.isEmpty ? "?" : holder)",
                 hint: "stop that agent, or choose another --data")
         }
-        lock = descriptor
         ftruncate(descriptor, 0)
         let pid = Array("\(getpid())".utf8)
         _ = pid.withUnsafeBytes { pwrite(descriptor, $0.baseAddress, $0.count, 0) }
-
-        for directory in ["journal", "pods", "keys", "images"] {
-            try makeDirectory(path + "/" + directory, mode: 0o700)
-        }
-
-        // Containers run under other uids and need access to their files. The directory itself stays closed to them;
-        // their parts are bind-mounted into the pods.
-        let identityPath = path + "/identity"
-        var counter: UInt64 = 0
-        if access(identityPath, F_OK) == 0 {
-            let bytes = try readFile(identityPath, limit: 4_096)
-            guard let (id, starts) = DataDirectory.decodeIdentity(bytes) else {
-                throw CoterieError(
-                    .failed, "\(identityPath) is damaged",
-                    hint: "move the data directory away: the node then joins as a new one")
-            }
-            self.id = id
-            counter = starts
-            isNew = false
-        } else {
-            var system = SystemRandomNumberGenerator()
-            id = NodeID(using: &system)
-            isNew = true
-        }
-        counter += 1
-        startCounter = counter
-        try writeFileDurably(identityPath, DataDirectory.encodeIdentity(id, counter), mode: 0o600)
+        return descriptor
     }
-
-    deinit { close(lock) }
 
     /// Waits until the process has ended, but no longer than a second.
     private static func awaitEnd(of process: Int32) {

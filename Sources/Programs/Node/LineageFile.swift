@@ -16,7 +16,7 @@ public enum LineageFile {
         let bytes = try readFile(path, limit: 4_096)
         guard let lineage = decode(bytes) else {
             throw CoterieError(
-                .failed, "\(path) is damaged", hint: "move the data directory away: the node then joins as a new one")
+                .failed, "\(path) is damaged", hint: NodeCore.resetHint)
         }
         return lineage
     }

@@ -122,7 +122,7 @@ public enum Refounding {
         return setAside
     }
 
-    private static func move(_ old: String, to new: String) throws(CoterieError) {
+    static func move(_ old: String, to new: String) throws(CoterieError) {
         guard rename(old, new) == 0 else {
             throw CoterieError(.failed, "cannot rename \(old) to \(new): \(errnoText())")
         }

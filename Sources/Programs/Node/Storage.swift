@@ -106,7 +106,7 @@ final class Storage {
             var promise: BootstrapPromise?
             if let bytes = try? readFile(promisePath, limit: 4_096) {
                 do { promise = try BootstrapPromise(decoding: bytes) } catch {
-                    throw CoterieError(.failed, "\(promisePath) is damaged", hint: "move the data directory away")
+                    throw CoterieError(.failed, "\(promisePath) is damaged", hint: NodeCore.resetHint)
                 }
             }
             let isVirgin =

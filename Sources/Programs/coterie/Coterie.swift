@@ -49,7 +49,7 @@ struct Coterie: ParsableCommand {
                 name: "Operations:",
                 subcommands: [
                     KeygenCommand.self, KeyGroup.self, CredentialGroup.self, JournalGroup.self, SnapshotGroup.self,
-                    RecoverCommand.self, UpgradeGroup.self, ImageGroup.self,
+                    RecoverCommand.self, ResetCommand.self, UpgradeGroup.self, ImageGroup.self,
                     DoctorCommand.self,
                     VersionCommand.self,
                 ]),

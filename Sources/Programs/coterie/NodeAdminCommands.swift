@@ -15,7 +15,7 @@ struct LeaveCommand: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "leave", abstract: "Take a node out of the cluster for good and stop it.",
         discussion:
-            "The node that is asked is the one that leaves: name it. It can only come back as a new node, with an empty data directory.\n\ncoterie leave --address unix:/var/lib/coterie/agent.sock"
+            "The node that is asked is the one that leaves: name it. It can only come back as a new node, after coterie reset.\n\ncoterie leave --address unix:/var/lib/coterie/agent.sock"
     )
 
     @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags

@@ -17,8 +17,8 @@ struct RecoverCommand: ParsableCommand {
         discussion: """
             For the case that a majority of the voters is lost for good. Offline: the agent must not run. The node becomes the only \
             voter of a new cluster with everything that its log holds; what only the lost nodes had is gone. Nodes of the old cluster \
-            are refused from then on, and stop when they hear of the new one: give them empty data directories, and they join as new \
-            ones. Choose the survivor with the highest last index (coterie journal verify). All leases are free, and fencing tokens go \
+            are refused from then on, and stop when they hear of the new one: run coterie reset on them, and they join as new \
+            nodes with their volumes. Choose the survivor with the highest last index (coterie journal verify). All leases are free, and fencing tokens go \
             on above any that the old cluster can have given. The old journal is kept beside the new one.
 
             coterie recover --force-new-cluster --data /var/lib/coterie
@@ -85,8 +85,8 @@ struct RecoverCommand: ParsableCommand {
         for damage in found.damage { text += "lost by damage: \(damage)\n" }
         text += "lost: whatever the other nodes had acknowledged without this one, after entry \(last.index)\n"
         text +=
-            "this node is the only voter of a new cluster, epoch \(lineage.epoch); the old nodes are refused and need "
-        text += "empty data directories\n"
+            "this node is the only voter of a new cluster, epoch \(lineage.epoch); the old nodes are refused "
+        text += "until they are reset (coterie reset --force --data DIR, which keeps their volumes)\n"
         for place in setAside { text += "what was there before: \(place)\n" }
         return text + "start it with: coterie agent --data \(path)\n"
     }

@@ -213,8 +213,8 @@ struct SnapshotRestore: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "restore", abstract: "Make the first node of a new cluster from a saved file.",
         discussion: """
-            Offline. The data directory must be empty, or --force sets what it holds aside. The node that is started on it is the \
-            only voter of a new cluster with the state of the file; further nodes join it with empty data directories. Nodes of the \
+            Offline. The data directory must be empty, or --force sets its journal aside; volumes stay. The node that is started on it is the \
+            only voter of a new cluster with the state of the file; other nodes join it after coterie reset, which keeps their volumes. Nodes of the \
             old cluster with the same name and key are refused, and stop when they hear of the new one. All leases are free, and \
             fencing tokens go on above any that the old cluster can have given.
 
@@ -253,7 +253,7 @@ struct SnapshotRestore: ParsableCommand {
         guard held.isEmpty || force else {
             throw CoterieError(
                 .conflict, "\(path) holds a node's data already",
-                hint: "choose an empty directory, or set it aside with --force")
+                hint: "set it aside with --force, which keeps the volumes, or choose an empty directory")
         }
         let directory = try DataDirectory(path: path)
         let contents = Refounding.Contents(

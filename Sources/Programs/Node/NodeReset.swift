@@ -1,0 +1,52 @@
+// Makes a data directory that of a new node, without touching what belongs to its pods. The node's state moves into `resetting/`,
+// which is then renamed. An agent refuses to start while `resetting/` exists, because it could vote with half of its state.
+import EventLoop
+import Glibc
+import Model
+import Transport
+
+public enum NodeReset {
+    /// The node's identity, and all that it knows or has promised under it.
+    private static let parts = [
+        "journal", "snapshots", "journal-made", "promise", "fence", "lineage", "refounding", "identity",
+    ]
+
+    private static func staging(_ directory: String) -> String { directory + "/resetting" }
+
+    static func refuseUnfinished(in directory: String) throws(CoterieError) {
+        guard access(staging(directory), F_OK) == 0 else { return }
+        throw CoterieError(
+            .failed, "a reset of \(directory) was interrupted",
+            hint: "finish it with: coterie reset --force --data \(directory)")
+    }
+
+    /// Returns the directory that holds the previous state. Can be repeated after a crash.
+    public static func run(in directory: String) throws(CoterieError) -> String {
+        guard ["identity", "journal", "resetting"].contains(where: { access(directory + "/" + $0, F_OK) == 0 }) else {
+            throw CoterieError(
+                .notFound, "there is no node to reset in \(directory)", hint: "name the data directory with --data")
+        }
+        let lock = try DataDirectory.acquireLock(directory)
+        defer { close(lock) }
+        let staging = staging(directory)
+        try makeDirectory(staging, mode: 0o700)
+        try sync(directory)
+        for part in parts where access(directory + "/" + part, F_OK) == 0 {
+            try Refounding.move(directory + "/" + part, to: staging + "/" + part)
+        }
+        try sync(staging)
+        try sync(directory)
+        var number = 1
+        while access("\(directory)/before-reset-\(number)", F_OK) == 0 { number += 1 }
+        let previous = "\(directory)/before-reset-\(number)"
+        try Refounding.move(staging, to: previous)
+        try sync(directory)
+        return previous
+    }
+
+    private static func sync(_ directory: String) throws(CoterieError) {
+        do { try PosixDisk(path: directory, create: false).syncDirectory() } catch {
+            throw CoterieError(.failed, "cannot sync \(directory): \(error)")
+        }
+    }
+}
