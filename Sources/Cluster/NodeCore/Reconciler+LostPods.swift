@@ -79,11 +79,13 @@ extension Reconciler {
                 let marked = doubtedSince[pod.uid] ?? view.now
                 doubted[pod.uid] = marked
                 guard view.now - min(marked, lastChance(of: id, now: view.now)) >= patience else { continue }
+                returned += release(pod, view)
+                // It has no lease and may run on. Below level 2 it must be unbound, or its claim could not be deleted.
+                if pod.isPinned, view.levelToJoin >= 2, !view.scheduling.isRetired(id) { continue }
                 reports.append(
                     PodReport(
                         name: pod.name, uid: pod.uid, generation: pod.generation, node: id, status: pod.status,
                         gone: true))
-                returned += release(pod, view)
             }
         }
         doubtedSince = doubted

@@ -150,6 +150,8 @@ final class PodAgent {
                 run.holders[container.name] = record.holder(ofContainer: index)
             }
             runs[key] = run
+            // Earlier releases gave these pods a lease too.
+            if record.isPinned { runtime?.setLease(key: key, until: nil) }
             // Containers may have ended while no agent was there to tell it.
             let ended = status.containers.filter { $0.state != .running }.compactMap { run.holders[$0.name] }
             if !ended.isEmpty { onContainersEnded?(ended, false) }

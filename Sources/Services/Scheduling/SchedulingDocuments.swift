@@ -75,6 +75,13 @@ extension SchedulingMachine {
     // MARK: - Status
 
     private static func statusDocument(_ record: PodRecord, place: (name: String, hostIP: String)?) -> JSONValue {
+        var record = record
+        if record.isDoubted, let claim = record.spec.volumeClaims.first?.name {
+            let node = place.map { "node \($0.name)" } ?? "a node that is gone"
+            record.status.message =
+                "the data of the PersistentVolumeClaim \(claim) are on \(node), and the pod waits for it "
+                + "(if its disk is lost for good: coterie delete pvc \(claim))"
+        }
         let status = record.status
         var members: [JSONValue.Member] = [.init("phase", .string(status.phase.rawValue))]
         if let place {

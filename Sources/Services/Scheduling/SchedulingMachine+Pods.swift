@@ -164,8 +164,8 @@ extension SchedulingMachine {
     }
 
     /// Handles a pod whose node is down or removed. `mayReturn` means that the node may come back and run its pods
-    /// again.
-    mutating func lose(_ record: PodRecord, mayReturn: Bool) {
+    /// again. With `isPinned`, a pod that has an owner waits for the node too.
+    mutating func lose(_ record: PodRecord, mayReturn: Bool, isPinned: Bool = false) {
         if record.mustBeSingle, !record.status.phase.isTerminal {
             return change(record.name) {
                 $0.status = PodStatus(
@@ -183,9 +183,11 @@ extension SchedulingMachine {
                 $0.leaving = false
                 $0.generation += 1
             }
-        } else if record.owner != nil || record.moving {
+        } else if record.owner != nil && !isPinned || record.moving {
             unbind(record.name)
-        } else if mayReturn, record.spec.restartPolicy != .never || record.status.phase == .pending {
+        } else if mayReturn,
+            record.owner != nil || record.spec.restartPolicy != .never || record.status.phase == .pending
+        {
             change(record.name) {
                 $0.status = PodStatus(
                     reason: PodRecord.nodeDown,

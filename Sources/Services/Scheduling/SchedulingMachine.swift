@@ -161,7 +161,7 @@ public struct SchedulingMachine: Sendable {
             for record in pods(on: node) { lose(record, mayReturn: false) }
             return .done
         case .nodeDown(let node):
-            for record in pods(on: node) { lose(record, mayReturn: true) }
+            for record in pods(on: node) { lose(record, mayReturn: true, isPinned: level >= 2 && record.isPinned) }
             return .done
         case .createGather(let seed, let pods): return createGather(seed, pods, index: index, now: now)
         case .updateGather(let id, let progress): return updateGather(id, .running, progress, now: now)

@@ -5,6 +5,9 @@
 // node is down. A node extends a lease only after a linearizable read that shows the pod bound to it and not marked. So a
 // lease ends at the latest one whole length after the mark was committed. Then the leader reports the pod gone, in place of
 // its node, and only then another node can get the pod.
+//
+// A pod with a claim cannot start elsewhere, so it needs no lease. It stays bound to a node that is down until the node returns or
+// is removed, or the claim is deleted.
 import Model
 
 /// The leases of the single pods of one node. Pure: the node's driver starts the reads, and keeps the leases.
@@ -46,14 +49,14 @@ public struct PodLeases: Sendable {
     }
 
     /// The read has ended. `pods` are those of the node in the state that the read has shown; nil if there was no answer.
-    /// Returns the end of the lease of each pod that may run.
-    public mutating func answered(_ pods: [PodRecord]?) -> [(pod: PodRecord, end: MonotonicTime)] {
+    /// Returns the end of the lease of each pod that may run; nil for a pod that needs no lease.
+    public mutating func answered(_ pods: [PodRecord]?) -> [(pod: PodRecord, end: MonotonicTime?)] {
         isAsking = false
         guard let pods else { return [] }
         haveShownPods = true
         let singles = pods.filter { $0.mustBeSingle && !$0.mayStillRun }
         held = Dictionary(singles.map { ($0.uid, $0.generation) }, uniquingKeysWith: { $1 })
-        return singles.map { ($0, askedAt + length) }
+        return singles.map { ($0, $0.isPinned ? nil : askedAt + length) }
     }
 }
 
@@ -70,6 +73,9 @@ extension PodRecord {
         if case .pattern(let kind, _) = owner { return PodRecord.singleKinds.contains(kind) }
         return false
     }
+
+    /// Whether claims keep the pod on the node that has their data.
+    public var isPinned: Bool { !spec.volumeClaims.isEmpty }
 
     /// True if the pod's node is down and may still run the pod, until the lease has ended.
     public var mayStillRun: Bool {

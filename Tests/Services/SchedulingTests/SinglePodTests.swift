@@ -64,7 +64,7 @@ import Testing
         var leases = PodLeases(length: .seconds(30))
         let start = MonotonicTime.zero + .seconds(100)
         func asks(after seconds: Int64) -> Bool { leases.ask(for: machine.pods, now: start + .seconds(seconds)) }
-        func answer(_ pods: [PodRecord]?) -> [MonotonicTime] { leases.answered(pods).map(\.end) }
+        func answer(_ pods: [PodRecord]?) -> [MonotonicTime?] { leases.answered(pods).map(\.end) }
 
         #expect(asks(after: 0))
         #expect(!asks(after: 20), "one read at a time")
