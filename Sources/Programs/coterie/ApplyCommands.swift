@@ -84,7 +84,9 @@ struct ApplyCommand: ParsableCommand {
         case .service(let spec): return try await keep(object, .applyService(spec, seconds: seconds), client)
         case .workload(let kind, let name, let workload):
             let id = WorkloadID(kind: kind, name: name)
-            return try await keep(object, .workload(.apply(workload.seed(id, seconds: seconds))), client)
+            var seed = workload.seed(id, seconds: seconds)
+            try await seed.record(workload.variableSources, client)
+            return try await keep(object, .workload(.apply(seed)), client)
         case .scatterGather(let spec):
             let seed = GatherSeeds.seed(of: spec, id: spec.name)
             result = try await schedule(.createGather(seed, pods: specs), client)

@@ -22,7 +22,9 @@ struct ConfigRecord: Hashable, Sendable {
 
 extension SchedulingMachine {
     /// Creates a ConfigMap or Secret, or changes it together with the templates of the workloads that use it.
-    mutating func applyConfig(_ object: ConfigObject, seconds: UInt64, index: UInt64, now: UInt64) -> SchedulingResult {
+    mutating func applyConfig(_ object: ConfigObject, seconds: UInt64, index: UInt64, now: UInt64, level: Int)
+        -> SchedulingResult
+    {
         let reference = object.reference
         guard (1...Limits.nameBytes).contains(reference.name.utf8.count) else {
             return .refused(
@@ -32,7 +34,8 @@ extension SchedulingMachine {
             return .refused(.tooLarge, "\(reference) has more than \(ConfigObject.keyLimit) keys", hint: nil)
         }
         let present = configTable[reference]
-        guard present?.object != object else { return .unchanged }
+        // A rollback below level 2 may have left old values in a template, which applying the object again repairs.
+        guard present?.object != object || level >= 2 else { return .unchanged }
         guard present != nil || configTable.count < SchedulingLimits.configObjects else {
             return .refused(
                 .busy, "\(SchedulingLimits.configObjects) ConfigMaps and Secrets are the most there may be",
@@ -49,15 +52,18 @@ extension SchedulingMachine {
         }
         // A workload may refuse its new template. Then nothing changes.
         var changed = self
-        for workload in workloads where workload.job == nil {
-            let template = workload.seed.template.updated(from: object)
-            guard template != workload.seed.template else { continue }
-            if case .refused(let code, let message, let hint) = changed.change(
-                template, of: workload, index: index, now: now)
-            {
+        var isChanged = present?.object != object
+        for workload in workloads {
+            let result =
+                level >= 2
+                ? changed.follow(object, in: workload, index: index, now: now)
+                : changed.revise(workload, for: object, index: index, now: now)
+            if result == .done { isChanged = true }
+            if case .refused(let code, let message, let hint) = result {
                 return .refused(code, "\(workload.id.owner.text) uses \(reference): \(message)", hint: hint)
             }
         }
+        guard isChanged else { return .unchanged }
         self = changed
         if present == nil { record.uid = nextUID(index) }
         configTable[reference] = record
@@ -147,7 +153,7 @@ extension SchedulingMachine {
 extension PodSpec {
     /// The ConfigMaps and Secrets from which the pod has values.
     var configReferences: Set<ConfigReference> {
-        var references: Set<ConfigReference> = []
+        var references = Set(sourcesByContainer.values.flatMap(\.objects))
         for case .key(_, let object, _) in allContainers.flatMap({ $0.environment.map(\.value) }) {
             references.insert(object)
         }

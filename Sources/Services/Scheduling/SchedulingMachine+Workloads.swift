@@ -22,7 +22,7 @@ extension SchedulingMachine {
         return workloadTable[String(name[..<dash])].flatMap { $0.number(of: name) == nil ? nil : $0 }
     }
 
-    mutating func apply(_ command: WorkloadCommand, index: UInt64, now: UInt64) -> SchedulingResult {
+    mutating func apply(_ command: WorkloadCommand, index: UInt64, now: UInt64, level: Int) -> SchedulingResult {
         func change(
             _ id: WorkloadID, if isPossible: (WorkloadRules) -> Bool,
             _ edit: (inout WorkloadRecord) -> SchedulingResult?
@@ -35,7 +35,15 @@ extension SchedulingMachine {
             return keep(record, index: index, now: now)
         }
         switch command {
-        case .apply(let seed): return apply(seed, index: index, now: now)
+        case .apply(var seed):
+            // The template of a Job cannot be changed, but its values follow their objects.
+            if level >= 2, let present = workload(seed.id), present.job != nil,
+                refreshed(seed.template).withoutVariableSources
+                    == refreshed(present.seed.template).withoutVariableSources
+            {
+                seed.template = present.seed.template
+            }
+            return apply(seed, index: index, now: now)
         case .scale(let id, let replicas):
             return change(id, if: \.isScalable) { record in
                 if let scaling = record.seed.scaling {
@@ -49,9 +57,11 @@ extension SchedulingMachine {
             }
         case .undo(let id):
             return change(id, if: \.isRollable) { record in
+                if level >= 2 { dropEqualRevisions(of: &record) }
                 guard let template = record.earlier.last else {
                     return .notFound("earlier template of \(id.owner.text)")
                 }
+                if level >= 2 { return rollBack(&record, to: template) }
                 record.change(template: template)
                 return nil
             }
@@ -60,13 +70,14 @@ extension SchedulingMachine {
                 guard record.generation == generation, record.earlier.indices.contains(earlier) else {
                     return .refused(.conflict, "\(id.owner.text) was changed meanwhile", hint: "look at it again")
                 }
+                if level >= 2 { return rollBack(&record, to: record.earlier[earlier]) }
                 record.change(template: record.earlier[earlier])
                 return nil
             }
         case .restart(let id):
             return change(id, if: \.isRollable) { record in
                 record.restart = record.generation + 1
-                return nil
+                return level >= 2 ? setTemplate(refreshed(record.seed.template), of: &record) : nil
             }
         case .take(let step): return take(step, index: index, now: now)
         case .adjust(let id, let replicas, let step):
@@ -86,7 +97,10 @@ extension SchedulingMachine {
                 hint: "choose another name, or delete it first")
         }
         var record = present
-        if seed.template != present.seed.template { record.change(template: seed.template) }
+        if seed.template.withoutVariableSources != present.seed.template.withoutVariableSources {
+            record.change(template: seed.template)
+        }
+        record.earlier.removeAll { $0 == seed.template }
         record.seed = seed
         record.seed.seconds = present.seed.seconds
         record.seed.setsReplicas = present.seed.setsReplicas
@@ -119,10 +133,12 @@ extension SchedulingMachine {
         return keep(record, index: index, now: now)
     }
 
-    /// Changes the template of a workload, because an object has changed from which the template has values.
-    mutating func change(_ template: PodSpec, of workload: WorkloadRecord, index: UInt64, now: UInt64)
+    /// Below feature level 2: makes a revision with the values of an object that has changed.
+    mutating func revise(_ workload: WorkloadRecord, for object: ConfigObject, index: UInt64, now: UInt64)
         -> SchedulingResult
     {
+        let template = workload.seed.template.updated(from: object)
+        guard workload.job == nil, template != workload.seed.template else { return .unchanged }
         var record = workload
         record.change(template: template)
         if let why = record.seed.violation { return .refused(.tooLarge, why, hint: nil) }
@@ -130,7 +146,7 @@ extension SchedulingMachine {
     }
 
     /// Stores a new or changed workload, and creates the pods that it needs at once. Refuses the change if they would not fit.
-    private mutating func keep(
+    mutating func keep(
         _ record: WorkloadRecord, isByClient: Bool = true, index: UInt64, now: UInt64
     ) -> SchedulingResult {
         var record = record
@@ -240,7 +256,7 @@ extension WorkloadRecord {
 
 extension WorkloadSeed {
     /// The reason why the workload is invalid; nil if it is valid.
-    fileprivate var violation: String? {
+    var violation: String? {
         if id.name.isEmpty || id.kind.isEmpty { return "a workload has a kind and a name" }
         guard (0...SchedulingLimits.replicas).contains(replicas) else {
             return "\(id.owner.text) can have 0 to \(SchedulingLimits.replicas) pods"

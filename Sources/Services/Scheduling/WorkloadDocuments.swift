@@ -85,7 +85,7 @@ extension WorkloadRecord {
     }
 
     fileprivate func templateDocument(_ template: PodSpec) -> JSONValue {
-        var pod = template
+        var pod = template.withoutVariableSources
         pod.name = name
         return [
             "metadata": ["labels": JSONValue(pod.labels), "annotations": JSONValue(pod.annotations)],

@@ -152,7 +152,7 @@ public struct WorkloadRecord: Hashable, Sendable {
     }
 
     private func pod(named name: String) -> PodSpec {
-        var pod = seed.template
+        var pod = seed.template.withoutVariableSources
         pod.name = name
         if restart > 0 { pod.annotations[WorkloadRecord.restartAnnotation] = "\(restart)" }
         return pod

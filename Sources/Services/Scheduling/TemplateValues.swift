@@ -1,0 +1,99 @@
+// From feature level 2 on, the values of ConfigMaps and Secrets are not part of a workload's history: changing one makes no revision,
+// and an earlier template gets the present values when it comes back.
+import Model
+import Wire
+
+extension SchedulingMachine {
+    /// The template with the keys and values of one object.
+    private func refreshed(_ template: PodSpec, from object: ConfigObject) -> PodSpec {
+        var pod = template.updated(from: object)
+        let sources = template.sourcesByContainer
+        func refresh(_ container: inout ContainerSpec) {
+            guard let own = sources[container.name], own.objects.contains(object.reference) else { return }
+            container.environment = own.variables(container.environment, following: object) { configTable[$0]?.object }
+        }
+        for i in pod.containers.indices { refresh(&pod.containers[i]) }
+        for i in pod.initContainers.indices { refresh(&pod.initContainers[i]) }
+        return pod
+    }
+
+    /// The template with the present values of all objects that exist.
+    func refreshed(_ template: PodSpec) -> PodSpec {
+        template.configReferences.sorted { $0.description < $1.description }.compactMap { configTable[$0]?.object }
+            .reduce(template) { refreshed($0, from: $1) }
+    }
+
+    /// Gives a workload the values of an object that is being applied.
+    mutating func follow(_ object: ConfigObject, in workload: WorkloadRecord, index: UInt64, now: UInt64)
+        -> SchedulingResult
+    {
+        guard workload.seed.template.configReferences.contains(object.reference) else { return .unchanged }
+        var record = workload
+        if let refusal = setTemplate(refreshed(workload.seed.template, from: object), of: &record, pending: object) {
+            return refusal
+        }
+        guard record != workload else { return .unchanged }
+        return keep(record, isByClient: record.seed != workload.seed, index: index, now: now)
+    }
+
+    /// Replaces the template without making a revision. `pending` is an object that is not stored yet. Returns a refusal, or nil.
+    func setTemplate(_ template: PodSpec, of record: inout WorkloadRecord, pending: ConfigObject? = nil)
+        -> SchedulingResult?
+    {
+        record.seed.template = template
+        if let why = record.seed.violation { return .refused(.tooLarge, why, hint: nil) }
+        var reader = ByteReader(template.encoded)
+        guard (try? PodSpec(decoding: &reader)) != nil else {
+            return .refused(.tooLarge, "a value is too long for a variable", hint: "mount it as a file")
+        }
+        dropEqualRevisions(of: &record, pending: pending)
+        return nil
+    }
+
+    /// Drops the revisions that differ from the current template in values only.
+    func dropEqualRevisions(of record: inout WorkloadRecord, pending: ConfigObject? = nil) {
+        func comparable(_ template: PodSpec) -> PodSpec {
+            let pod = refreshed(template)
+            return (pending.map { refreshed(pod, from: $0) } ?? pod).withoutVariableSources
+        }
+        let current = comparable(record.seed.template)
+        record.earlier.removeAll { comparable($0) == current }
+    }
+
+    /// Returns to an earlier template, with the present values. Returns a refusal, or nil.
+    func rollBack(_ record: inout WorkloadRecord, to earlier: PodSpec) -> SchedulingResult? {
+        let template = refreshed(earlier)
+        let inUse = Set(record.seed.template.secretValues)
+        for value in template.secretValues
+        where !inUse.contains(value) && configTable[value.secret]?.object.data[value.key] == nil {
+            return .refused(
+                .conflict,
+                "that revision of \(record.id.owner.text) needs the key \(value.key) of \(value.secret), which was deleted",
+                hint: "apply the Secret with that key first")
+        }
+        record.change(template: template)
+        return setTemplate(template, of: &record)
+    }
+}
+
+private struct SecretValue: Hashable {
+    var secret: ConfigReference
+    var key: String
+    var bytes: [UInt8]
+}
+
+extension PodSpec {
+    /// All values that the pod has from Secrets, in the same order on every node.
+    fileprivate var secretValues: [SecretValue] {
+        var values: [SecretValue] = []
+        for case .key(let key, let object, let value) in allContainers.flatMap(\.environment).map(\.value) {
+            values.append(SecretValue(secret: object, key: key, bytes: Array(value.utf8)))
+        }
+        for case .files(let files, let origin?) in volumes.flatMap(\.source.parts) {
+            for (path, bytes) in files.sorted(by: { $0.key < $1.key }) {
+                values.append(SecretValue(secret: origin.object, key: origin.items[path] ?? path, bytes: bytes))
+            }
+        }
+        return values.filter { $0.secret.kind == .secret }
+    }
+}

@@ -1,0 +1,94 @@
+// A template holds its variables resolved. For `envFrom` and optional keys it also records where they come from, so that they can
+// follow keys that are added or removed. The record is an annotation, which goes with each revision but not into pods:
+//
+//   {CONTAINER: {"envFrom": [{"secret"|"configMap": NAME, "prefix"}], "env": [{"name", ("secret"|"configMap": NAME, "key")?}]}}
+//
+// `env` lists all declared variables in order, the optional ones with their source.
+import Model
+import Wire
+
+extension PodSpec {
+    private static let sourcesAnnotation = "coterie.internal/variable-sources"
+
+    /// The record of a template. Needs feature level 2.
+    public var variableSources: String? {
+        get { annotations[PodSpec.sourcesAnnotation] }
+        set { annotations[PodSpec.sourcesAnnotation] = newValue }
+    }
+
+    var withoutVariableSources: PodSpec {
+        var pod = self
+        pod.variableSources = nil
+        return pod
+    }
+
+    var sourcesByContainer: [String: VariableSources] {
+        let members = variableSources.flatMap { try? JSONValue(parsing: $0) }?.objectValue ?? []
+        return Dictionary(members.map { ($0.key, VariableSources($0.value)) }, uniquingKeysWith: { $1 })
+    }
+}
+
+/// The sources of one container's variables.
+struct VariableSources {
+    private var imports: [(object: ConfigReference, prefix: String)] = []
+    private var declared: [(name: String, object: ConfigReference?, key: String)] = []
+
+    fileprivate init(_ document: JSONValue) {
+        func object(_ item: JSONValue) -> ConfigReference? {
+            if let name = item["secret"]?.stringValue { return ConfigReference(.secret, name) }
+            return item["configMap"]?.stringValue.map { ConfigReference(.configMap, $0) }
+        }
+        for item in document["envFrom"]?.arrayValue ?? [] {
+            if let object = object(item) { imports.append((object, item["prefix"]?.stringValue ?? "")) }
+        }
+        for item in document["env"]?.arrayValue ?? [] {
+            declared.append((item["name"]?.stringValue ?? "", object(item), item["key"]?.stringValue ?? ""))
+        }
+    }
+
+    var objects: [ConfigReference] { imports.map(\.object) + declared.compactMap(\.object) }
+
+    /// The variables for the keys that `changed` has, in the order that applying the manifest again would give. Values of other
+    /// objects stay, because the template may be ahead of them. `stored` supplies those that a removed key had overridden.
+    func variables(
+        _ present: [EnvironmentVariable], following changed: ConfigObject, stored: (ConfigReference) -> ConfigObject?
+    ) -> [EnvironmentVariable] {
+        let values = Dictionary(present.map { ($0.name, $0.value) }, uniquingKeysWith: { $1 })
+        let names = Set(declared.map(\.name))
+        var imported: [String: EnvironmentVariable.Source] = [:]
+        for (reference, prefix) in imports {
+            guard reference != changed.reference else {
+                for key in changed.data.keys {
+                    imported[prefix + key] = changed.variable(key) ?? imported[prefix + key]
+                }
+                continue
+            }
+            for case (let name, .key(let key, let object, _)) in values where name.hasPrefix(prefix) {
+                if object == reference, name == prefix + key {
+                    imported[name] = values[name]
+                } else if object == changed.reference,
+                    let value = stored(reference)?.variable(String(name.dropFirst(prefix.count)))
+                {
+                    imported[name] = value
+                }
+            }
+        }
+        var result = imported.filter { !names.contains($0.key) }.sorted { $0.key < $1.key }.map {
+            EnvironmentVariable(name: $0.key, value: $0.value)
+        }
+        for (name, object, key) in declared {
+            guard let value = object == changed.reference ? changed.variable(key) : values[name] else { continue }
+            result.append(EnvironmentVariable(name: name, value: value))
+        }
+        // A pattern may have added variables of its own.
+        let added = present.filter { if case .key = $0.value { false } else { !names.contains($0.name) } }
+        return result.filter { variable in !added.contains { $0.name == variable.name } } + added
+    }
+}
+
+extension ConfigObject {
+    /// Nil if the key is missing or its value is not text.
+    func variable(_ key: String) -> EnvironmentVariable.Source? {
+        data[key].flatMap(SealedSecret.variable).map { .key(key, reference, value: $0) }
+    }
+}
