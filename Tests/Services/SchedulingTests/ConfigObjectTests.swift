@@ -89,6 +89,49 @@ import Wire
         #expect(Fixture.encoded(world.machine) == before)
     }
 
+    private func withPassword(_ value: String, image: String) -> WorkloadSeed {
+        var spec = Fixture.spec("", image: image)
+        spec.containers[0].environment = [EnvironmentVariable(name: "PW", value: .key("pw", password, value: value))]
+        return seed("web", spec)
+    }
+
+    /// The history is from level 1, where a changed Secret made a revision. Logs of that level must replay as they did.
+    @Test(arguments: [1, 2]) func aRollbackTakesThePresentSecretFromLevel2On(level: Int) {
+        var world = Fixture(level: 1)
+        let (first, second) = (withPassword("old", image: "v1"), withPassword("old", image: "v2"))
+        for seed in [first, second] { world.apply(.workload(.apply(seed))) }
+        let secret = SchedulingCommand.applyConfig(object(password, ["pw": "new"]), seconds: 0)
+        world.apply(secret)
+        world.level = level
+        world.apply(.workload(.undo(first.id)))
+        #expect(template(of: "web", in: world) == (level == 1 ? second : withPassword("new", image: "v1")).template)
+        world.level = 2
+        #expect(world.apply(secret) == (level == 1 ? .done : .unchanged))
+        world.machine.checkInvariants()
+    }
+
+    @Test func aRollbackToADeletedSecretIsRefused() {
+        var world = Fixture()
+        let first = withPassword("revoked", image: "v1")
+        world.apply(.workload(.apply(first)))
+        world.apply(.workload(.apply(seed("web", Fixture.spec("")))))
+        #expect(world.apply(.workload(.undo(first.id))).error?.code == .conflict)
+        #expect(world.apply(.workload(.revert(first.id, earlier: 0, generation: 2))).error?.code == .conflict)
+    }
+
+    @Test func aJobFollowsItsSecretAndCanBeAppliedAgain() {
+        var world = Fixture()
+        var job = withPassword("old", image: "v1")
+        job.rules = .job(JobRules())
+        world.apply(.workload(.apply(job)))
+        world.apply(.applyConfig(object(password, ["pw": "new"]), seconds: 0))
+        #expect(world.apply(.workload(.apply(job))) == .unchanged)
+        #expect(template(of: "web", in: world) == withPassword("new", image: "v1").template)
+        // No snapshot could hold this variable.
+        let long = object(password, ["pw": String(repeating: "x", count: PodLimits.textBytes + 1)])
+        #expect(world.apply(.applyConfig(long, seconds: 0)).error?.code == .tooLarge)
+    }
+
     @Test func deletingAnObjectChangesNoPod() {
         var world = Fixture()
         world.apply(.workload(.apply(seed("web", template(color: "green")))))

@@ -7,10 +7,11 @@ struct SchedulingFixture {
     var machine = SchedulingMachine()
     var index: UInt64 = 0
     var now: UInt64 = 0
+    var level = Int.max
 
     @discardableResult mutating func apply(_ command: SchedulingCommand) -> SchedulingResult {
         index += 1
-        return machine.apply(command, index: index, now: now)
+        return machine.apply(command, index: index, now: now, level: level)
     }
 
     static func spec(_ name: String, policy: RestartPolicy = .always, image: String = "localhost/host") -> PodSpec {
