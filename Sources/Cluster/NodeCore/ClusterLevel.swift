@@ -83,6 +83,11 @@ extension NodeCore {
             hint: "start it with the release that the other nodes run")
     }
 
+    /// The level that clients can use: the cluster's, or the one that it is about to take. Commands wait for that.
+    var usableLevel: Int {
+        state.isLevelHeld ? state.level : max(state.level, knownLevels().map(\.level).min() ?? options.highestLevel)
+    }
+
     /// For the status document.
     var levelDocument: JSONValue {
         [
