@@ -8,6 +8,8 @@ public indirect enum JSONValue: Hashable, Sendable {
     case bool(Bool)
     case int(Int64)
     case double(Double)
+    /// A number as it was written. Only ``init(parsingExactly:)`` produces this case.
+    case numeral(String)
     case string(String)
     case array([JSONValue])
     case object([Member])
@@ -42,6 +44,7 @@ public indirect enum JSONValue: Hashable, Sendable {
         switch self {
         case .int(let i): Double(i)
         case .double(let d): d
+        case .numeral(let text): Double(text)
         default: nil
         }
     }
@@ -92,6 +95,7 @@ extension JSONValue {
         case .double(let value):
             // JSON has no infinities and no NaN.
             out.append(contentsOf: (value.isFinite ? "\(value)" : "null").utf8)
+        case .numeral(let text): out.append(contentsOf: text.utf8)
         case .string(let value): JSONValue.quote(value, into: &out)
         case .array(let items):
             out.append(UInt8(ascii: "["))
@@ -154,12 +158,20 @@ extension JSONValue {
         self = try parser.document()
     }
 
+    /// Parses a document whose numbers must pass through unchanged, whatever their size and precision.
+    public init(parsingExactly bytes: some Collection<UInt8>) throws(JSONError) {
+        var parser = JSONParser(Array(bytes))
+        parser.keepsNumerals = true
+        self = try parser.document()
+    }
+
     public init(parsing text: String) throws(JSONError) { try self.init(parsing: Array(text.utf8)) }
 }
 
 private struct JSONParser {
     let bytes: [UInt8]
     var at = 0
+    var keepsNumerals = false
 
     init(_ bytes: [UInt8]) { self.bytes = bytes }
 
@@ -265,6 +277,7 @@ private struct JSONParser {
             try digits()
         }
         let text = String(decoding: bytes[start..<at], as: UTF8.self)
+        if keepsNumerals { return .numeral(text) }
         if whole, let int = Int64(text) { return .int(int) }
         guard let double = Double(text), double.isFinite else { throw fail("number out of range") }
         return .double(double)

@@ -34,7 +34,7 @@ enum BeanstalkReply {
         switch document {
         case .object(let members): for member in members { text += "\(member.key): \(scalar(member))\n" }
         case .array(let items): for item in items { text += "- \(item.stringValue ?? item.text())\n" }
-        case .null, .bool, .int, .double, .string: text += "\(document.text())\n"
+        case .null, .bool, .int, .double, .numeral, .string: text += "\(document.text())\n"
         }
         return text
     }
@@ -43,7 +43,7 @@ enum BeanstalkReply {
         switch member.value {
         case .string(let text): member.key == "version" ? "\"\(text)\"" : text
         case .double(let value): seconds(value)
-        case .null, .bool, .int, .array, .object: member.value.text()
+        case .null, .bool, .int, .numeral, .array, .object: member.value.text()
         }
     }
 
