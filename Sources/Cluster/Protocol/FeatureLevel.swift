@@ -34,6 +34,7 @@ extension StateCommand {
             pods.contains { $0.needsFeatureLevel || $0.hasLiteralValues } ? 1 : 0
         case .scheduling(.createGather(_, let pods)):
             pods.contains(where: \.needsFeatureLevel) ? 1 : 0
+        case .lease(.revoke): 2
         case .queue, .lease, .scheduling, .tick, .endSession: 0
         }
     }

@@ -4,7 +4,6 @@ import ArgumentParser
 import Client
 import SuppliedContainers
 import EventLoop
-import Leases
 import Model
 import Wire
 
@@ -63,9 +62,10 @@ private func electionText(_ election: JSONValue) -> String {
         return "\(election.cell("name"))  nobody holds it; last token \(election.cell("token"))\n"
     }
     let who = holder["name"]?.stringValue ?? holder["pod"]?.stringValue ?? holder.cell("id")
+    let note = holder["revoked"] == nil ? "" : "  revoked"
     let left = TimeSpan.milliseconds(election.int("expiresInMilliseconds"))
     return
-        "\(election.cell("name"))  \(who)  node \(holder.cell("node"))  token \(election.cell("token"))  for \(left) more\n"
+        "\(election.cell("name"))  \(who)  node \(holder.cell("node"))  token \(election.cell("token"))  for \(left) more\(note)\n"
 }
 
 struct ElectionShow: ParsableCommand {
@@ -110,45 +110,6 @@ struct ElectionObserve: ParsableCommand {
     }
 
     private final class LastSeen { var key: [JSONValue] = [] }
-}
-
-struct ElectionResign: ParsableCommand {
-    static let configuration = CommandConfiguration(
-        commandName: "resign", abstract: "Take an election from its holder.",
-        discussion:
-            "The holder notices when it next renews, within a third of its time to live.\n\ncoterie election resign billing"
-    )
-    @Argument(help: "The election.") var name: String
-    @Option(help: "Do nothing if the holder has another token than this one.") var token: UInt64?
-    @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
-
-    func run() throws {
-        let (name, given) = (name, token)
-        try Invocation.withClient { client in
-            let token: UInt64
-            if let given {
-                token = given
-            } else {
-                let election = try await client.query("elections/" + percentEncoded(name))
-                guard let holder = election["holder"], !holder.isNull else {
-                    throw CoterieError(.notFound, "nobody holds the election \(name)")
-                }
-                token = UInt64(clamping: election.int("token"))
-            }
-            let command = LeaseCommand.release(key: LeaseMachine.electionPrefix + name, token: token)
-            guard case .lease(let result) = try await client.command(.lease(command)) else {
-                throw CoterieError(.failed, "an answer of the wrong kind")
-            }
-            switch result {
-            case .lost where given != nil:
-                throw CoterieError(.conflict, "the token \(token) does not hold the election \(name)")
-            case .released, .lost: break
-            case .refused(let code, let message): throw CoterieError(code, message)
-            case .granted, .held, .renewed, .valid: throw CoterieError(.failed, "an answer of the wrong kind")
-            }
-            Invocation.show(["name": .string(name), "resigned": true]) { _ in "\(name) is free\n" }
-        }
-    }
 }
 
 struct ElectionList: ParsableCommand {

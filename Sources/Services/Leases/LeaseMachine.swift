@@ -7,6 +7,8 @@
 //      ▲                                             │  ▲──┘
 //      └─────────── release, or deadline over ───────┘
 //
+// A revoked lease accepts no renewal, but stays taken until one of the same two events: its holder may still be working.
+//
 // For example, with two candidates for one lock:
 //
 //     log entry   log time   command                      result
@@ -25,6 +27,8 @@ import Wire
 /// ends while its holder is unable to renew it.
 public struct LeaseMachine: Sendable {
     public static let version: UInt8 = 1
+    /// Adds a flag to each held lease. Written only while a lease is revoked, which needs feature level 2.
+    private static let versionWithRevocations: UInt8 = 2
     /// The prefix of keys that stand for elections: `election/NAME`.
     public static let electionPrefix = "election/"
 
@@ -35,6 +39,9 @@ public struct LeaseMachine: Sendable {
         var ttl: UInt64
         /// Log time at which the lease ends, if it is held.
         var deadline: UInt64
+        var isRevoked = false
+
+        func accepts(_ token: UInt64) -> Bool { holder != nil && !isRevoked && self.token == token }
     }
 
     private struct Deadline: Sendable, Comparable {
@@ -66,7 +73,7 @@ public struct LeaseMachine: Sendable {
         case .acquire(let key, let holder, let info, let ttl):
             return acquire(key, LeaseHolder(id: holder, info: info), ttl, index: index, now: now)
         case .renew(let key, let token):
-            guard var entry = entries[key], entry.holder != nil, entry.token == token else { return lost(key) }
+            guard var entry = entries[key], entry.accepts(token) else { return lost(key) }
             entry.deadline = max(entry.deadline, now.saturatingAdd(entry.ttl))
             entries[key] = entry
             return .renewed(expiresInMilliseconds: entry.deadline - now)
@@ -75,8 +82,13 @@ public struct LeaseMachine: Sendable {
             free(key)
             return .released
         case .check(let key, let token):
-            guard let entry = entries[key], entry.holder != nil, entry.token == token else { return lost(key) }
+            guard let entry = entries[key], entry.accepts(token) else { return lost(key) }
             return .valid(expiresInMilliseconds: entry.deadline - now)
+        case .revoke(let key, let token):
+            guard var entry = entries[key], entry.holder != nil, entry.token == token else { return lost(key) }
+            entry.isRevoked = true
+            entries[key] = entry
+            return .held(view(key, entry, now))
         }
     }
 
@@ -87,6 +99,7 @@ public struct LeaseMachine: Sendable {
     {
         if let why = LeaseMachine.violation(key, holder, ttl) { return .refused(.badInput, why) }
         if var entry = entries[key], let present = entry.holder {
+            if entry.isRevoked { return .held(view(key, entry, now)) }
             guard present.id == holder.id else { return .held(view(key, entry, now)) }
             // A renewal never shortens the lease, because the holder may already rely on the later deadline.
             entry.holder = holder
@@ -141,6 +154,7 @@ public struct LeaseMachine: Sendable {
     private mutating func free(_ key: String) {
         entries[key]?.holder = nil
         entries[key]?.deadline = 0
+        entries[key]?.isRevoked = false
         heldCount -= 1
         freed.insert(key)
         passed.insert(key)
@@ -184,6 +198,7 @@ public struct LeaseMachine: Sendable {
     package func checkInvariants() {
         let held = entries.filter { $0.value.holder != nil }
         precondition(heldCount == held.count)
+        precondition(entries.values.allSatisfy { $0.holder != nil || !$0.isRevoked }, "only a held lease is revoked")
         precondition(entries.values.allSatisfy { $0.token <= lastToken })
         precondition(Set(entries.values.map(\.token)).count == entries.count, "a token is given once")
         precondition(deadlines.isConsistent(in: ()), "order of the deadlines")
@@ -221,6 +236,12 @@ public struct LeaseMachine: Sendable {
     /// The current state of a lease. Nil if the key was never leased, or its last lease is forgotten.
     public func lease(_ key: String, now: UInt64) -> LeaseView? { entries[key].map { view(key, $0, now) } }
 
+    /// Whether an acquire by this holder would have to wait.
+    public func isTaken(_ key: String, for holder: String) -> Bool {
+        guard let entry = entries[key], let present = entry.holder else { return false }
+        return entry.isRevoked || present.id != holder
+    }
+
     /// The leases of this holder that have not ended, with their tokens.
     public func held(by holder: String) -> [(key: String, token: UInt64)] {
         entries.filter { $0.value.holder?.id == holder }.map { ($0.key, $0.value.token) }.sorted { $0.1 < $1.1 }
@@ -231,28 +252,30 @@ public struct LeaseMachine: Sendable {
 
     private func view(_ key: String, _ entry: Entry, _ now: UInt64) -> LeaseView {
         LeaseView(
-            key: key, holder: entry.holder, token: entry.token, ttlMilliseconds: entry.ttl,
+            key: key, holder: entry.isRevoked ? nil : entry.holder, token: entry.token, ttlMilliseconds: entry.ttl,
             expiresInMilliseconds: entry.deadline > now ? entry.deadline - now : 0)
     }
 
     /// The JSON document of a lease:
     /// `{"name","holder":{"id","pod","node"}|null,"token","ttlMilliseconds","expiresInMilliseconds"}`. The name of an
-    /// election is its key without the prefix. An unknown key has token 0.
+    /// election is its key without the prefix. An unknown key has token 0. The holder of a revoked lease has
+    /// `"revoked":true`.
     public func document(_ key: String, now: UInt64) -> JSONValue {
         let view =
             lease(key, now: now)
             ?? LeaseView(key: key, holder: nil, token: 0, ttlMilliseconds: 0, expiresInMilliseconds: 0)
         let isElection = key.hasPrefix(LeaseMachine.electionPrefix)
         var holder = JSONValue.null
-        if let present = view.holder {
+        if let present = entries[key]?.holder {
             var members: [JSONValue.Member] = [
                 .init("id", .string(present.id)), .init("pod", JSONValue(present.info["pod"])),
                 .init("node", JSONValue(present.info["node"])),
             ]
             for (name, value) in present.info.sorted(by: { $0.key < $1.key })
-            where !["id", "pod", "node"].contains(name) {
+            where !["id", "pod", "node", "revoked"].contains(name) {
                 members.append(.init(name, .string(value)))
             }
+            if entries[key]?.isRevoked == true { members.append(.init("revoked", true)) }
             holder = .object(members)
         }
         return [
@@ -272,7 +295,8 @@ public struct LeaseMachine: Sendable {
     // MARK: - Snapshot
 
     public func encode(into writer: inout ByteWriter) {
-        writer.u8(LeaseMachine.version)
+        let hasRevocations = entries.values.contains(where: \.isRevoked)
+        writer.u8(hasRevocations ? LeaseMachine.versionWithRevocations : LeaseMachine.version)
         writer.varint(lastToken)
         writer.count(entries.count)
         for (key, entry) in entries.sorted(by: { $0.key < $1.key }) {
@@ -281,12 +305,17 @@ public struct LeaseMachine: Sendable {
             writer.varint(entry.ttl)
             writer.optional(entry.holder) { $1.encode(into: &$0) }
             writer.varint(entry.deadline)
+            if hasRevocations, entry.holder != nil { writer.bool(entry.isRevoked) }
         }
     }
 
     public init(decoding reader: inout ByteReader) throws(WireError) {
         let start = reader.position
-        guard try reader.u8() == LeaseMachine.version else { throw .invalid(at: start, what: "version of the leases") }
+        let version = try reader.u8()
+        let hasRevocations = version == LeaseMachine.versionWithRevocations
+        guard version == LeaseMachine.version || hasRevocations else {
+            throw .invalid(at: start, what: "version of the leases")
+        }
         lastToken = try reader.varint()
         let count = try reader.count(max: LeaseLimits.keys, itemBytes: 5)
         entries.reserveCapacity(count)
@@ -302,6 +331,7 @@ public struct LeaseMachine: Sendable {
                 try LeaseHolder(decoding: &r)
             }
             entry.deadline = try reader.varint()
+            if hasRevocations, entry.holder != nil { entry.isRevoked = try reader.bool() }
             guard entry.token <= lastToken, tokens.insert(entry.token).inserted else {
                 throw .invalid(at: at, what: "token")
             }

@@ -18,6 +18,12 @@ public enum LeaseLimits {
     public static func relianceEnd(sent: MonotonicTime, ttl: TimeSpan) -> MonotonicTime {
         sent + TimeSpan(nanoseconds: ttl.nanoseconds / 8 * 7)
     }
+
+    /// The time between renewals. Its upper bound limits how long a holder runs on after a revocation, or after a pause
+    /// of its virtual machine that its own clock did not count.
+    public static func renewalInterval(ttl: TimeSpan) -> TimeSpan {
+        max(min(ttl / 3, .seconds(5)), .milliseconds(20))
+    }
 }
 
 public enum LeaseCommand: Hashable, Sendable {
@@ -29,10 +35,15 @@ public enum LeaseCommand: Hashable, Sendable {
     case release(key: String, token: UInt64)
     /// Asks whether `token` is the current holder's. Changes nothing.
     case check(key: String, token: UInt64)
+    /// Invalidates the token, but keeps the lease from others until its holder releases it or it expires. The result is
+    /// `held`, or `lost` if the token holds nothing.
+    case revoke(key: String, token: UInt64)
 
     public var key: String {
         switch self {
-        case .acquire(let key, _, _, _), .renew(let key, _), .release(let key, _), .check(let key, _): key
+        case .acquire(let key, _, _, _), .renew(let key, _), .release(let key, _), .check(let key, _),
+            .revoke(let key, _):
+            key
         }
     }
 }
@@ -40,7 +51,7 @@ public enum LeaseCommand: Hashable, Sendable {
 /// The state of a lease at one moment.
 public struct LeaseView: Hashable, Sendable {
     public var key: String
-    /// Nil while the lease is free.
+    /// Nil while the lease is free or revoked.
     public var holder: LeaseHolder?
     /// The last token granted for the key; 0 if there was none, or if it is forgotten.
     public var token: UInt64
@@ -135,6 +146,7 @@ extension LeaseCommand {
         case .renew(let key, let token): LeaseCommand.encode(2, key, token, into: &writer)
         case .release(let key, let token): LeaseCommand.encode(3, key, token, into: &writer)
         case .check(let key, let token): LeaseCommand.encode(4, key, token, into: &writer)
+        case .revoke(let key, let token): LeaseCommand.encode(5, key, token, into: &writer)
         }
     }
 
@@ -147,7 +159,7 @@ extension LeaseCommand {
     public init(decoding reader: inout ByteReader) throws(WireError) {
         let at = reader.position
         let kind = try reader.u8()
-        guard (1...4).contains(kind) else { throw .invalid(at: at, what: "lease command") }
+        guard (1...5).contains(kind) else { throw .invalid(at: at, what: "lease command") }
         let key = try reader.string(max: LeaseLimits.keyBytes)
         switch kind {
         case 1:
@@ -155,7 +167,8 @@ extension LeaseCommand {
             self = .acquire(key: key, holder: holder.id, info: holder.info, ttlMilliseconds: try reader.varint())
         case 2: self = .renew(key: key, token: try reader.varint())
         case 3: self = .release(key: key, token: try reader.varint())
-        default: self = .check(key: key, token: try reader.varint())
+        case 4: self = .check(key: key, token: try reader.varint())
+        default: self = .revoke(key: key, token: try reader.varint())
         }
     }
 }

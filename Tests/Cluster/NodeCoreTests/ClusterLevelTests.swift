@@ -128,6 +128,13 @@ import Wire
         #expect(core.levelRefusal(of: .tick) == nil)
     }
 
+    @Test(arguments: [1, 2]) func aRevocationNeedsLevelTwo(level: Int) throws {
+        var trio = try Trio(level: level)
+        let asked = trio.ask(.lease(.revoke(key: "election/e", token: 1)), 1, at: 0)
+        trio.run(.milliseconds(50))
+        #expect(level == 2 ? trio.isDone(asked) : trio.failure(asked)?.code == .conflict)
+    }
+
     @Test func aStateBeginsWithItsLevel() throws {
         var state = ReplicatedState()
         #expect(state.encoded[0] == 1, "earlier releases can read it")

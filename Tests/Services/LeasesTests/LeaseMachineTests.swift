@@ -23,6 +23,32 @@ import Wire
         #expect(machine.lease(key, now: 1_500) == view)
     }
 
+    @Test(arguments: [true, false]) func aRevokedLeasePassesOnOnlyWhenReleasedOrExpired(isReleased: Bool) throws {
+        var machine = LeaseMachine()
+        _ = machine.apply(acquire("a"), index: 1, now: 0)
+        #expect(machine.apply(.revoke(key: key, token: 9), index: 2, now: 0) == .lost(newest: 1))
+        let taken = LeaseResult.held(
+            LeaseView(key: key, holder: nil, token: 1, ttlMilliseconds: 2_000, expiresInMilliseconds: 1_500))
+        #expect(machine.apply(.revoke(key: key, token: 1), index: 3, now: 500) == taken)
+        var writer = ByteWriter()
+        machine.encode(into: &writer)
+        var reader = ByteReader(writer.bytes)
+        machine = try LeaseMachine(decoding: &reader)
+        #expect(machine.apply(.renew(key: key, token: 1), index: 4, now: 500) == .lost(newest: 1))
+        #expect(machine.apply(.check(key: key, token: 1), index: 5, now: 500) == .lost(newest: 1))
+        for holder in ["a", "b"] {
+            #expect(machine.isTaken(key, for: holder))
+            #expect(machine.apply(acquire(holder), index: 6, now: 500) == taken)
+        }
+        if isReleased { #expect(machine.apply(.release(key: key, token: 1), index: 7, now: 600) == .released) }
+        let now: UInt64 = isReleased ? 600 : 2_000
+        #expect(machine.apply(acquire("b"), index: 8, now: now) == .granted(token: 8, expiresInMilliseconds: 2_000))
+        machine.checkInvariants()
+        writer = ByteWriter()
+        machine.encode(into: &writer)
+        #expect(writer.bytes.first == 1, "without a revocation, feature level 1 can read it")
+    }
+
     @Test func theHolderWhoAcquiresAgainKeepsItsTokenAndGetsMoreTime() {
         var machine = LeaseMachine()
         _ = machine.apply(acquire("a"), index: 1, now: 0)
@@ -233,7 +259,8 @@ import Wire
 @Suite struct LeaseCodecTests {
     private let commands: [LeaseCommand] = [
         .acquire(key: "election/x", holder: "h", info: ["node": "n", "pod": "p"], ttlMilliseconds: 2_000),
-        .renew(key: "k", token: 300), .release(key: "k", token: .max), .check(key: "ключ", token: 0),
+        .renew(key: "k", token: 300), .revoke(key: "k", token: 9), .release(key: "k", token: .max),
+        .check(key: "ключ", token: 0),
     ]
     private let results: [LeaseResult] = [
         .granted(token: 5, expiresInMilliseconds: 6),

@@ -61,7 +61,7 @@ public struct AuditFact: Hashable, Sendable {
         switch command {
         case .queue(let command): words(command)
         case .lease(.acquire(let key, _, _, _)): ("election.campaign", name(key), true)
-        case .lease(.release(let key, _)): ("election.resign", name(key), true)
+        case .lease(.release(let key, _)), .lease(.revoke(let key, _)): ("election.resign", name(key), true)
         case .lease(.renew(let key, _)): ("election.renew", name(key), false)
         case .lease(.check(let key, _)): ("election.check", name(key), false)
         case .scheduling(let command): words(command)

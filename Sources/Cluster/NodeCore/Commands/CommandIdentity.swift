@@ -76,7 +76,7 @@ extension ReplicatedState {
         switch command {
         case .queue(.reserve(let tubes, _, _)): !queues.hasReady(tubes)
         case .lease(.acquire(let key, let holder, _, _)):
-            leases.lease(key, now: milliseconds)?.holder.map { $0.id != holder } ?? false
+            leases.isTaken(key, for: holder)
         default: false
         }
     }
