@@ -118,6 +118,24 @@ extension Integration {
             }
         }
 
+        @Test func workOnAJobOutlastsItsTimeToRunButNotItsReservation() async throws {
+            try await withCluster(1) { cluster in
+                let queue = try await Cluster.connect(to: addresses(cluster)).queue("q")
+                try await queue.put("x", timeToRun: .seconds(3))
+                let job = try #require(try await queue.reserve())
+                let rival = try await job.whileReserved { try await queue.reserve(wait: .seconds(4)) }
+                #expect(rival == nil)
+                let loss = await #expect(throws: CoterieError.self) {
+                    try await job.whileReserved {
+                        cluster.freeze(cluster.nodes[0])
+                        try await Task.sleep(for: .seconds(60))
+                    }
+                }
+                cluster.thaw(cluster.nodes[0])
+                #expect(loss?.message.contains("could not be renewed") == true)
+            }
+        }
+
         @Test func manyShortLeadershipsEndWithTheirWork() async throws {
             try await withCluster(1) { cluster in
                 let client = try await Cluster.connect(to: addresses(cluster))

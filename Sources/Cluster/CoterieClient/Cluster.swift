@@ -72,6 +72,7 @@ public actor Cluster {
             loop: loop, endpoints: place.addresses, names: place.names, key: key, origin: place.origin,
             timeout: timeout,
             givesUpOnNobody: givesUpOnNobody)
+        client.expectCluster(named: place.cluster)
         try loop.runOnNewThread()
     }
 
@@ -145,10 +146,11 @@ public actor Cluster {
                 key: key, holder: holder.id, info: holder.info, ttlMilliseconds: UInt64(clamping: ttl.milliseconds))
             switch try await lease(command, wait: ttl / 3) {
             case .granted(let token, _):
-                let term = LeaseTerm(loop: loop, client: client, key: key, token: token, ttl: ttl, sent: sent)
-                lastTerm += 1
-                terms[lastTerm] = term
-                term.start()
+                // A late grant may have expired already. Acquiring again renews it, or waits for the next turn.
+                guard loop.now - sent < ttl / 2 else { continue }
+                let term = beginTerm(
+                    ttl: ttl, sent: sent, renewal: .lease(.renew(key: key, token: token)),
+                    release: .release(key: key, token: token))
                 return Leadership(
                     election: election, token: token, deadline: term.deadline, term: lastTerm, cluster: self)
             case .held:
@@ -157,6 +159,33 @@ public actor Cluster {
             case .renewed, .released, .valid, .lost, .refused: throw CoterieError.wrongAnswer
             }
         }
+    }
+
+    /// Renews a job's reservation, last confirmed by a request at `sent`, until the returned term is resigned.
+    func keepReserved(_ job: Job, sent: MonotonicTime) -> Int {
+        _ = beginTerm(
+            ttl: TimeSpan(job.timeToRun), sent: sent, renewal: .queue(.touch(id: job.id, lease: job.lease)),
+            release: nil)
+        return lastTerm
+    }
+
+    private func beginTerm(ttl: TimeSpan, sent: MonotonicTime, renewal: StateCommand, release: LeaseCommand?)
+        -> LeaseTerm
+    {
+        let renewer = LeaseRenewer(loop: loop, ttl: ttl, sent: sent) { [client] done in
+            client.command(renewal, deadline: min(ttl, .seconds(30))) { answer in
+                switch answer {
+                case .success(.lease(.renewed)): done(.renewed)
+                case .success(.lease(.lost)): done(.lost)
+                case .success(.queue(let result)): done(LeaseRenewer.Answer(touch: result))
+                case .success, .failure: done(.unknown)
+                }
+            }
+        }
+        let term = LeaseTerm(loop: loop, renewer: renewer, release: release)
+        lastTerm += 1
+        terms[lastTerm] = term
+        return term
     }
 
     /// Suspends until the term has ended, or the task is cancelled.
@@ -184,9 +213,9 @@ public actor Cluster {
 
     private func release(_ term: LeaseTerm) async {
         term.end()
+        guard let release = term.release else { return }
         // An answer that does not come changes nothing here: the lease ends by itself.
-        _ = try? await client.command(
-            .lease(.release(key: term.key, token: term.token)), deadline: min(term.ttl, .seconds(2)))
+        _ = try? await client.command(.lease(release), deadline: min(term.ttl, .seconds(2)))
     }
 }
 

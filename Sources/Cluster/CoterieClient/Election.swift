@@ -3,8 +3,6 @@ import Client
 import EventLoop
 import Leases
 import Model
-import Protocol
-import Synchronization
 import Wire
 
 /// An election, in which one program at a time is the leader. Obtained from ``Cluster/election(_:)``.
@@ -24,19 +22,9 @@ public struct Election: Sendable {
     ) async throws -> Value {
         let leadership = try await campaign(timeToLive: timeToLive)
         do {
-            let value = try await withThrowingTaskGroup(of: Value?.self) { group in
-                defer { group.cancelAll() }
-                group.addTask { try await work(leadership) }
-                group.addTask {
-                    await leadership.ended()
-                    return nil
-                }
-                guard let value = try await group.next() ?? nil else {
-                    try Task.checkCancellation()
-                    throw CoterieError(.conflict, "the leadership of \(name) is over")
-                }
-                return value
-            }
+            let value = try await runUntilLoss(
+                CoterieError(.conflict, "the leadership of \(name) is over"), ended: { await leadership.ended() },
+                work: { try await work(leadership) })
             await leadership.resign()
             return value
         } catch {
@@ -53,7 +41,7 @@ public struct Election: Sendable {
     /// The present leader, or nil if there is none.
     public func leader() async throws -> Leader? {
         let document = try await cluster.query("elections/" + percentEncoded(name))
-        guard let holder = document["holder"], !holder.isNull else { return nil }
+        guard let holder = document["holder"], !holder.isNull, holder["revoked"] == nil else { return nil }
         return Leader(
             name: try holder["name"]?.stringValue ?? holder.text("id"), node: holder["node"]?.stringValue,
             token: try document.count("token"))
@@ -71,7 +59,8 @@ public struct Leader: Hashable, Sendable {
 }
 
 /// The time during which this program leads an election. Ends when the program resigns, when the lease could not be
-/// renewed in time, and when an operator takes the election away.
+/// renewed in time, and when an operator takes the election away. In that case, call ``resign()`` once the work has
+/// stopped: the successor waits for that, or for the lease to expire.
 public final class Leadership: Sendable {
     public let election: String
     /// The fencing token: larger than those of all earlier leaders. Pass it on with each write to another system, which
@@ -102,94 +91,6 @@ public final class Leadership: Sendable {
 
     /// Lets another program lead.
     public func resign() async { await cluster.resign(term) }
-}
-
-/// The end of a term, written by the loop's thread and read by any.
-final class SharedDeadline: Sendable {
-    private let nanoseconds: Atomic<UInt64>
-
-    init(_ time: MonotonicTime) { nanoseconds = Atomic(time.nanoseconds) }
-
-    var time: MonotonicTime {
-        get { MonotonicTime(nanoseconds: nanoseconds.load(ordering: .relaxed)) }
-        set { nanoseconds.store(newValue.nanoseconds, ordering: .relaxed) }
-    }
-}
-
-/// Renews a lease until its end. Confined to the loop of its cluster.
-///
-/// The end counts from the time at which the last successful request was sent. So a slow answer or a frozen process can
-/// only shorten the time during which this program believes that it leads.
-final class LeaseTerm {
-    let key: String
-    let token: UInt64
-    let ttl: TimeSpan
-    let deadline: SharedDeadline
-    private let loop: EventLoop
-    private let client: ClusterClient
-    private let renewal: LoopTimer
-    private let expiry: LoopTimer
-    private var hasEnded = false
-    private var waiters: [Int: CheckedContinuation<Void, Never>] = [:]
-    private var nextWaiter = 0
-
-    init(loop: EventLoop, client: ClusterClient, key: String, token: UInt64, ttl: TimeSpan, sent: MonotonicTime) {
-        self.loop = loop
-        self.client = client
-        self.key = key
-        self.token = token
-        self.ttl = ttl
-        deadline = SharedDeadline(LeaseLimits.relianceEnd(sent: sent, ttl: ttl))
-        renewal = LoopTimer(loop: loop)
-        expiry = LoopTimer(loop: loop)
-    }
-
-    /// Renews at once, because part of the term may have passed while the cluster was asked for it.
-    func start() {
-        watchDeadline()
-        renew()
-    }
-
-    func end() {
-        hasEnded = true
-        deadline.time = .zero
-        renewal.close()
-        expiry.close()
-        for waiter in waiters.keys.sorted() { wake(waiter) }
-    }
-
-    private func renew() {
-        // The next renewal does not wait for the answer to this one: a lost request must not cost the lease.
-        renewal.start(after: ttl / 3) { [weak self] in self?.renew() }
-        let sent = loop.now
-        client.command(.lease(.renew(key: key, token: token)), deadline: ttl) { [weak self] answer in
-            guard let self, !hasEnded else { return }
-            switch answer {
-            case .success(.lease(.renewed)):
-                deadline.time = max(deadline.time, LeaseLimits.relianceEnd(sent: sent, ttl: ttl))
-                watchDeadline()
-            case .success(.lease(.lost)): end()
-            case .success, .failure: break
-            }
-        }
-    }
-
-    private func watchDeadline() { expiry.start(at: deadline.time) { [weak self] in self?.end() } }
-
-    // MARK: - Waiting for the end
-
-    func newWaiter() -> Int {
-        nextWaiter += 1
-        return nextWaiter
-    }
-
-    func wait(_ waiter: Int, _ continuation: CheckedContinuation<Void, Never>) {
-        precondition(loop.isOnLoop, "a term belongs to the loop of its cluster")
-        if hasEnded { return continuation.resume() }
-        waiters[waiter] = continuation
-    }
-
-    func wake(_ waiter: Int) { waiters.removeValue(forKey: waiter)?.resume() }
 }
 
 extension LeaseHolder {

@@ -1,5 +1,6 @@
 // Queues: durable, replicated, with beanstalkd's rules (docs/guides/queues.md).
 import Client
+import EventLoop
 import Model
 import Queues
 import Wire
@@ -204,6 +205,35 @@ public struct Job: Sendable, Identifiable {
 
     /// Starts the time to run again.
     public func touch() async throws { try await cluster.finish(.touch(id: id, lease: lease), id) }
+
+    /// Does the work while keeping the job reserved. Delete, release or bury the job afterwards.
+    ///
+    ///     try await job.whileReserved { try await resize(job.text) }
+    ///     try await job.delete()
+    ///
+    /// If the reservation cannot be renewed, the work is cancelled an eighth of ``timeToRun`` before another worker can
+    /// get the job, and the function throws an error with the code `conflict`.
+    public func whileReserved<Value: Sendable>(_ work: @escaping @Sendable () async throws -> Value) async throws
+        -> Value
+    {
+        var sent: MonotonicTime
+        repeat {
+            try Task.checkCancellation()
+            sent = EventLoop.clock()
+            try await touch()
+        } while EventLoop.clock() - sent > TimeSpan(timeToRun) / 2
+        let term = await cluster.keepReserved(self, sent: sent)
+        let loss = CoterieError(
+            .conflict, "the reservation of job \(id) could not be renewed", hint: "the job will be handed out again")
+        do {
+            let value = try await runUntilLoss(loss, ended: { await cluster.untilEnd(of: term) }, work: work)
+            await cluster.resign(term)
+            return value
+        } catch {
+            await cluster.resign(term)
+            throw error
+        }
+    }
 }
 
 extension Cluster {

@@ -35,6 +35,8 @@ extension Reconciler {
             else { continue }
             toldDown[id] = view.now
             news.append(.scheduling(.nodeDown(id)))
+            // Behind a partition, workers run on until their jobs' time to run has passed.
+            guard hasEnded(id, view), !keepsPods(view.membership.member(id)) else { continue }
             for pod in pods where !pod.mustBeSingle { news += release(pod, view) }
         }
         news += endLeases(view)

@@ -11,8 +11,8 @@ import Wire
 /// The leader's notes for housekeeping, kept in memory only.
 struct Reconciler: Sendable {
     static let interval = TimeSpan.milliseconds(250)
-    /// An agent that holds jobs for its connections is taken for dead if it has been no member for this long.
-    static let silentGrace = TimeSpan.milliseconds(500)
+    /// How long gossip may lag behind the first reservation through a restarted agent.
+    static let restartGrace = TimeSpan.milliseconds(500)
     /// How many connections lose their jobs in one turn.
     static let returnsPerTurn = 1_000
 
@@ -60,6 +60,8 @@ struct Reconciler: Sendable {
     private var goneHolders: [ConnectionHolders: MonotonicTime] = [:]
     /// Agents of which the host said that the process has ended, the latest last.
     private var endedHolders: [ConnectionHolders] = []
+    /// The nodes of the agents that hold jobs for their connections. Kept because gossip forgets dead members.
+    private var holderNodes: [ConnectionHolders: NodeID] = [:]
     /// Pods of finished gathers whose deletion was already proposed.
     private var clearedRoots: [String] = []
     /// Bindings that were already proposed, by pod.
@@ -220,24 +222,39 @@ struct Reconciler: Sendable {
 
     // MARK: - Jobs
 
-    /// Returns the jobs of connections whose agent has ended. An agent that is only silent may come back with its
-    /// connections, so these keep their jobs for a moment. After that, a job may run twice, as when its lease ends.
+    /// Whether the member's agent is known to have ended. One that is only silent may run on behind a partition.
+    func hasEnded(_ id: NodeID, _ view: View) -> Bool {
+        ended.contains(id) || view.membership.member(id)?.state == .left
+    }
+
+    /// Returns the jobs of connections whose agent has ended or restarted. Clients of a silent agent may still be working,
+    /// so they keep their jobs for the time to run.
     private mutating func returnJobs(_ view: View) -> [QueueCommand] {
         let connections = view.queues.connectionsWithJobs
         guard !connections.isEmpty else { return [] }
-        let present = Set(
-            view.membership.members.filter(\.state.isPresent).compactMap {
-                GossipMeta(decoding: $0.meta).map { ConnectionHolders(run: $0.connectionRun) }
-            })
+        var runs: [NodeID: ConnectionHolders] = [:]
+        for member in view.membership.members {
+            guard let meta = GossipMeta(decoding: member.meta) else { continue }
+            let run = ConnectionHolders(run: meta.connectionRun)
+            runs[member.id] = run
+            holderNodes[run] = member.id
+        }
+        let holding = Set(connections.compactMap { ConnectionHolders(of: $0) })
+        holderNodes = holderNodes.filter { holding.contains($0.key) }
+        let knowsAllRuns = view.raft.configuration.members.allSatisfy { runs[$0] != nil }
+        let finished = holding.filter { run in
+            guard let node = holderNodes[run] else { return knowsAllRuns }
+            return hasEnded(node, view) || (runs[node] ?? run) != run
+        }
         var gone: [ConnectionHolders: MonotonicTime] = [:]
         var commands: [QueueCommand] = []
         for connection in connections {
             guard let holders = ConnectionHolders(of: connection) else { continue }
             if !endedHolders.contains(holders) {
-                guard !present.contains(holders) else { continue }
+                guard finished.contains(holders) else { continue }
                 let since = goneHolders[holders] ?? view.now
                 gone[holders] = since
-                guard view.now - since >= Reconciler.silentGrace else { continue }
+                guard view.now - since >= Reconciler.restartGrace else { continue }
             }
             commands.append(.releaseHolder(connection))
             if commands.count == Reconciler.returnsPerTurn { break }

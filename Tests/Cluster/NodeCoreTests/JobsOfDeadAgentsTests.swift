@@ -46,17 +46,17 @@ import Testing
         #expect(time <= .milliseconds(50), "\(time)")
     }
 
-    @Test func theyReturnSoonAfterASilentAgentWasDeclaredDead() throws {
+    @Test func theyStayWhileTheAgentIsOnlySilent() throws {
         var trio = try Trio()
         let (leader, node) = (try #require(trio.leader), try follower(of: trio))
         try reserveOver(node, &trio)
         trio.down.insert(node)
         while trio.cores[leader].membership.member(Trio.id(node))?.state.isPresent ?? false {
-            #expect(trio.cores[leader].state.queues.totals.reserved == 1)
             trio.run(.milliseconds(50))
         }
-        let time = try #require(timeUntilReady(&trio, at: leader))
-        #expect(time >= .milliseconds(400) && time <= .seconds(1), "\(time)")
+        #expect(timeUntilReady(&trio, at: leader) == nil)
+        try trio.start(node)
+        #expect(timeUntilReady(&trio, at: leader) != nil)
     }
 
     @Test func theyReturnWhenTheAgentIsStartedAnewAndThoseOfItsNewConnectionsStay() throws {
