@@ -27,6 +27,38 @@ extension Integration {
 
         private let headline = "document.querySelector('.headline')?.textContent"
 
+        @Test func copiedCommandsNameTheClusterAndKeepNamesAsText() async throws {
+            try await withCluster(1, http: true) { cluster in
+                let (tube, election) = ("x$(id);y", #"it's`id`\"*"#)
+                try await cluster.ok(["queue", "put", tube], input: "x")
+                try await cluster.ok(["elect", election, "--", "true"])
+                try await withPage(of: cluster.nodes[0], cluster) { browser in
+                    let first = "document.querySelector('.command code')"
+                    func open(_ kind: String, _ name: String) async throws {
+                        let literal = JSONValue.string(name).text()
+                        _ = try await browser.evaluate("location.hash = '#/\(kind)/' + encodeURIComponent(\(literal))")
+                        try await browser.until(
+                            "the panel opens",
+                            "[...document.querySelectorAll('h2')].some(h => h.textContent === \(literal))")
+                    }
+                    try await browser.until("the page has loaded", "\(headline)?.startsWith('All is well') ?? false")
+                    for (kind, name) in [("queues", tube), ("elections", election), ("nodes", "n0")] {
+                        try await open(kind, name)
+                        try await browser.until("a command is offered", "\(first) != null")
+                        let command = try await browser.evaluate("\(first).textContent").stringValue ?? ""
+                        #expect(command.hasPrefix("COTERIE_CLUSTER=coterie coterie "))
+                        let pasted = try await cluster.run(
+                            program: "/bin/sh", ["-c", command], extra: ["COTERIE_ADDRESS": cluster.nodes[0].socket])
+                        #expect(pasted.code == 0 && pasted.stdout.contains(name), "\(pasted)")
+                    }
+                    for kind in ["nodes", "queues", "elections", "pods", "gathers"] {
+                        try await open(kind, "no \(kind); echo hi")
+                        #expect(try await browser.evaluate("\(first) == null") == true, "\(kind)")
+                    }
+                }
+            }
+        }
+
         @Test func nothingLooksWellWhenItsNodeIsDeadAndAnotherNodeAnswersSoon() async throws {
             try await withCluster(3, http: true) { cluster in
                 let node = try #require(try await cluster.leader())

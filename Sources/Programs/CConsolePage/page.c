@@ -17,6 +17,9 @@ static const unsigned char main_js[] = {
 static const unsigned char dom_js[] = {
 #embed "Page/dom.js"
 };
+static const unsigned char commands_js[] = {
+#embed "Page/commands.js"
+};
 static const unsigned char feed_js[] = {
 #embed "Page/feed.js"
 };
@@ -49,6 +52,7 @@ static const struct coterie_page_file files[] = {
     FILE_OF("style.css", "text/css", style_css),
     FILE_OF("main.js", "text/javascript", main_js),
     FILE_OF("dom.js", "text/javascript", dom_js),
+    FILE_OF("commands.js", "text/javascript", commands_js),
     FILE_OF("feed.js", "text/javascript", feed_js),
     FILE_OF("ring.js", "text/javascript", ring_js),
     FILE_OF("timeline.js", "text/javascript", timeline_js),

@@ -1,14 +1,16 @@
 // The panel at the side: one node or one job of scatter-gather. Other things have their panels beside their lists.
-import { bytes, command, count, h, link, plural, redraw, span } from './dom.js';
+import { bytes, count, h, link, plural, redraw, span } from './dom.js';
+import { command, drawCommands } from './commands.js';
 import { known } from './feed.js';
 import { restarts } from './pods.js';
 
 export function nodeDetails(name) {
+  const commands = h('div');
   const facts = h('div');
-  const element = h('div', null, h('h2', null, name), facts, h('h3', null, 'Commands'), command(`coterie describe node ${name}`), command(`coterie cordon ${name}`), command(`coterie drain ${name}`),
-    command(`coterie transfer ${name}`), command(`coterie remove ${name}`));
+  const element = h('div', null, h('h2', null, name), facts, commands);
   const draw = () => {
     const member = known.members?.members.find(member => member.name === name);
+    drawCommands(commands, Boolean(member), () => [command`describe node ${name}`, command`cordon ${name}`, command`drain ${name}`, command`transfer ${name}`, command`remove ${name}`]);
     const pods = (known.pods?.items ?? []).filter(pod => pod.spec.nodeName === name);
     redraw(facts, [member, pods.map(pod => [pod.metadata.name, pod.status.phase])], () => (member ? [
       h('p', { class: { alive: 'good', suspect: 'watch', dead: 'bad' }[member.state] ?? 'faint' }, `${member.state}, ${member.role}${member.cordoned ? ', takes no new pods' : ''}`),
@@ -23,12 +25,11 @@ export function nodeDetails(name) {
 export function gatherDetails(name, timeline) {
   const facts = h('div');
   const commands = h('div');
-  const element = h('div', null, h('h2', null, name), facts, h('button', { type: 'button', onclick: () => timeline()?.showAll(name) }, 'show all of its shards'), h('h3', null, 'Commands'),
-    commands);
+  const element = h('div', null, h('h2', null, name), facts, h('button', { type: 'button', onclick: () => timeline()?.showAll(name) }, 'show all of its shards'), commands);
   const draw = () => {
     const gather = known.gathers?.gathers.find(gather => gather.id === name);
-    redraw(commands, gather?.state ?? 'gone', () => [command(`coterie gather show ${name}`), command(`coterie gather logs ${name}`),
-      gather?.state === 'running' && [command(`coterie gather watch ${name}`), command(`coterie gather cancel ${name}`)]]);
+    drawCommands(commands, gather?.state, () => [command`gather show ${name}`, command`gather logs ${name}`,
+      gather?.state === 'running' && [command`gather watch ${name}`, command`gather cancel ${name}`]]);
     redraw(facts, gather ?? 'gone', () => {
       if (!gather) return h('p', null, 'There is no such job now.');
       const { shards } = gather;

@@ -143,20 +143,3 @@ export function prepare(canvas, height, width = canvas.clientWidth) {
   context.clearRect(0, 0, width, height);
   return { context, width, height };
 }
-
-/** A command of `coterie`, with a button that copies it. The console itself changes nothing. */
-export function command(text) {
-  const button = h('button', { type: 'button', title: 'Copy', 'aria-label': `Copy: ${text}` }, 'copy');
-  button.addEventListener('click', async () => {
-    try {
-      await navigator.clipboard.writeText(text);
-    } catch {
-      // Browsers offer the clipboard on this machine and over HTTPS only.
-      getSelection().selectAllChildren(button.previousSibling);
-      document.execCommand('copy');
-    }
-    button.textContent = 'copied';
-    setTimeout(() => (button.textContent = 'copy'), 1200);
-  });
-  return h('div', { class: 'command' }, h('code', null, text), button);
-}

@@ -1,5 +1,6 @@
 // Elections: who leads, since when, and who led before. The number of each turn is the fencing token.
-import { clock, command, count, h, kindOf, plural, redraw, span } from './dom.js';
+import { clock, count, h, kindOf, plural, redraw, span } from './dom.js';
+import { command, drawCommands } from './commands.js';
 import { asOf, events, known } from './feed.js';
 
 export const holderName = holder => (holder ? holder.pod ?? holder.id : 'nobody');
@@ -54,11 +55,12 @@ export class ElectionView {
 }
 
 export function electionDetails(name) {
+  const commands = h('div');
   const facts = h('div');
-  const element = h('div', null, h('h2', null, name), h('p', { class: 'faint' }, 'election'), facts, h('h3', null, 'Commands'),
-    command(`coterie election show ${name}`), command(`coterie election observe ${name}`), command(`coterie election resign ${name}`));
+  const element = h('div', null, h('h2', null, name), h('p', { class: 'faint' }, 'election'), facts, commands);
   const draw = () => {
     const election = known.elections?.elections.find(election => election.name === name);
+    drawCommands(commands, Boolean(election), () => [command`election show ${name}`, command`election observe ${name}`, command`election resign ${name}`]);
     const past = turns(name);
     redraw(facts, [election?.holder, election?.token, past.length], () => [
       h('dl', null, h('dt', null, 'holder'), h('dd', null, holderName(election?.holder)), h('dt', null, 'node'), h('dd', null, election?.holder?.node ?? '–'), h('dt', null, 'token'), h('dd', null, String(election?.token ?? '–')),

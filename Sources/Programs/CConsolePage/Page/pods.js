@@ -1,5 +1,6 @@
 // Pods by node, and one pod with its containers, probes, restarts and live log.
-import { command, count, h, link, plural, redraw, span } from './dom.js';
+import { count, h, link, plural, redraw, span } from './dom.js';
+import { command, drawCommands } from './commands.js';
 import { asOf, known } from './feed.js';
 
 const containersOf = pod => [...(pod.status.initContainerStatuses ?? []), ...(pod.status.containerStatuses ?? [])];
@@ -65,15 +66,18 @@ export function podDetails(name) {
   const state = h('span', { class: 'faint' });
   const choice = h('div', { class: 'tabs' });
   const commands = h('div');
-  const element = h('div', null, h('h2', null, name), facts, h('h3', null, 'Log ', state), choice, log, h('h3', null, 'Commands'), commands);
+  const element = h('div', null, h('h2', null, name), facts, h('h3', null, 'Log ', state), choice, log, commands);
   let source = null;
+  let chosen = null;
+  const offer = exists => drawCommands(commands, exists && (chosen ?? true), () => [command`describe pod ${name}`,
+    chosen ? [command`logs ${name} -c ${chosen} -f`, command`exec ${name} -c ${chosen} -it -- sh`] : [command`logs ${name} -f`, command`exec ${name} -it -- sh`], command`delete pod ${name}`]);
   /** Shows the log of one container. A pod with several has a button for each. */
   const listen = (names, container) => {
     source?.close();
     log.replaceChildren();
     choice.replaceChildren(...(names.length > 1 ? names.map(other => h('button', { type: 'button', class: other === container ? 'on' : '', onclick: () => listen(names, other) }, other)) : []));
-    const flag = names.length > 1 ? ` -c ${container}` : '';
-    commands.replaceChildren(command(`coterie describe pod ${name}`), command(`coterie logs ${name}${flag} -f`), command(`coterie exec ${name}${flag} -it -- sh`), command(`coterie delete pod ${name}`));
+    chosen = names.length > 1 ? container : null;
+    offer(true);
     source = new EventSource(`/v1/pods/${encodeURIComponent(name)}/logs?follow=1&tail=200&container=${encodeURIComponent(container)}`);
     state.textContent = 'live';
     source.onmessage = message => {
@@ -91,6 +95,7 @@ export function podDetails(name) {
   };
   const draw = () => {
     const pod = known.pods?.items.find(pod => pod.metadata.name === name);
+    offer(Boolean(pod));
     if (!pod) return redraw(facts, 'gone', () => h('p', null, 'There is no such pod now.'));
     const specs = new Map([...(pod.spec.initContainers ?? []), ...(pod.spec.containers ?? [])].map(container => [container.name, container]));
     const owner = pod.metadata.ownerReferences?.[0];

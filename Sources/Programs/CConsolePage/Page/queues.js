@@ -1,5 +1,6 @@
 // Tubes over time: what waits, what is worked on, how fast it goes, and how old the next job is.
-import { colour, command, count, h, onTheme, plural, prepare, redraw, span } from './dom.js';
+import { colour, count, h, onTheme, plural, prepare, redraw, span } from './dom.js';
+import { command, drawCommands } from './commands.js';
 import { asOf, keep, known, on } from './feed.js';
 
 /** So many readings of each tube are kept, one a second. */
@@ -193,14 +194,15 @@ const legend = () => h('p', { class: 'legend' }, h('span', null, h('i', { class:
 
 /** One tube, for the panel of details. */
 export function tubeDetails(name) {
+  const commands = h('div');
   const areas = h('canvas');
   const lines = h('canvas');
   const figures = h('dl');
   const element = h('div', null, h('h2', null, name), h('p', { class: 'faint' }, 'tube'), areas, legend(), h('h3', null, 'Jobs that come and are done'), lines, figures,
-    h('h3', null, 'Commands'), command(`coterie queue stats ${name}`), command(`coterie queue peek ${name}`), command(`coterie queue kick ${name} 10`), command(`coterie queue pause ${name} 1m`),
-    command(`coterie work ${name} -- ./handle`));
+    commands);
   const draw = () => {
     const tube = known.queues?.tubes.find(tube => tube.name === name);
+    drawCommands(commands, Boolean(tube), () => [command`queue stats ${name}`, command`queue peek ${name}`, command`queue kick ${name} 10`, command`queue pause ${name} 1m`, command`work ${name} -- ./handle`]);
     if (!tube) return redraw(figures, 'gone', () => [h('dt', null, 'state'), h('dd', null, 'there is no such tube now')]);
     drawAreas(areas, name, 130);
     drawRates(lines, name, 80);

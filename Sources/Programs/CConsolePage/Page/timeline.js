@@ -1,7 +1,8 @@
 // Work on a time axis, one lane for each node: shards, their copies and retries, and jobs of queues. Each attempt is a bar. Members that
 // die and leaders that change are lines across all lanes, so that cause and consequence stand beside each other.
 import { ask, events, keep, known, on, silentSince } from './feed.js';
-import { bytes, clock, colour, command, count, h, kindOf, kinds, onTheme, plural, prepare, span } from './dom.js';
+import { bytes, clock, colour, count, h, kindOf, kinds, onTheme, plural, prepare, span } from './dom.js';
+import { command } from './commands.js';
 
 /** The page keeps this many bars, and drops the oldest beyond. */
 const LIMIT = 60000;
@@ -534,8 +535,8 @@ export function describe(bar) {
     kin.length > 1 && [h('h3', null, plural(kin.length, 'attempt')), h('ol', { class: 'attempts' }, kin.slice(-30).map(other =>
       h('li', { class: TROUBLE.has(other.outcome) ? 'bad' : '' }, `${clock(other.began, 2)} ${other.node}${other.copy ? ', a copy' : ''}: ${OUTCOMES[other.outcome] ?? other.outcome}`)))],
     h('h3', null, 'Commands'),
-    isShard ? [command(`coterie gather show ${bar.group}`), command(`coterie gather logs ${bar.group}`), bar.ended == null && command(`coterie gather cancel ${bar.group}`)]
-      : [command(`coterie queue peek ${bar.job}`), command(`coterie queue stats ${bar.group}`)],
+    isShard ? [command`gather show ${bar.group}`, command`gather logs ${bar.group}`, bar.ended == null && command`gather cancel ${bar.group}`]
+      : [command`queue peek ${bar.job}`, command`queue stats ${bar.group}`],
   ];
 }
 
