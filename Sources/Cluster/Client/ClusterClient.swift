@@ -55,6 +55,9 @@ public final class ClusterClient {
         self.generator = generator
     }
 
+    /// Refuses nodes of any other cluster, also when reconnecting. Call it before the first request. Nil accepts all.
+    public func expectCluster(named name: String?) { book.cluster = name }
+
     /// Closes all connections. Open requests fail with `interrupted`.
     public func close() {
         guard !isClosed else { return }

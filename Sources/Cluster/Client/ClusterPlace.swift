@@ -9,6 +9,8 @@ public struct ClusterPlace: Sendable {
     public var origin: String
     /// Where the addresses were looked up; nil if no program was given any.
     public var names: GivenAddresses?
+    /// The name that the cluster at these addresses must have; nil if there is nothing to check.
+    public private(set) var cluster: String?
 
     public init(addresses: [SocketAddress], origin: String) {
         self.addresses = addresses
@@ -26,13 +28,33 @@ public struct ClusterPlace: Sendable {
     public static func named() throws(CoterieError) -> ClusterPlace? {
         let variable = "COTERIE_ADDRESS"
         guard let text = environmentVariable(variable) else { return nil }
-        return try ClusterPlace(text, for: variable, origin: variable)
+        return try ClusterPlace(text, for: variable, origin: variable).restrictedToNamedCluster()
+    }
+
+    /// This place, accepting only the cluster that `COTERIE_CLUSTER` names.
+    public func restrictedToNamedCluster() throws(CoterieError) -> ClusterPlace {
+        guard let name = environmentVariable("COTERIE_CLUSTER") else { return self }
+        if let local = ClusterRegistry.read().first(where: { $0.name == name && $0.isAlive }) {
+            // Its name in the registry may differ from the one that its nodes know.
+            if !addresses.isEmpty, addresses.allSatisfy(local.owns) { return self }
+            // Two clusters can have one name, so the name alone cannot settle a conflict between the variables.
+            guard origin != "COTERIE_ADDRESS" else {
+                throw CoterieError(
+                    .conflict,
+                    "COTERIE_CLUSTER names the local cluster \(name), but COTERIE_ADDRESS names other nodes",
+                    hint: "unset one of the two variables, or pass --address")
+            }
+        }
+        var place = self
+        place.cluster = name
+        return place
     }
 
     /// The place of a program that no address was given to. In this order: the cluster that this user started last with
     /// `coterie up`, the socket of the pod in which the program runs, the agent of this machine, and the default port.
     public static func usual() throws(CoterieError) -> ClusterPlace {
-        if let cluster = try ClusterRegistry.current() {
+        let local = Result { () throws(CoterieError) in try ClusterRegistry.current() }
+        if case .success(let cluster?) = local {
             let sockets = cluster.runningNodes.compactMap { SocketAddress(text: "unix:\($0.directory)/agent.sock") }
             if !sockets.isEmpty {
                 return ClusterPlace(addresses: sockets, origin: "the cluster \(cluster.name) of coterie up")
@@ -43,9 +65,11 @@ public struct ClusterPlace: Sendable {
             (DefaultPaths.dataDirectory + "/agent.sock", "the local agent"),
         ] where access(path, F_OK) == 0 {
             if let address = SocketAddress(text: "unix:" + path) {
-                return ClusterPlace(addresses: [address], origin: origin)
+                return try ClusterPlace(addresses: [address], origin: origin).restrictedToNamedCluster()
             }
         }
-        return ClusterPlace(addresses: [.loopback(port: 7630)], origin: "the default address")
+        if case .failure(let error) = local { throw error }
+        return try ClusterPlace(addresses: [.loopback(port: 7630)], origin: "the default address")
+            .restrictedToNamedCluster()
     }
 }

@@ -83,7 +83,8 @@ final class ConnectionFinder {
             if !hasLookedUp, let names = book.names { return lookUp(names) }
             return endRound()
         }
-        let opening = OpeningConnection(loop: loop, address: address, key: key) { [weak self] result in
+        let opening = OpeningConnection(loop: loop, address: address, key: key, cluster: book.cluster) {
+            [weak self] result in
             guard let self else { return }
             current = nil
             switch result {

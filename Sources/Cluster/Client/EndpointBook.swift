@@ -12,6 +12,8 @@ final class EndpointBook {
     let names: GivenAddresses?
     /// Where the addresses come from, as text for error messages.
     let origin: String
+    /// If set, nodes of clusters with another name are refused.
+    var cluster: String?
     private(set) var preferred = 0
     private var lookupError: CoterieError?
     /// Whether any node has ever answered. If so, the cluster exists and may come back.

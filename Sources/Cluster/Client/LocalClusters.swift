@@ -26,6 +26,19 @@ public struct ClusterRecord: Equatable, Sendable {
 
     public var isAlive: Bool { isHeld || !runningNodes.isEmpty }
 
+    /// Whether this is the socket or the port of one of the running nodes.
+    public func owns(_ address: SocketAddress) -> Bool {
+        runningNodes.contains { node in
+            guard case .unix(let path) = address.host else {
+                let bound = NodeProcess.arguments(of: node.pid).value(of: "--bind").flatMap { SocketAddress(text: $0) }
+                return address.isLoopback && address.port == bound?.port
+            }
+            var (given, own) = (stat(), stat())
+            return stat(path, &given) == 0 && stat(node.directory + "/agent.sock", &own) == 0
+                && (given.st_dev, given.st_ino) == (own.st_dev, own.st_ino)
+        }
+    }
+
     var directoryExists: Bool { access(data, F_OK) == 0 }
 }
 

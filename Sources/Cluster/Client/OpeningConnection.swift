@@ -32,17 +32,20 @@ final class OpeningConnection {
     private var key: (any AccessKey)?
     /// The node refused the key. A second handshake now finds out whether the cause is the node's release.
     private var keyRefusal: OpenFailure?
+    /// The name that the node's cluster must have, if any.
+    private let cluster: String?
     private var link: FrameLink?
     private let timer: LoopTimer
     private var done: ((Result<OpenConnection, OpenFailure>) -> Void)?
 
     init(
-        loop: EventLoop, address: SocketAddress, key: (any AccessKey)?,
+        loop: EventLoop, address: SocketAddress, key: (any AccessKey)?, cluster: String? = nil,
         done: @escaping (Result<OpenConnection, OpenFailure>) -> Void
     ) {
         self.loop = loop
         self.address = address
         self.key = key
+        self.cluster = cluster
         self.done = done
         timer = LoopTimer(loop: loop)
     }
@@ -129,11 +132,8 @@ final class OpeningConnection {
         switch FrameKind(rawValue: frame.kind) {
         case .welcome:
             guard let welcome = try? Welcome(decoding: frame.payload) else { break }
-            self.link = nil
-            link.onEstablished = nil
-            link.onFrame = nil
-            link.onClose = nil
-            return finish(.success(OpenConnection(link: link, welcome: welcome, address: address)))
+            if cluster != nil, welcome.cluster == nil { return askForCluster(link, welcome) }
+            return accept(welcome)
         case .refused: return finish(.failure(OpenFailure(error: refusal(frame.payload), isFinal: true)))
         default: break
         }
@@ -141,6 +141,34 @@ final class OpeningConnection {
             .failure(
                 OpenFailure(
                     error: CoterieError(.unavailable, "the peer does not speak coterie's protocol"), isFinal: true)))
+    }
+
+    /// Nodes of earlier releases name their cluster only in the status document.
+    private func askForCluster(_ link: FrameLink, _ welcome: Welcome) {
+        link.onFrame = { [weak self] frame in
+            var welcome = welcome
+            if case .success(let bytes)? = try? ClientResponse(decoding: frame.payload) {
+                welcome.cluster = (try? JSONValue(parsing: bytes))?["cluster"]?["name"]?.stringValue
+            }
+            self?.accept(welcome)
+        }
+        link.send(kind: FrameKind.request.rawValue, channel: .max, payload: ClientRequest.query(path: "status").encoded)
+    }
+
+    private func accept(_ welcome: Welcome) {
+        guard let link else { return }
+        if let cluster, welcome.cluster != cluster {
+            let found = welcome.cluster.map { "belongs to the cluster \($0)" } ?? "does not tell its cluster's name"
+            let error = CoterieError(
+                .conflict, "COTERIE_CLUSTER names \(cluster), but the node at \(address) \(found)",
+                hint: "correct --address or COTERIE_ADDRESS, or unset COTERIE_CLUSTER")
+            return finish(.failure(OpenFailure(error: error, isFinal: true)))
+        }
+        self.link = nil
+        link.onEstablished = nil
+        link.onFrame = nil
+        link.onClose = nil
+        finish(.success(OpenConnection(link: link, welcome: welcome, address: address)))
     }
 
     private func finish(_ result: Result<OpenConnection, OpenFailure>) {

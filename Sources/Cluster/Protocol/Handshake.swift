@@ -136,6 +136,8 @@ public struct Welcome: Hashable, Sendable {
     public var name: String
     /// Nil from nodes of earlier builds.
     public var process: ProcessIdentity?
+    /// The name of the node's cluster. Nil from earlier releases; sent only together with `process`.
+    public var cluster: String?
 
     public init(agreedProtocol: UInt8, node: NodeID, name: String, process: ProcessIdentity? = nil) {
         self.agreedProtocol = agreedProtocol
@@ -150,6 +152,7 @@ public struct Welcome: Hashable, Sendable {
         writer.nodeID(node)
         writer.string(name)
         process?.encode(into: &writer)
+        if process != nil, let cluster { writer.string(cluster) }
         return writer.bytes
     }
 
@@ -159,6 +162,7 @@ public struct Welcome: Hashable, Sendable {
         node = try reader.nodeID()
         name = try reader.string(max: Limits.nameBytes)
         process = try ProcessIdentity.ifPresent(in: &reader)
+        if !reader.isAtEnd { cluster = try reader.string(max: Limits.nameBytes) }
     }
 }
 

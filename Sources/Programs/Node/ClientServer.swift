@@ -239,6 +239,7 @@ final class ClientServer {
         answer.agreedProtocol = agreed
         switch hello.role {
         case .client:
+            answer.cluster = clusterName
             guard !mayBeNode || !isFull else {
                 return refuse(CoterieError(.busy, "this node has too many clients", hint: "ask another node"))
             }

@@ -169,6 +169,8 @@ struct AgentCommand: ParsableCommand {
         if let (cluster, origin) = settings.text("cluster", flag: cluster) {
             try AgentCommand.checkName(cluster, what: origin)
             options.cluster = cluster
+            // The agent's helper processes are clients, and check this variable.
+            if environment("COTERIE_CLUSTER") != nil { setenv("COTERIE_CLUSTER", cluster, 1) }
         }
         if let (text, origin) = settings.text("dead-voter-grace", flag: deadVoterGrace) {
             // The upper limit is a day, because gossip forgets dead members after that.

@@ -22,7 +22,14 @@ struct ClustersCommand: ParsableCommand {
     func run() throws {
         let records = ClusterRegistry.read()
         // List the clusters even if COTERIE_CLUSTER names one that does not exist.
-        let current = (try? ClusterRegistry.current())?.name
+        var current = (try? ClusterRegistry.current())?.name
+        if let given = Invocation.options.given {
+            let addresses = (try? given.lookUp()) ?? []
+            current = records.first { addresses.contains(where: $0.owns) }?.name
+            if current == nil, !records.isEmpty {
+                writeError("coterie: commands reach none of these, because \(given.origin) names other nodes")
+            }
+        }
         let items = records.map { record -> JSONValue in
             let cluster = LocalCluster.read(record.data)
             let running = record.runningNodes
@@ -107,6 +114,16 @@ struct DownCommand: ParsableCommand {
         if let name {
             guard let record = records.first(where: { $0.name == name }) else {
                 throw CoterieError(.notFound, "there is no cluster \(name)", hint: "see: coterie clusters")
+            }
+            return record
+        }
+        if Invocation.options.hasAddressFlag {
+            let place = try Invocation.endpoints()
+            guard place.cluster == nil, let record = records.first(where: { place.addresses.allSatisfy($0.owns) })
+            else {
+                throw CoterieError(
+                    .conflict, "down: --address is no node of \(place.cluster ?? "a cluster that coterie up started")",
+                    hint: "name the cluster instead; see: coterie clusters")
             }
             return record
         }

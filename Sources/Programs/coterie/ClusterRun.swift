@@ -104,7 +104,7 @@ final class ClusterRun {
                 guard let self, let child else { return }
                 child.end = status
                 if isReady && signals == 0 {
-                    let remedy = " (start it again with: coterie up --name \(plan.name))"
+                    let remedy = " (start it again with: coterie up --name \(shellQuoted(plan.name)))"
                     writeError("coterie: \(child.node.name) ended: \(status)" + (status == .exited(0) ? "" : remedy))
                 }
                 wake()

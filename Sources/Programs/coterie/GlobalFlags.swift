@@ -12,9 +12,7 @@ struct GlobalFlags: ParsableArguments {
     @Flag(help: Help.json) var json = false
     @Flag(help: Help.noColor) var noColor = false
     @Flag(help: Help.trace) var trace = false
-    @Option(
-        help: "The cluster's key or a credential, for addresses that are no Unix socket (COTERIE_KEY_FILE).",
-        completion: .file())
+    @Option(name: [.long, .customLong("key-file")], help: Help.keyFile, completion: .file())
     var key: String?
 }
 
@@ -26,9 +24,13 @@ struct GlobalFlagsButKey: ParsableArguments {
     @Flag(help: Help.json) var json = false
     @Flag(help: Help.noColor) var noColor = false
     @Flag(help: Help.trace) var trace = false
+    @Option(help: Help.keyFile, completion: .file()) var keyFile: String?
 }
 
 private enum Help {
+    static var keyFile: ArgumentHelp {
+        "The cluster's key or a credential, for addresses that are no Unix socket (COTERIE_KEY_FILE)."
+    }
     static var address: ArgumentHelp {
         "The nodes to ask: HOST:PORT or unix:PATH, several with commas (COTERIE_ADDRESS)."
     }

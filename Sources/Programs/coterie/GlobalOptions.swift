@@ -14,6 +14,8 @@ struct GlobalOptions: Sendable {
     var noColor = false
     var trace = false
 
+    var hasAddressFlag: Bool { given?.origin == "--address" }
+
     /// The arguments without the global options.
     var rest: [String] = []
 
@@ -52,6 +54,7 @@ struct GlobalOptions: Sendable {
                 addressText = try value()
                 origin = "--address"
             case "--key" where !GlobalOptions.isOwnFlag(flag, words: words): keyFile = try value()
+            case "--key-file": keyFile = try value()
             case "--timeout":
                 let text = try value()
                 guard let span = TimeSpan(text: text), span > .zero else {

@@ -72,24 +72,29 @@ enum Invocation {
 
     /// The addresses of the nodes to try, in order, and the source of these addresses.
     /// With `mayBeUnknown`, a name that cannot be looked up yet is no error.
-    static func endpoints(mayBeUnknown: Bool = false) throws(CoterieError) -> (
-        addresses: [SocketAddress], origin: String
-    ) {
-        if let given = options.given {
-            do { return (try given.lookUp(), given.origin) } catch {
-                guard mayBeUnknown else { throw error }
-                return ([], given.origin)
-            }
-        }
-        let place = try ClusterPlace.usual()
-        return (place.addresses, place.origin)
+    static func endpoints(mayBeUnknown: Bool = false) throws(CoterieError) -> ClusterPlace {
+        guard let given = options.given else { return try ClusterPlace.usual() }
+        var addresses: [SocketAddress] = []
+        do { addresses = try given.lookUp() } catch { if !mayBeUnknown { throw error } }
+        return try ClusterPlace(addresses: addresses, origin: given.origin).restrictedToNamedCluster()
+    }
+
+    /// The default data directory, for commands that change it. Throws if the user has named another target.
+    static func defaultDataDirectory() throws(CoterieError) -> String {
+        let namesLocalCluster = ClusterRegistry.read().contains { $0.name == environment("COTERIE_CLUSTER") }
+        guard namesLocalCluster || options.hasAddressFlag else { return DefaultPaths.dataDirectory }
+        throw CoterieError(
+            .badInput,
+            "this command changes a data directory, which \(namesLocalCluster ? "COTERIE_CLUSTER" : "--address") does not choose",
+            hint: "name it with --data")
     }
 
     /// How a guard returns to the same cluster what a killed process of this program held.
     static func returnCommand() throws(CoterieError) -> ReturnCommand {
-        var environment = ["COTERIE_ADDRESS": try endpoints().addresses.map(\.description).joined(separator: ",")]
+        let addresses = try endpoints().addresses.map(\.description).joined(separator: ",")
+        var environment: [String: String] = [:]
         environment["COTERIE_KEY_FILE"] = options.keyFile.map(absolutePath)
-        return ReturnCommand([AgentOptions.Programs.ownProgram], environment: environment)
+        return ReturnCommand([AgentOptions.Programs.ownProgram, "--address", addresses], environment: environment)
     }
 
     /// A hint for users whose cluster does not answer. The cluster may have been killed while its data still exist.
@@ -97,7 +102,8 @@ enum Invocation {
         guard let ended = ClusterRegistry.read().last else {
             return "start a cluster with: coterie up, or name a node with --address"
         }
-        return "the nodes of \(ended.name) have ended; start them again with: coterie up --name \(ended.name)"
+        return
+            "the nodes of \(ended.name) have ended; start them again with: coterie up --name \(shellQuoted(ended.name))"
     }
 
     /// Connects to the cluster and runs `body` on a new event loop. The loop ends when `body` returns.
@@ -110,7 +116,8 @@ enum Invocation {
     static func withClientAndLoop(
         givesUpOnNobody: Bool = true, _ body: @escaping @Sendable (ClusterClient, EventLoop) async throws -> Void
     ) throws {
-        let (addresses, origin) = try endpoints(mayBeUnknown: !givesUpOnNobody)
+        let place = try endpoints(mayBeUnknown: !givesUpOnNobody)
+        let (addresses, origin) = (place.addresses, place.origin)
         let key = try clientKey()
         // Without a key, the client does not try network addresses at all. Check first whether a node is there, because
         // that is the more important error.
@@ -124,6 +131,7 @@ enum Invocation {
                 loop: loop, endpoints: addresses, names: options.given, key: key, origin: origin,
                 timeout: options.timeout,
                 givesUpOnNobody: givesUpOnNobody)
+            client.expectCluster(named: place.cluster)
             // A container may wait long for its node, and no person reads its output.
             let notice = givesUpOnNobody ? LeaderNotice(client, loop: loop) : nil
             defer {
@@ -165,6 +173,7 @@ enum Invocation {
         }
         let other = ClusterClient(
             loop: loop, endpoints: endpoints, key: try clientKey(), origin: name, timeout: options.timeout)
+        other.expectCluster(named: try Invocation.endpoints().cluster)
         defer { other.close() }
         return try await ask(other)
     }
@@ -214,13 +223,14 @@ private final class Outcome: @unchecked Sendable {
 func isTerminal(_ descriptor: Int32) -> Bool { isatty(descriptor) == 1 }
 
 /// Writes the whole text to standard output. A closed pipe ends the process silently, as with other filters.
-func writeOut(_ text: String) { writeOut(Array(text.utf8)) }
+/// On a terminal, control characters in the text are escaped.
+func writeOut(_ text: String) { writeOut(isTerminal(1) ? TerminalText.bytes(text) : Array(text.utf8)) }
 func writeOut(_ bytes: [UInt8]) {
     ProgressLine.makeRoom()
     if writeAll(1, bytes) == EPIPE { Invocation.end(141) }
 }
 func writeError(_ line: String) {
     ProgressLine.makeRoom()
-    writeErrorBytes(Array((line + "\n").utf8))
+    writeErrorBytes(TerminalText.bytes(line + "\n"))
 }
 func writeErrorBytes(_ bytes: [UInt8]) { _ = writeAll(2, bytes) }

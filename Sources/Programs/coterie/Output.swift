@@ -4,14 +4,14 @@ import Manifests
 import Model
 import Wire
 
-/// A table whose columns are as wide as their widest cell. Cells can be coloured.
+/// A table whose columns are as wide as their widest cell. Cells can be coloured; control characters are escaped.
 struct Table {
     private var rows: [[String]]
 
-    init(_ headers: String...) { rows = [headers] }
+    init(_ headers: String...) { rows = [headers.map(TerminalText.line)] }
 
-    mutating func add(_ cells: String...) { rows.append(cells) }
-    mutating func add(_ cells: [String]) { rows.append(cells) }
+    mutating func add(_ cells: String...) { add(cells) }
+    mutating func add(_ cells: [String]) { rows.append(cells.map(TerminalText.line)) }
 
     var isEmpty: Bool { rows.count == 1 }
 
@@ -38,17 +38,7 @@ struct Table {
     }
 
     /// The width of a cell on the terminal, without the escape sequences of colours.
-    private static func width(_ cell: String) -> Int {
-        guard cell.utf8.contains(0x1B) else { return cell.count }
-        var width = 0
-        var isEscape = false
-        for character in cell {
-            if character == "\u{1B}" { isEscape = true }
-            if !isEscape { width += 1 }
-            if character == "m" { isEscape = false }
-        }
-        return width
-    }
+    private static func width(_ cell: String) -> Int { TerminalText.withoutColors(cell).count }
 }
 
 extension JSONValue {
@@ -56,7 +46,7 @@ extension JSONValue {
     func cell(_ key: String) -> String {
         switch self[key] {
         case nil, .null: "-"
-        case .string(let text): text
+        case .string(let text), .numeral(let text): text
         case .int(let value): String(value)
         case .double(let value): String(value)
         case .bool(let value): value ? "yes" : "no"
@@ -74,12 +64,12 @@ extension JSONValue {
 extension Invocation {
     /// Prints a document: as JSON with `--json`, else as the text that `human` returns.
     static func show(_ document: JSONValue, human: (JSONValue) -> String) {
-        if options.json { print(document) } else { writeOut(human(document)) }
+        if options.json { print(document) } else { writeOut(TerminalText.block(human(document))) }
     }
 
     /// Prints an item of a stream: a line of JSON with `--json`, else the text that `human` returns.
     static func showItem(_ document: JSONValue, human: (JSONValue) -> String) {
-        writeOut(options.json ? document.text() + "\n" : human(document))
+        writeOut(options.json ? document.text() + "\n" : TerminalText.block(human(document)))
     }
 
     static var usesColor: Bool { isTerminal(1) && !options.noColor && environment("TERM") != "dumb" }
@@ -87,7 +77,7 @@ extension Invocation {
     enum Color: String { case red = "31", green = "32", yellow = "33", dim = "2" }
 
     static func colored(_ text: String, _ color: Color) -> String {
-        usesColor ? "\u{1B}[\(color.rawValue)m\(text)\u{1B}[0m" : text
+        usesColor ? "\(TerminalText.colorMarker)[\(color.rawValue)m\(text)\(TerminalText.colorMarker)[0m" : text
     }
 
     /// The state of a member or pod, in a colour that shows whether it is good or bad.

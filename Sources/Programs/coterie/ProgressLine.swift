@@ -25,7 +25,7 @@ final class ProgressLine {
         let (columns, rows) = isKnown ? (Int(size.ws_col), Int(size.ws_row)) : (80, 24)
         let lines = [text] + (more.count < rows - 1 ? more : [])
         // Shorten the lines, because one that wraps could not be cleared.
-        let shown = lines.map { "\u{1B}[K\($0.prefix(columns - 1))" }.joined(separator: "\n")
+        let shown = lines.map { "\u{1B}[K\(TerminalText.line($0).prefix(columns - 1))" }.joined(separator: "\n")
         writeErrorBytes(Array("\(up)\(shown)\u{1B}[J".utf8))
         above = lines.count - 1
         ProgressLine.drawn = self
@@ -51,6 +51,6 @@ final class ProgressLine {
     /// Prints a permanent line for people.
     func report(_ line: String) {
         clear()
-        reportToStandardError(line)
+        reportToStandardError(TerminalText.block(line))
     }
 }

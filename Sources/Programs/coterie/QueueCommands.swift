@@ -110,8 +110,7 @@ struct QueueReserve: ParsableCommand {
             writeError(
                 "job \(job.id) of \(job.tube), lease \(job.lease), for \(TimeSpan.milliseconds(Int64(clamping: job.ttrMilliseconds)))"
             )
-            writeOut(job.body)
-            if isTerminal(1) && job.body.last != 10 { writeOut("\n") }
+            writeBody(job.body)
         }
     }
 }
@@ -119,6 +118,12 @@ struct QueueReserve: ParsableCommand {
 /// True for values that are not worth showing to people. Some of beanstalkd's numbers are texts.
 private func isZero(_ value: JSONValue) -> Bool {
     ["0", "\"0\"", "0.0", "\"0.000000\"", "\"\""].contains(value.text())
+}
+
+/// Writes a job's body: byte for byte into a pipe or file, and as text to a terminal.
+private func writeBody(_ body: [UInt8]) {
+    guard isTerminal(1) else { return writeOut(body) }
+    writeOut(String(decoding: body, as: UTF8.self) + (body.last == 10 ? "" : "\n"))
 }
 
 func bodyMember(_ body: [UInt8]) -> JSONValue.Member {
@@ -282,9 +287,9 @@ struct QueuePeek: ParsableCommand {
             writeError(
                 "job \(job.cell("id")) of \(job.cell("tube")), \(job.cell("state")), priority \(job.cell("priority"))")
             if let text = job["body"]?.stringValue {
-                writeOut(text + (isTerminal(1) && !text.hasSuffix("\n") ? "\n" : ""))
+                writeBody(Array(text.utf8))
             } else if let body = job["bodyBase64"]?.stringValue.flatMap({ Base64.decode($0) }) {
-                writeOut(body)
+                writeBody(body)
             }
         }
     }

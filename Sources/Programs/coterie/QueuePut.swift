@@ -6,6 +6,7 @@ import EventLoop
 import Glibc
 import Model
 import Queues
+import Transport
 import Wire
 
 struct QueuePut: ParsableCommand {
@@ -17,7 +18,7 @@ struct QueuePut: ParsableCommand {
 
             echo 'resize 17.jpg' | coterie queue put images
             coterie queue put images --lines jobs.txt
-            coterie queue put mail --priority 10 --delay 5m --ttr 2m --key order-17 message.txt
+            coterie queue put mail --priority 10 --delay 5m --ttr 2m --dedupe-key order-17 message.txt
             """)
 
     @Argument(help: "The tube.") var tube: String
@@ -26,16 +27,14 @@ struct QueuePut: ParsableCommand {
     @Option(help: "How long until it is ready.", transform: parseDuration) var delay: TimeSpan = .zero
     @Option(help: "Time to run: how long a reservation lasts.", transform: parsePositiveDuration) var ttr: TimeSpan =
         .seconds(60)
-    @Option(help: "While a job with this key exists in the tube, it is not put again.") var key: String?
+    @Option(help: "While a job with this key exists in the tube, it is not put again.") var dedupeKey: String?
+    @Option(help: "The same as --dedupe-key. For a credential, use --key-file.") var key: String?
     @Flag(help: "Each line is a job.") var lines = false
     @OptionGroup(title: GlobalFlags.title) var global: GlobalFlagsButKey
 
     func run() throws {
         try checkTube(tube)
-        if lines && key != nil { throw CoterieError(.badInput, "--key names one job: it does not go with --lines") }
-        if let key, key.isEmpty || key.utf8.count > Limits.nameBytes {
-            throw CoterieError(.badInput, "--key: 1 to \(Limits.nameBytes) bytes are needed")
-        }
+        let key = try deduplicationKey()
         let template = NewJob(
             tube: tube, priority: priority, delayMilliseconds: try milliseconds(delay, "--delay"),
             ttrMilliseconds: try milliseconds(ttr, "--ttr"), body: [], key: key)
@@ -49,18 +48,47 @@ struct QueuePut: ParsableCommand {
             var job = template
             job.body = try await input.readAll(loop, limit: QueueLimits.bodyBytes)[...]
             let printer = IDPrinter()
-            printer.show(try await put([job], client))
+            let inserted = try await put([job], client)
+            printer.show(inserted.map(\.id))
+            if let existing = inserted.first, existing.isDuplicate {
+                printer.isDuplicate = true
+                writeError(
+                    "coterie: nothing was put: job \(existing.id) has the same deduplication key, \(job.key ?? "")")
+            }
             printer.finish(nil)
         }
+    }
+
+    private func deduplicationKey() throws(CoterieError) -> String? {
+        if let key, dedupeKey != nil || QueuePut.isKeyFile(key) {
+            throw CoterieError(
+                .badInput,
+                "--key \(key) is ambiguous: in queue put it deduplicates jobs, elsewhere it names a key file",
+                hint: "use --key-file for a credential, and --dedupe-key to deduplicate")
+        }
+        guard let chosen = dedupeKey ?? key else { return nil }
+        let flag = key == nil ? "--dedupe-key" : "--key"
+        if lines { throw CoterieError(.badInput, "\(flag) names one job: it does not go with --lines") }
+        guard (1...Limits.nameBytes).contains(chosen.utf8.count) else {
+            throw CoterieError(.badInput, "\(flag): 1 to \(Limits.nameBytes) bytes are needed")
+        }
+        return chosen
+    }
+
+    /// The names of other files are common deduplication keys.
+    private static func isKeyFile(_ path: String) -> Bool {
+        var info = stat()
+        guard stat(path, &info) == 0, info.st_mode & S_IFMT == S_IFREG else { return false }
+        return path.hasSuffix(".key") || (try? KeyFile.readAccess(path)) != nil
     }
 }
 
 /// Puts a batch of jobs and returns their ids in the same order.
-private func put(_ jobs: [NewJob], _ client: ClusterClient) async throws(CoterieError) -> [UInt64] {
+private func put(_ jobs: [NewJob], _ client: ClusterClient) async throws(CoterieError) -> [InsertedJob] {
     guard case .inserted(let inserted) = try await askQueue(.put(jobs), client) else {
         throw CoterieError(.failed, "an answer of the wrong kind")
     }
-    return inserted.map(\.id)
+    return inserted
 }
 
 /// Puts each line of an input as a job, and can report at any time how many are stored. Confined to the event loop.
@@ -153,7 +181,7 @@ private final class LinesPut {
         isPutting = true
         let ids: [UInt64]
         do throws(CoterieError) {
-            ids = try await put(batch, client)
+            ids = try await put(batch, client).map(\.id)
         } catch {
             isPutting = false
             guard error.code == .tooLarge else { throw error }
@@ -202,7 +230,7 @@ private final class LinesPut {
         let next = count + (error.code == .tooLarge ? 2 : 1)
         let rest =
             input.isNamed && input.size != nil
-            ? "put the rest with: tail -n +\(next) \(input.name) | coterie queue put \(template.tube) --lines"
+            ? "put the rest with: tail -n +\(next) \(shellQuoted(input.name)) | coterie queue put \(shellQuoted(template.tube)) --lines"
             : "go on from line \(next) of the input"
         error.hint = error.hint.map { "\($0); \(rest)" } ?? rest
         return error
@@ -215,6 +243,7 @@ private final class IDPrinter {
     private var first: UInt64?
     private var last: UInt64?
     private var hasBegun = false
+    var isDuplicate = false
 
     func show(_ ids: [UInt64]) {
         guard !ids.isEmpty else { return }
@@ -239,7 +268,7 @@ private final class IDPrinter {
         guard Invocation.options.json, error == nil || hasBegun else { return }
         begin()
         let tail = error.map { "," + JSONValue.string("error").text() + ":" + Invocation.document(of: $0).text() } ?? ""
-        writeOut("]" + tail + "}\n")
+        writeOut((isDuplicate ? #"],"duplicate":true"# : "]") + tail + "}\n")
     }
 
     /// The first and the last id.

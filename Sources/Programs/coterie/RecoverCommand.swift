@@ -34,7 +34,7 @@ struct RecoverCommand: ParsableCommand {
                 .badInput, "recover gives up what only the lost nodes knew, and needs --force-new-cluster",
                 hint: "if a majority of the voters can come back, start them instead")
         }
-        let path = data ?? DefaultPaths.dataDirectory
+        let path = try data ?? Invocation.defaultDataDirectory()
         guard Refounding.holdsFiles(path + "/journal") || Refounding.isUnfinished(in: path) else {
             throw CoterieError(
                 .notFound, "there is no journal in \(path)", hint: "name the data directory with --data")

@@ -239,7 +239,7 @@ struct SnapshotRestore: ParsableCommand {
     }
 
     func run() throws {
-        let path = data ?? DefaultPaths.dataDirectory
+        let path = try data ?? Invocation.defaultDataDirectory()
         let (header, image, bytes) = try file == "-" ? SnapshotRestore.receive(beside: path) : readStateFile(file)
         let name = cluster ?? header.cluster
         try AgentCommand.checkName(name, what: "--cluster")

@@ -70,7 +70,7 @@ final class TreeReader {
 
     private func leaveOut(_ path: String, _ why: String) -> [UInt8]? {
         leftOut += 1
-        writeErrorBytes(Array("coterie: left out \(path): \(why)\n".utf8))
+        writeErrorBytes(TerminalText.bytes("coterie: left out \(path): \(why)\n"))
         return nil
     }
 

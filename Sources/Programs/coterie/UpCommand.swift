@@ -74,6 +74,9 @@ struct UpCommand: ParsableCommand {
         wish.hasHTTP = settings.text("http", flag: nil, variable: nil)?.value != "off"
         wish.hasQueue = settings.text("queue", flag: nil, variable: nil)?.value != "off"
         let plan = try UpPlan.make(wish)
+        if environment("COTERIE_ADDRESS") != nil {
+            writeError("coterie: COTERIE_ADDRESS decides which cluster commands reach; unset it to use \(plan.name)")
+        }
         try Invocation.runLoop { loop in try await ClusterRun(loop: loop, plan: plan).go() }
     }
 }
@@ -124,7 +127,7 @@ struct UpPlan: Sendable {
             if let name = wish.name, let other = others.first(where: { $0.name == name }) {
                 throw CoterieError(
                     .conflict, "a cluster \(name) runs already, in \(other.data)",
-                    hint: "choose another --name, or stop that one with: coterie down \(name)")
+                    hint: "choose another --name, or stop that one with: coterie down \(shellQuoted(name))")
             }
             let isNew = wish.data == nil && known == nil
             let data: String
@@ -170,7 +173,7 @@ struct UpPlan: Sendable {
         if let first = running.min(), (running.max() ?? 0) >= stored?.nodes.count ?? 0 {
             throw CoterieError(
                 .failed, "the data directory \(data)/node\(first) is in use by another agent",
-                hint: "stop that cluster with: coterie down --data \(data)")
+                hint: "stop that cluster with: coterie down --data \(shellQuoted(data))")
         }
         let wanted = wish.nodes ?? (count > 0 ? count : 3)
         var cluster =

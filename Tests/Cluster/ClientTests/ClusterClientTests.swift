@@ -58,6 +58,26 @@ private func client(_ loop: EventLoop, _ nodes: [FakeNode], key: ClusterKey? = n
         }
     }
 
+    @Test(arguments: ["shop", "test"]) func aNodeOfAnEarlierReleaseIsAskedForItsCluster(name: String) throws {
+        try onLoop { loop in
+            let node = try FakeNode(loop)
+            let status: JSONValue = ["cluster": ["name": "shop"]]
+            var commands = 0
+            node.onRequest = { request, channel, connection in
+                if case .query("status") = request { return connection.succeed(channel, status.utf8) }
+                commands += 1
+                connection.succeed(channel, kicked(1))
+            }
+            let client = client(loop, [node])
+            client.expectCluster(named: name)
+            let error = await failure { try await client.command(kick) }
+            #expect(error?.code == (name == "shop" ? nil : .conflict))
+            #expect(commands == (name == "shop" ? 1 : 0))
+            client.close()
+            node.stop()
+        }
+    }
+
     @Test func aNodeOnTheStreamPortIsReachedWithTheKey() throws {
         try onLoop { loop in
             let key = try ClusterKey([UInt8](repeating: 1, count: 32))

@@ -78,9 +78,9 @@ final class TopSession {
         try await look()
         let settings = Terminal.makeRaw()
         // The other screen, so that the shell's lines come back afterwards; and no cursor.
-        writeOut("\u{1B}[?1049h\u{1B}[?25l")
+        writeOut(Array("\u{1B}[?1049h\u{1B}[?25l".utf8))
         defer {
-            writeOut("\u{1B}[?25h\u{1B}[?1049l")
+            writeOut(Array("\u{1B}[?25h\u{1B}[?1049l".utf8))
             Terminal.restore(settings)
             timer.close()
         }
@@ -134,7 +134,8 @@ final class TopSession {
         case .gathers: text = yamlText(try await client.query("gathers/" + path))
         case .pods: text = DescribeCommand.text(try await client.query("pods/" + path))
         }
-        return withoutEscapes(text).split(separator: "\n", omittingEmptySubsequences: false).map(String.init)
+        return TerminalText.withoutColors(text).split(separator: "\n", omittingEmptySubsequences: false).map(
+            String.init)
     }
 
     // MARK: - Waiting
@@ -198,20 +199,6 @@ final class TopSession {
             text += "\u{1B}[\(number + 1);1H\(line.drawn(hasColors: !Invocation.options.noColor))\u{1B}[K"
         }
         drawn = lines
-        if !text.isEmpty { writeOut(text) }
+        if !text.isEmpty { writeOut(Array(text.utf8)) }
     }
-}
-
-/// The text without the escape sequences of colours, and without characters that could change the terminal.
-private func withoutEscapes(_ text: String) -> String {
-    var out = ""
-    var isEscape = false
-    for scalar in text.unicodeScalars {
-        if scalar == "\u{1B}" { isEscape = true }
-        if !isEscape, scalar == "\n" || scalar.value >= 32 && !(127..<160).contains(scalar.value) {
-            out.unicodeScalars.append(scalar)
-        }
-        if isEscape, scalar.properties.isAlphabetic { isEscape = false }
-    }
-    return out
 }

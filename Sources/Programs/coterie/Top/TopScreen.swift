@@ -350,7 +350,9 @@ struct TopLine: Equatable {
 
     init(_ text: String = "", _ style: Style = .plain) { if !text.isEmpty { add(text, style) } }
 
-    mutating func add(_ text: String, _ style: Style = .plain) { parts.append(Part(text: text, style: style)) }
+    mutating func add(_ text: String, _ style: Style = .plain) {
+        parts.append(Part(text: TerminalText.line(text), style: style))
+    }
 
     var text: String { parts.map(\.text).joined() }
 

@@ -1,0 +1,62 @@
+// Keeps users' text from acting as commands, for a terminal or for the shell into which a hint is pasted.
+
+enum TerminalText {
+    /// Stands for ESC in our own colour sequences until the text is written. Random, so that no stored text contains it.
+    static let colorMarker = "<color-\(UInt64.random(in: 0 ... .max))>"
+
+    /// The text on one line, with all control characters escaped.
+    static func line(_ text: String) -> String { escaped(text, keepsLayout: false) }
+
+    /// The text with control characters escaped, except tabs and line endings.
+    static func block(_ text: String) -> String { escaped(text, keepsLayout: true) }
+
+    /// What to write to a terminal: the escaped text with our own colours.
+    static func bytes(_ text: String) -> [UInt8] { Array(replacingMarkers(in: block(text)) { "\u{1B}" + $0 }.utf8) }
+
+    static func withoutColors(_ text: String) -> String {
+        replacingMarkers(in: text) { String($0.unicodeScalars.drop { $0 != "m" }.dropFirst()) }
+    }
+
+    /// Removes each marker, and transforms the text that follows it.
+    private static func replacingMarkers(in text: String, _ transform: (String) -> String) -> String {
+        guard text.utf8.contains(UInt8(ascii: "<")) else { return text }
+        let parts = Array(text.utf8).split(separator: Array(colorMarker.utf8), omittingEmptySubsequences: false)
+            .map { String(decoding: $0, as: UTF8.self) }
+        return (parts.first ?? "") + parts.dropFirst().map(transform).joined()
+    }
+
+    /// Uses the escapes of JSON, so a JSON document keeps its meaning.
+    private static func escaped(_ text: String, keepsLayout: Bool) -> String {
+        guard text.unicodeScalars.contains(where: isControl) else { return text }
+        var out = ""
+        var rest = text.unicodeScalars[...]
+        while let scalar = rest.popFirst() {
+            let isLayout = scalar == "\n" || scalar == "\t" || scalar == "\r" && rest.first == "\n"
+            if !isControl(scalar) || keepsLayout && isLayout {
+                out.unicodeScalars.append(scalar)
+                continue
+            }
+            switch scalar {
+            case "\n": out += "\\n"
+            case "\t": out += "\\t"
+            case "\r": out += "\\r"
+            default: out += "\\u" + String(scalar.value + 0x10000, radix: 16).dropFirst()
+            }
+        }
+        return out
+    }
+
+    /// C0 and C1 controls, line separators, and the characters that reorder text.
+    private static func isControl(_ scalar: Unicode.Scalar) -> Bool {
+        let value = scalar.value
+        if value < 0xA0 { return value < 0x20 || value >= 0x7F }
+        return value >= 0x2028 && value <= 0x202E || value >= 0x2066 && value <= 0x2069
+    }
+}
+
+/// The text as one word of a POSIX shell.
+func shellQuoted(_ text: String) -> String {
+    let isPlain = text.allSatisfy { $0.isASCII && ($0.isLetter || $0.isNumber || "_-+./:,@".contains($0)) }
+    if isPlain, !text.isEmpty { return text }
+    return "'" + text.unicodeScalars.map { $0 == "'" ? "'\\''" : String($0) }.joined() + "'"
+}
