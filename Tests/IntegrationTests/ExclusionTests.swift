@@ -113,7 +113,7 @@ extension Integration {
                 cluster.freeze(node)
                 defer { cluster.thaw(node) }
                 try await eventually("the node is given up", within: 60) {
-                    try await cluster.json(["get", "pods", "p"], via: leader).text().contains("NodeLost")
+                    try await cluster.json(["get", "pods", "p"], via: leader).text().contains("NodeDown")
                 }
                 let rival = try await cluster.coterie(["queue", "reserve", "q", "--wait", "1s"], via: leader)
                 #expect(rival.code == 6, "\(rival)")
