@@ -20,6 +20,9 @@ PACKAGES = ["kubernetes-server", "kubernetes-node", "kubernetes-client", "etcd",
 PROGRAMS = os.environ.get("COTERIE_KUBERNETES_PROGRAMS", "/var/tmp/coterie-kubernetes")
 NODE, PODS, SERVICES, DNS = "10.99.0.1", "10.244.0.0/16", "10.96.0.0/16", "10.96.0.10"
 PAUSE = "localhost/pause:1"
+# Sysctls that the kubelet sets and that no namespace isolates, with the values that it wants.
+KUBELET_SYSCTLS = {"vm/overcommit_memory": 1, "vm/panic_on_oom": 0, "kernel/panic": 10, "kernel/panic_on_oops": 1,
+                   "kernel/keys/root_maxkeys": 1000000, "kernel/keys/root_maxbytes": 25000000}
 
 # The first process of a pod's sandbox: waits for signals, and takes in the orphans of the pod.
 PAUSE_SOURCE = r"""
@@ -144,10 +147,17 @@ class Cluster:
             sysctl -qw net.ipv4.ip_forward=1
             mount --bind {resolver} /etc/resolv.conf
             mkdir -p /run/coterie-trial; mount -t tmpfs run /run/coterie-trial""")
+        self.mask_host_sysctls()
         self.control_plane()
         self.node()
         self.names()
         self.storage()
+
+    def mask_host_sysctls(self) -> None:
+        """Covers them with plain files in the cluster's mount namespace. With protectKernelDefaults, a kubelet that wants another one
+        stops instead of changing the host."""
+        for name, value in KUBELET_SYSCTLS.items():
+            self.execute("mount", "--bind", self.write("sysctl-" + name.replace("/", "."), f"{value}\n"), "/proc/sys/" + name)
 
     def control_plane(self):
         b, p = PROGRAMS + "/bin/", self.path
@@ -199,7 +209,7 @@ state = "/run/coterie-trial/containerd"
             "clusterDNS": [DNS], "clusterDomain": "cluster.local", "resolvConf": self.write("resolv-empty", ""), "maxPods": 200,
             "containerRuntimeEndpoint": "unix://" + socket, "evictionHard": {"memory.available": "50Mi"}, "imageGCHighThresholdPercent": 100,
             "podLogsDir": p("pod-logs"), "syncFrequency": "10s", "makeIPTablesUtilChains": True, "volumePluginDir": p("plugins"),
-            "serializeImagePulls": False, "registryPullQPS": 0, "eventRecordQPS": 0})
+            "serializeImagePulls": False, "registryPullQPS": 0, "eventRecordQPS": 0, "protectKernelDefaults": True})
         for controller in os.listdir("/sys/fs/cgroup"):
             if os.path.isdir(f"/sys/fs/cgroup/{controller}"):
                 os.makedirs(f"/sys/fs/cgroup/{controller}/{self.group}", exist_ok=True)
