@@ -105,6 +105,44 @@ extension Integration {
             }
         }
 
+        @Test(
+            .enabled(
+                if: access(Programs.directory + "/coterie-static", X_OK) == 0,
+                "coterie-static is missing: scripts/test links it"))
+        func scatterAndWorkQueuesRunInAnImageWithoutLibraries() async throws {
+            try await withCluster(1) { cluster in
+                try await cluster.ok(["image", "import", try save("box", in: cluster)])
+                let scattered = try await cluster.ok([
+                    "scatter", "--image", "box:1", "--index", "2", "--leaf", "cat /greeting; echo $COTERIE_SHARD",
+                ])
+                #expect(scattered.stdout == "box0\nbox1\n")
+
+                let file = try cluster.file(
+                    "workers.yaml",
+                    """
+                    apiVersion: coterie.internal/v1alpha1
+                    kind: WorkQueue
+                    metadata: {name: work}
+                    spec:
+                      queue: work
+                      workers: 1
+                      image: box:1
+                      env: [{name: PATH, value: /bin}]
+                      command: [cat, /greeting, "-"]
+                    """)
+                try await cluster.ok(["apply", "-f", file, "--wait"])
+                try await cluster.ok(["queue", "put", "work"], input: " item\n")
+                try await eventually("the worker has run the job") {
+                    try await cluster.coterie(["logs", "work-0"]).stdout.contains("box item")
+                }
+
+                try await cluster.ok(["supply", cluster.directory])
+                #expect(
+                    FileManager.default.contentsEqual(
+                        atPath: cluster.directory + "/coterie", andPath: Programs.directory + "/coterie-static"))
+            }
+        }
+
         @Test func rootInAnImageRulesTheContainerAndNothingElse() async throws {
             try await withCluster(1) { cluster in
                 try await cluster.ok(["image", "import", try save("root", user: "", in: cluster), "root:1"])

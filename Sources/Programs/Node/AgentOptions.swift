@@ -66,6 +66,8 @@ public struct AgentOptions: Sendable {
 
     public struct Programs: Sendable {
         public var coterie: String
+        /// `coterie` linked statically, for containers with an image. Nil if it is not installed.
+        public var staticCoterie: String?
         public var console: String
         public var initProcess: String
         public var unpacker: String

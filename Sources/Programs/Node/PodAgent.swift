@@ -92,6 +92,7 @@ final class PodAgent {
             nodeAddress: address.hostText,
             maskedPaths: PodSecrets.secrets(options, directory.path))
         settings.volumesDirectory = directory.volumesPath
+        settings.suppliedToImages = options.programs.staticCoterie
         settings.outlivesAgent = options.podsOnExit == .keep
         settings.hasGroupsApart = settings.outlivesAgent
         settings.numbersFile = directory.podNumbersPath
@@ -293,6 +294,9 @@ final class PodAgent {
         switch images.prepare(record.spec, key: key) {
         case .ready(let spec): pinned = spec
         case .waiting(let reason, let message): return wait(record, reason, message)
+        }
+        if options.suppliedToImages == nil, SuppliedProgram.needsStaticProgram(pinned) {
+            onLog?(.warning, "pod \(record.name): \(SuppliedProgram.missingStaticProgram)")
         }
         do throws(CoterieError) {
             let spec = try prepare(record, pinned, &run.holders)

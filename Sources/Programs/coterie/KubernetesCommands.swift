@@ -6,6 +6,7 @@ import Credentials
 import Glibc
 import Manifests
 import Model
+import Node
 import Security
 import SuppliedContainers
 import Transport
@@ -154,7 +155,7 @@ struct SupplyCommand: StrictCommand {
     @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
 
     func run() throws {
-        let program = try readFile("/proc/self/exe", limit: 1 << 30)
+        let program = try readFile(AgentOptions.Programs.found.staticCoterie ?? "/proc/self/exe", limit: 1 << 30)
         try writeFileDurably(directory + "/coterie", program, mode: 0o755)
     }
 }

@@ -135,6 +135,9 @@ struct DoctorCommand: ParsableCommand {
             let isThere = access(path, X_OK) == 0
             findings.add(name, isThere, isThere ? path : "not found beside \(programs.coterie) nor in PATH")
         }
+        findings.add(
+            "coterie-static", programs.staticCoterie != nil,
+            programs.staticCoterie ?? SuppliedProgram.missingStaticProgram, isNeeded: false)
         let data = DefaultPaths.dataDirectory
         // The first start creates missing directories, so check the nearest existing one.
         var existing = data

@@ -9,9 +9,12 @@ extension AgentOptions.Programs {
     /// should be, so that the error at its start names that path.
     static var found: AgentOptions.Programs {
         let own = ownProgram
-        return AgentOptions.Programs(
+        var programs = AgentOptions.Programs(
             coterie: own, console: beside(own, "coterie-console"), initProcess: beside(own, "coterie-init"),
             unpacker: beside(own, "coterie-unpack"))
+        let path = beside(own, "coterie-static")
+        programs.staticCoterie = access(path, X_OK) == 0 ? path : nil
+        return programs
     }
 
     static var ownProgram: String {

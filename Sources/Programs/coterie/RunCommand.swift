@@ -111,13 +111,13 @@ private final class LocalPod {
         self.loop = loop
         self.spec = spec
         let programs = AgentOptions.Programs.found
-        runtime = try PodRuntime(
-            loop: loop,
-            options: PodRuntimeOptions(
-                podsDirectory: directory + "/pods", imageDirectory: DefaultPaths.dataDirectory + "/images",
-                initPath: programs.initProcess,
-                supplied: programs.coterie, sandbox: sandbox, nodeName: hostName(),
-                maskedPaths: [DefaultPaths.dataDirectory]))
+        var options = PodRuntimeOptions(
+            podsDirectory: directory + "/pods", imageDirectory: DefaultPaths.dataDirectory + "/images",
+            initPath: programs.initProcess,
+            supplied: programs.coterie, sandbox: sandbox, nodeName: hostName(),
+            maskedPaths: [DefaultPaths.dataDirectory])
+        options.suppliedToImages = programs.staticCoterie
+        runtime = try PodRuntime(loop: loop, options: options)
     }
 
     func untilEnd() async throws -> Int32 {
