@@ -10,9 +10,10 @@ ARG COTERIE_COMMIT=
 RUN scripts/package
 
 FROM ${DEBIAN}
-# Services need nftables.
+# Services need nftables. Slim images drop /usr/share/doc, but the licence notices must stay.
 RUN --mount=type=bind,from=build,source=/src/.build/package,target=/package \
-    apt-get update && apt-get install -y --no-install-recommends /package/*.deb nftables && rm -rf /var/lib/apt/lists/*
+    apt-get update && apt-get install -y --no-install-recommends -o DPkg::Options::=--path-include=/usr/share/doc/coterie/NOTICES \
+    /package/*.deb nftables && rm -rf /var/lib/apt/lists/*
 VOLUME /var/lib/coterie
 EXPOSE 7630/udp 7630/tcp 7631/tcp 11300/tcp
 STOPSIGNAL SIGTERM

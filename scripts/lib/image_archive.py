@@ -73,6 +73,6 @@ def write(path, name, files, config, time=0):
 
 if __name__ == "__main__":
     # The image of Coterie: one program, which needs no library.
-    path, name, program, time = sys.argv[1:]
-    write(path, name, [(program, "usr/bin/coterie", 0o755)],
+    path, name, program, time, notices = sys.argv[1:]
+    write(path, name, [(program, "usr/bin/coterie", 0o755), (notices, "usr/share/doc/coterie/NOTICES", 0o644)],
           {"Entrypoint": ["coterie"], "Env": ["PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"]}, int(time))
