@@ -5,7 +5,8 @@ import Testing
 import Wire
 
 extension Integration {
-    @Suite struct ForgottenEntries {
+    @Suite(.enabled(if: Programs.hasConsole && Programs.find("curl") != nil, "the console or curl is missing"))
+    struct ForgottenEntries {
         /// The status document, whatever the exit code.
         private func status(_ node: TestNode, _ cluster: TestCluster) async throws -> (code: Int32, document: JSONValue)
         {
@@ -27,7 +28,7 @@ extension Integration {
             #expect(refused.code == 3 && refused.stdout.isEmpty && refused.stderr.contains("is fenced"), "\(refused)")
             let errors = third.process.errors.split(separator: "\n").filter { $0.contains(" error ") }
             #expect(errors.count == runs && errors[0].contains("recover --force-new-cluster"), "\(errors)")
-            guard Programs.hasConsole, let curl = Programs.find("curl") else { return }
+            let curl = try #require(Programs.find("curl"))
             try await eventually("the console is there", within: 20) {
                 let url = "http://127.0.0.1:\(third.httpPort)/readyz"
                 let answer = try await cluster.run(program: curl, ["-s", "-m", "5", "-w", "%{http_code}", url])

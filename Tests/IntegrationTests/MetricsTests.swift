@@ -99,7 +99,9 @@ extension Integration {
             }
         }
 
-        @Test(.enabled(if: promtool != nil, "promtool is missing: Debian has it in the package prometheus"))
+        @Test(
+            .enabled(if: promtool != nil, "promtool is missing: Debian has it in the package prometheus"),
+            .enabled(if: Programs.hasConsole && Programs.find("curl") != nil, "the console or curl is missing"))
         func promtoolAcceptsMetricsRulesAndTheirTests() async throws {
             let promtool = try #require(Metrics.promtool)
             try await withBench { bench in
@@ -120,7 +122,6 @@ extension Integration {
                         "\(match.1) has no test")
                 }
             }
-            guard Programs.hasConsole, Programs.find("curl") != nil else { return }
             try await withCluster(1, http: true) { cluster in
                 try await eventually("the console answers", within: 20) { !(try await metrics(cluster).isEmpty) }
                 try await cluster.ok(["queue", "put", "t"], input: "x")

@@ -126,7 +126,10 @@ private func client(_ loop: EventLoop, _ nodes: [FakeNode], key: ClusterKey? = n
     @Test func aPatientClientWaitsForItsNode() throws {
         try onLoop { loop in
             let node = try FakeNode(loop)
-            guard case .unix(let path) = node.address.host else { return }
+            guard case .unix(let path) = node.address.host else {
+                Issue.record("the node has no Unix socket")
+                return
+            }
             node.stop()
             let client = ClusterClient(
                 loop: loop, endpoints: [node.address], key: nil, origin: "a test", timeout: .milliseconds(300),

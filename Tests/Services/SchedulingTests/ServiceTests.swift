@@ -48,7 +48,10 @@ struct ServiceTests {
         let pods = ["one", "two", "other"].map { name in
             PodSpec(name: name, labels: ["app": name == "other" ? "db" : "web"], containers: [container])
         }
-        guard case .created(let uids) = apply(.createPods(pods, owner: nil)) else { return }
+        guard case .created(let uids) = apply(.createPods(pods, owner: nil)) else {
+            Issue.record("the pods were not created")
+            return
+        }
         let node = NodeID(high: 1, low: 1)
         _ = apply(
             .bind(zip(pods, uids).map { PodBinding(name: $0.name, uid: $1, node: node, generation: 1) }))
