@@ -4,6 +4,7 @@ The integration tests mostly wait for the processes that they start, so one afte
 group has a network namespace with nothing but a loopback interface: no group takes a port of another, and no test reaches other hosts.
 """
 
+import argparse
 import concurrent.futures
 import os
 import re
@@ -11,70 +12,145 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections import Counter
+from dataclasses import dataclass
+from pathlib import Path
+
+from swift_testing import Outcome, outcomes
+from tally import Tally
 
 OWN_NETWORK = ["unshare", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh"]
 INTEGRATION = "IntegrationTests."
-LOG = ".build/test.log"
+LOG = Path(".build/test.log")
+EXPECTED_SKIPS = Path("Tests/expected-skips.txt")
+QUICK = Path("Tests/quick.txt")
+QUICK_SEEDS = {"SIMULATE_SEEDS": "5", "COTERIE_SEEDS": "1"}
 REASON_LINES = 40
 
 
-def groups(program):
-    """The beginnings of the tests' names: one for each target, or for each suite of the two targets that take longest."""
-    names = subprocess.run([*program, "--list-tests"], check=True, capture_output=True, text=True).stdout.splitlines()
-    found = {re.match(rf"{re.escape(INTEGRATION)}(Integration/)?\w+\W|NodeCoreTests\.\w+\W|\w+\.", name).group() for name in names}
+@dataclass
+class Report:
+    group: str
+    outcomes: list[Outcome]
+    output: str
+
+    @property
+    def tally(self) -> Tally:
+        return Tally(**Counter[str](outcome.result for outcome in self.outcomes))
+
+
+def entries(path: Path) -> list[str]:
+    return [line for line in path.read_text().splitlines() if line and not line.startswith("#")]
+
+
+def all_groups(program: list[str]) -> dict[str, list[str]]:
+    """The arguments that select each group: one for each target, or for each suite of the two targets that take longest."""
+    names = subprocess.check_output([*program, "--list-tests"], text=True, timeout=300)
+    prefixes = set(re.findall(rf"(?m)^(?:{re.escape(INTEGRATION)}(?:Integration/)?\w+\W|NodeCoreTests\.\w+\W|\w+\.)", names))
     # The targets first: their simulations take longest, and shall not run alone at the end.
-    return sorted(found, key=lambda group: (group.startswith(INTEGRATION), group))
+    ordered = sorted(prefixes, key=lambda prefix: (prefix.startswith(INTEGRATION), prefix))
+    return {prefix[:-1]: ["--filter", "^" + re.escape(prefix)] for prefix in ordered}
 
 
-def run(command, group):
-    """Returns whether the group has passed, the number of its tests, and its output."""
-    # A file, because the end of a pipe would not come as long as a process lives that a failed test has left.
-    with tempfile.TemporaryFile("w+", errors="replace") as file:
-        process = subprocess.Popen([*command, "--no-parallel", "--filter", "^" + re.escape(group)], stdout=file, stderr=subprocess.STDOUT)
+def quick_groups() -> dict[str, list[str]]:
+    lines = entries(QUICK)
+    skips = [word for line in lines if line.startswith("!") for word in ("--skip", "^" + re.escape(line[1:]))]
+    return {line: ["--filter", rf"^{re.escape(line)}\W", *skips] for line in lines if not line.startswith("!")}
+
+
+def reject_unexpected_skip(outcome: Outcome) -> Outcome:
+    if outcome.result != "skipped" or outcome.name in entries(EXPECTED_SKIPS):
+        return outcome
+    return Outcome(outcome.name, "failed", f"unexpected skip (provide what it needs, or list it in {EXPECTED_SKIPS}): {outcome.reason}")
+
+
+def run(group: str, command: list[str], shows_output: bool) -> Report:
+    # Files, because the end of a pipe would not come as long as a process lives that a failed test has left.
+    with tempfile.TemporaryFile("w+", errors="replace") as file, tempfile.NamedTemporaryFile("r", errors="replace") as events:
+        # Within a process, one test after another: many of them run programs and measure deadlines.
+        process = subprocess.Popen([*command, "--no-parallel", "--event-stream-version", "0", "--event-stream-output-path", events.name],
+                                   stdout=None if shows_output else file, stderr=subprocess.STDOUT)
         _, status, usage = os.wait4(process.pid, 0)
         file.seek(0)
-        output = file.read()
-    summary = re.search(r"Test run with (\d+) tests?", output)
-    count = int(summary.group(1)) if summary else 0
-    return status == 0 and count > 0, count, f"== {group[:-1]} ({usage.ru_utime + usage.ru_stime:.0f} s of processor time)\n{output}"
+        output = f"== {group} ({usage.ru_utime + usage.ru_stime:.0f} s of processor time)\n{file.read()}"
+        report = Report(group, outcomes(events), output)
+    if not report.outcomes:
+        report.outcomes.append(Outcome(group, "failed", "no test ran"))
+    elif status != 0 and not report.tally.failed:
+        report.outcomes.append(Outcome(group, "failed", f"exit code {os.waitstatus_to_exitcode(status)}"))
+    if os.environ.get("COTERIE_TEST_STRICT") == "1":
+        report.outcomes = [reject_unexpected_skip(outcome) for outcome in report.outcomes]
+    return report
 
 
-def reasons(output):
-    """The lines of a failed group that say why: its issues, or the end of its output if it crashed."""
-    lines = [line for line in output.splitlines()[1:] if line and not line.startswith(("◇", "✔"))]
+def reasons(report: Report) -> list[str]:
+    """The lines of a failed group that say why: its issues, or the end of its output if it crashed, and its failed tests."""
+    lines = [line for line in report.output.splitlines()[1:] if line and not line.startswith(("◇", "✔"))]
     first = next((index for index, line in enumerate(lines) if line.startswith("✘") or "Fatal error" in line), None)
-    return lines[-REASON_LINES:] if first is None else lines[first:first + REASON_LINES]
+    failed = [f"✘ {outcome.name}: {outcome.reason}" for outcome in report.outcomes if outcome.result == "failed"]
+    return (lines[-REASON_LINES:] if first is None else lines[first:first + REASON_LINES]) + failed[:REASON_LINES]
 
 
-def main():
-    program = [sys.argv[1], "--testing-library", "swift-testing"]
-    is_isolated = subprocess.run([*OWN_NETWORK, "true"], capture_output=True).returncode == 0
-    command = OWN_NETWORK + program if is_isolated else program
-    processors = min(len(os.sched_getaffinity(0)), 8)
-    begun, total, failed = time.monotonic(), 0, {}
+def run_groups(commands: dict[str, list[str]], workers: int) -> list[Report]:
     print(f"== Running the tests. Their whole output goes to {LOG}.", flush=True)
-    with open(LOG, "w") as log, concurrent.futures.ThreadPoolExecutor(2 * processors if is_isolated else 1) as pool:
-        runs = {pool.submit(run, command, group): group for group in groups(program)}
+    reports = []
+    with LOG.open("w") as log, concurrent.futures.ThreadPoolExecutor(workers) as pool:
+        runs = [pool.submit(run, group, command, False) for group, command in commands.items()]
         try:
-            for number, done in enumerate(concurrent.futures.as_completed(runs), 1):
-                has_passed, count, output = done.result()
-                print(output, file=log, flush=True)
-                print(f"{'✔' if has_passed else '✘'} [{number}/{len(runs)}] {runs[done][:-1]}: {count} test{'' if count == 1 else 's'}",
-                      *re.findall(r"^➜ .* skipped.*", output, re.MULTILINE), sep="\n    ", flush=True)
-                total += count
-                if not has_passed:
-                    failed[runs[done][:-1]] = reasons(output)
-        except KeyboardInterrupt:
-            for pending in runs:
-                pending.cancel()
-            sys.exit(130)
+            for done in concurrent.futures.as_completed(runs):
+                report = done.result()
+                reports.append(report)
+                print(report.output, file=log, flush=True)
+                count = len(report.outcomes)
+                print(f"{'✘' if report.tally.failed else '✔'} [{len(reports)}/{len(runs)}] {report.group}: {count} test{'s' * (count != 1)}",
+                      *(f"➜ {outcome.reason}" for outcome in report.outcomes if outcome.result == "skipped"), sep="\n    ", flush=True)
+        finally:
+            pool.shutdown(cancel_futures=True)
+    return reports
+
+
+def run_selection(options: argparse.Namespace) -> list[Report]:
+    program = [options.program, "--testing-library", "swift-testing"]
+    skips = [word for pattern in options.skip for word in ("--skip", pattern)]
+    filters = [word for pattern in options.filter for word in ("--filter", pattern)]
+    processors = min(len(os.sched_getaffinity(0)), 8)
+    if options.quick:
+        os.environ.update(QUICK_SEEDS | dict(os.environ))
+    if filters or skips:
+        return [run("the selection", program + filters + skips, shows_output=True)]
+    if options.quick:
+        return run_groups({group: program + words for group, words in quick_groups().items()}, processors)
+    is_isolated = subprocess.run([*OWN_NETWORK, "true"], capture_output=True, timeout=60, check=False).returncode == 0
+    command = OWN_NETWORK + program if is_isolated else program
+    return run_groups({group: command + words for group, words in all_groups(program).items()}, 2 * processors if is_isolated else 1)
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(prog="scripts/test")
+    parser.add_argument("program")
+    parser.add_argument("--quick", action="store_true")
+    parser.add_argument("--filter", action="append", default=[])
+    parser.add_argument("--skip", action="append", default=[])
+    options = parser.parse_args()
+    begun = time.monotonic()
+    LOG.parent.mkdir(exist_ok=True)
+    try:
+        reports, problem = run_selection(options), "it lists no tests"
+    except (OSError, subprocess.SubprocessError) as error:
+        reports, problem = [], str(error)
+    except KeyboardInterrupt:
+        return 130
+    reports = reports or [Report("the test program", [Outcome(options.program, "failed", problem)], "")]
     # At the end, because a terminal and the log of CI show only the last lines.
-    for group, lines in failed.items():
-        print(f"== Why {group} failed", *lines, "", sep="\n")
-    summary = f"Test run with {total} tests in {len(runs)} groups {'failed' if failed else 'passed'} after {time.monotonic() - begun:.0f} seconds"
-    print(f"✘ {summary}: {', '.join(failed)}." if failed else f"✔ {summary}.")
-    sys.exit(1 if failed or not runs else 0)
+    for report in reports:
+        if report.tally.failed:
+            print(f"== Why {report.group} failed", *reasons(report), "", sep="\n")
+    total = sum((report.tally for report in reports), Tally())
+    if not (options.quick or options.filter or options.skip):
+        total.save(Path())
+    print(f"== The tests took {time.monotonic() - begun:.0f} s\n{total}")
+    return 1 if total.failed else 0
 
 
 if __name__ == "__main__":
-    main()
+    sys.exit(main())
