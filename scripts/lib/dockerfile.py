@@ -4,6 +4,7 @@ Each step is a layer, and each stage sees what a stage of `docker build` sees: i
 The official images that the Dockerfile starts from are Debian 12, one of them with the Swift toolchain.
 """
 
+import contextlib
 import fnmatch
 import glob
 import json
@@ -55,6 +56,7 @@ def instructions(text):
 def context(work, root):
     """The directory that `docker build` would send: the repository without what .dockerignore names."""
     directory = os.path.join(work, "context")
+    remove(directory)
     clone(directory)
     rules = []
     if os.path.exists(os.path.join(root, ".dockerignore")):
@@ -113,8 +115,10 @@ def bound(stages, mounts, work):
     return binds
 
 
-def build(work, root):
-    """Carries out every step, then the image's own command."""
+@contextlib.contextmanager
+def build(work, root, packages=None):
+    """Carries out every step, then the image's own command, and yields the image's layers. `packages` is a directory that
+    scripts/package has filled: it replaces that step, which would take a second release build."""
     note("== The steps of the Dockerfile, each stage on a fresh Debian 12")
     sent, stages, made, stage, arguments = context(work, root), {}, [], None, {}
     try:
@@ -128,6 +132,10 @@ def build(work, root):
             elif word == "ARG" and stage is None:
                 name, _, value = rest.partition("=")
                 arguments[name] = value
+            elif (word, rest) == ("RUN", "scripts/package") and packages:
+                made.append(copy(stage, ["."], ".build/package", packages))
+                stage.layers.append(made[-1])
+                rest += " (taken from the earlier build)"
             elif word == "RUN":
                 mounts = re.findall(r"--mount=(\S+)", rest)
                 rest = re.sub(r"^(--mount=\S+\s+)+", "", rest)
@@ -171,6 +179,7 @@ def build(work, root):
             if done.returncode != 0:
                 raise Failure(f"the image's program does not run: {done.stderr or done.stdout}")
         note(f"   an image of {size / 1e6:.0f} MB, whose program says: {done.stdout.splitlines()[0]}")
+        yield stage.layers
     finally:
         for layer in made:
             remove(layer)

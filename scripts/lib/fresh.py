@@ -13,11 +13,14 @@ import subprocess
 import sys
 import tempfile
 import time
+import traceback
 
+import acceptance
 import dockerfile
 import pages
 from fresh_system import (ROOT, Failure, System, check_machine, clone, debian, new_layer, note, remove,
                           remove_what_others_left, swift_binds, swift_system, with_packages)
+from tally import Tally
 
 CLONE = "/root/coterie"
 # The longest that one command may take: on a page, and in a clone, where it may build and test everything.
@@ -55,6 +58,7 @@ class Results:
 
     def __init__(self):
         self.good, self.bad, self.blocks_not_run = 0, [], []
+        self.tests, self.checks = Tally(), Tally()
 
     def run(self, terminal, block, seconds, log=None):
         for command in block.commands:
@@ -85,8 +89,15 @@ class Results:
                 note(f"   {block.page}:{block.line}: {block.reason or block.place}")
         note(f"== {self.good} commands did what their pages say, {len(self.bad)} did not"
              + "".join(f"\n   {place}" for place in self.bad))
-        if self.bad:
-            raise Failure("the pages and the programs disagree")
+
+    def finish(self, is_complete: bool) -> int:
+        """Prints the summary, which is the last line of a run, and returns the exit code."""
+        self.tell()
+        commands = Tally(self.good, len(self.bad))
+        note(f"== Tests: {self.tests}\n== Acceptance checks: {self.checks}")
+        total = self.tests + self.checks + commands + Tally(failed=0 if is_complete else 1)
+        note(str(total))
+        return 1 if total.failed else 0
 
 
 def all_pages():
@@ -117,13 +128,18 @@ def run_clone(work, results, names):
     note("== What stands on the pages for a clone, on a fresh Debian 12 with the Swift toolchain")
     with System(swift_system(), [*swift_binds(), ("rw", place, CLONE)]) as system:
         log = LineLog()
+        system.environment["COTERIE_TEST_STRICT"] = "1"
         terminal = pages.Terminal(system, CLONE, echo=log)
         for block in itertools.chain(*read(names).values()):
             if block.place == "clone":
                 results.run(terminal, block, IN_A_CLONE, log)
-                if results.bad:
-                    results.tell()
+                results.tests = Tally.load(pathlib.Path(place))
+                # After any other failure the run continues, so that it reports all of them.
+                if results.bad and not os.path.exists(place + "/.build/release/coterie-unpack"):
+                    raise Failure("the release build failed")
         terminal.close()
+    if not results.tests.passed:
+        raise Failure("no test has run: README.md must run scripts/test in a `console clone` block, and it must build")
     return place
 
 
@@ -185,6 +201,8 @@ def installed_system(files, binaries):
         os.makedirs(top + "/usr/local/bin")
         for name in ("coterie", "coterie-console", "coterie-init", "coterie-unpack"):
             shutil.copy2(os.path.join(binaries, name), top + "/usr/local/bin")
+        if os.path.exists(static := os.path.join(binaries, "coterie-static")):
+            shutil.copy2(static, top + "/usr/local/bin")
         return layers, [top]
     package = next(path for path in files if path.endswith(".deb"))
     with System(debian(), [("ro", os.path.dirname(package), "/mnt/package")]) as system:
@@ -241,25 +259,27 @@ def run_page(results, blocks, layers, own, source, work, binds):
 # --- Command line
 
 
-def main():
+def parse_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="scripts/fresh", add_help=False)
     parser.add_argument("part", choices=["readme", "pages", "package", "fuzz", "dockerfile", "ci", "all", "shell"])
     parser.add_argument("names", nargs="*")
     parser.add_argument("--binaries")
     parser.add_argument("--fuzz", type=int, metavar="SECONDS")
-    options = parser.parse_args()
+    return parser.parse_args()
+
+
+def run(options: argparse.Namespace, results: Results) -> None:
     if doctest.testmod(pages).failed:
         raise Failure("scripts/lib/pages.py does not do what it says")
     check_machine()
     remove_what_others_left()
     # An order to stop ends this as Ctrl-C does, with all its systems.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
-    results = Results()
     work = new_layer()
     with removed_at_the_end([work]):
         if options.part == "shell":
             with System(swift_system(), [*swift_binds(), ("rw", ROOT, CLONE)]) as system:
-                return system.run(["bash", "-i"], CLONE, stdin=None).returncode
+                sys.exit(system.run(["bash", "-i"], CLONE, stdin=None).returncode)
         if options.part in ("ci", "all"):
             read(all_pages())
         place, files = None, []
@@ -269,19 +289,25 @@ def main():
             if options.part in ("package", "ci", "all") or options.part == "pages" and not options.binaries:
                 files = make_package(work, place)
                 first_result(files)
+            if options.part in ("package", "ci", "all"):
+                acceptance.run(pathlib.Path(work), pathlib.Path(work, "clone/.build"), results.checks)
             if options.part in ("pages", "ci", "all"):
                 note("== The pages, each on a fresh Debian 12 with Coterie installed")
                 run_pages(work, results, options.names or all_pages(), files, options.binaries)
         if options.part in ("dockerfile", "all"):
-            dockerfile.build(work, ROOT)
-        if options.part not in ("dockerfile", "fuzz"):
-            results.tell()
-    return 0
+            with dockerfile.build(work, ROOT):
+                results.checks.passed += 1
+
+
+def main() -> int:
+    options, results = parse_options(), Results()
+    try:
+        run(options, results)
+    except Exception as error:
+        print(f"fresh: {error}" if isinstance(error, Failure) else traceback.format_exc(), file=sys.stderr, flush=True)
+        return results.finish(is_complete=False)
+    return 0 if options.part == "fuzz" else results.finish(is_complete=True)
 
 
 if __name__ == "__main__":
-    try:
-        sys.exit(main())
-    except Failure as failure:
-        print(f"fresh: {failure}", file=sys.stderr)
-        sys.exit(1)
+    sys.exit(main())
