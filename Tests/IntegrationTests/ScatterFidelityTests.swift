@@ -41,7 +41,8 @@ extension Integration {
                         ["scatter", "--index", "12", "--leaf", leaf, "--summary", summary] + flags, within: 60)
                     return try JSONValue(parsing: String(contentsOfFile: summary, encoding: .utf8))["hedged"]?.intValue
                 }
-                #expect(try await hedged(2, []) == 0)
+                let byDefault = try await hedged(2, [])
+                #expect(byDefault == 0)
                 #expect(try await hedged(100, ["--hedge", "auto"]) ?? 0 > 0)
             }
         }

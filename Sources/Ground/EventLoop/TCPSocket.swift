@@ -1,4 +1,6 @@
 // TCP sockets that need options or a local address before a `Listener` or `ByteStream` takes them over.
+import CPlatform
+import CUV
 import Glibc
 import Model
 

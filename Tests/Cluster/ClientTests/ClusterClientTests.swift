@@ -105,7 +105,7 @@ private func client(_ loop: EventLoop, _ nodes: [FakeNode], key: ClusterKey? = n
     @Test func whenNobodyListensTheErrorNamesTheAddressesAndWhatToDo() throws {
         try onLoop { loop in
             let socket = FakeNode.freshSocket()
-            let gone = try FakeNode(loop, key: try .random())
+            let gone = try FakeNode(loop, key: try ClusterKey.random())
             let port = gone.address
             gone.stop()
             let client = ClusterClient(

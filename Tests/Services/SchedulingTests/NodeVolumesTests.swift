@@ -6,7 +6,8 @@ import Wire
 @testable import Scheduling
 
 @Suite struct NodeVolumesTests {
-    private let (home, other) = (SchedulingFixture.node(1), SchedulingFixture.node(2))
+    private let home = SchedulingFixture.node(1)
+    private let other = SchedulingFixture.node(2)
 
     private func running(_ kind: String = "StatefulSet", level: Int = 2) throws -> (SchedulingFixture, VolumeID) {
         var world = SchedulingFixture(level: level)
