@@ -113,7 +113,8 @@ extension Integration {
                 try await eventually("the pod is back", within: 30) {
                     try await cluster.ok(["describe", "service", "web"]).stdout.contains("web-0, web-1, web-2")
                 }
-                let lines = try await cluster.ok(["logs", "client"]).lines
+                // The client starts before the first server is ready, and is refused until then.
+                let lines = try await cluster.ok(["logs", "client"]).lines.drop { $0.contains("Connection refused") }
                 #expect(lines.filter { $0.hasPrefix("failed") } == [])
 
                 try await cluster.ok(["delete", "service", "web"])
@@ -162,7 +163,10 @@ extension Integration {
                 let text = manifest.replacingOccurrences(of: "NOTES", with: notes)
                 try await cluster.ok(["apply", "-f", try cluster.file("shop.yaml", text), "--wait"])
                 let curl = try #require(Programs.find("curl"))
-                let answer = try await cluster.run(program: curl, ["-sS", "-m", "15", "http://127.0.0.1:\(port)/"])
+                // The node's ambassador starts with its first Service, which can take longer than the pod.
+                let answer = try await cluster.run(
+                    program: curl,
+                    ["-sS", "-m", "15", "--retry", "4", "--retry-connrefused", "http://127.0.0.1:\(port)/"])
                 #expect(answer.stdout == "web.shop", "\(answer)")
                 let hosts = try String(contentsOfFile: notes + "/started", encoding: .utf8)
                 #expect(hosts.contains("127.64.0.1") && hosts.contains("10.1.2.3"), "\(hosts)")

@@ -44,8 +44,10 @@ extension Integration {
                     try #require(answers == inPod, "\(host):\(first)")
                 }
                 for pod in ["web", "closed"] {
-                    for name in ["web", "peers", "web.peers", "closed", "host"] {
-                        let answers = try await site.answers(inPod: pod, targets(name))
+                    // A pod's own names resolve to its loopback, without a Service in between.
+                    for name in ["web", "peers", "web.peers", "closed", "host"] where name != pod + ".peers" {
+                        let host = name == pod ? name + ".default.svc.cluster.local" : name
+                        let answers = try await site.answers(inPod: pod, targets(host))
                         #expect(answers == (name == "host" ? onHost : inPod), "from \(pod) to \(name)")
                     }
                 }

@@ -58,9 +58,11 @@ extension Integration {
             try await ReleaseFixture.open(release, source) { node in
                 try await node.finishUpgrade()
                 #expect(
-                    try await node.exec("plain", "printenv PASSWORD COLOUR MODE")
+                    try await node.exec("plain -c app", "printenv PASSWORD COLOUR MODE")
                         == "fixture-password\ngreen\nliteral\n")
-                #expect(try await node.exec("plain", "cat /login/password /settings/colour") == "fixture-passwordgreen")
+                #expect(
+                    try await node.exec("plain -c app", "cat /login/password /settings/colour")
+                        == "fixture-passwordgreen")
                 if release != "3777284" { #expect(try await node.exec("db-0", "cat /data/row") == "kept") }
                 try await node.run("queue put resize", input: "a picture\n")
                 try await eventually("the worker has taken the job", within: 60, every: 0.2) {

@@ -173,7 +173,9 @@ extension Integration {
                 // With the quorum back it is done.
                 _ = try await up(bench, "--name", "coterie")
                 let done = try await bench.finish(put)
-                #expect(done.code == 0 && done.errorLines.count == 1, "\(done)")
+                // The command may also see the election that follows.
+                #expect(
+                    done.code == 0 && done.errorLines.count { !$0.hasSuffix("they are choosing one") } == 1, "\(done)")
                 _ = try await bench.run(["down"])
             }
         }

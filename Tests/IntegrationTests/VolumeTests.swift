@@ -57,7 +57,9 @@ extension Integration {
                 try await eventually("the pod says why it waits", within: 40) {
                     try await cluster.ok(["describe", "pod", "db-0"]).stdout.contains(why)
                 }
-                #expect(try await cluster.ok(["get", "pods"]).stdout.contains("Pending"))
+                let waiting = try await cluster.json(["get", "pod", "db-0"])
+                #expect(
+                    waiting["status"]?["phase"] == "Pending" && waiting["spec"]?["nodeName"]?.stringValue == home.name)
                 try await cluster.restart(home)
                 #expect(try await node(afterRuns: 3) === home)
 

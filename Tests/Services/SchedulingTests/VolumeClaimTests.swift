@@ -65,6 +65,11 @@ import Wire
         var world = world(pods: spec("a", uses: VolumeClaimUse(name: "data")))
         world.bind("a", to: 2)
         world.report("a", .running)
+        var pinned = world
+        pinned.apply(.nodeDown(Fixture.node(2)))
+        #expect(pinned.pod("a")?.node == Fixture.node(2))
+        // Below feature level 2 the pod is unbound, and placement explains the wait.
+        world.level = 1
         world.apply(.nodeDown(Fixture.node(2)))
         #expect(world.pod("a")?.isUnbound == true)
         let placed = place(world, nodes(dead: 2))
