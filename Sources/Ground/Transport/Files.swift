@@ -34,7 +34,8 @@ public func makeDirectory(_ path: String, mode: mode_t) throws(CoterieError) {
 
 /// Reads a whole file. Throws if it is larger than `limit` bytes.
 public func readFile(_ path: String, limit: Int) throws(CoterieError) -> [UInt8] {
-    let descriptor = open(path, O_RDONLY | O_CLOEXEC)
+    // Standard input cannot be opened by name if it is a socket or another user's pipe, as under sudo -u.
+    let descriptor = path == "/dev/stdin" ? fcntl(0, F_DUPFD_CLOEXEC, 3) : open(path, O_RDONLY | O_CLOEXEC)
     guard descriptor >= 0 else {
         throw CoterieError(errno == ENOENT ? .notFound : .failed, "cannot read \(path): \(errnoText())")
     }
