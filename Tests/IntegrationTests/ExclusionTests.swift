@@ -92,7 +92,7 @@ extension Integration {
             }
         }
 
-        @Test(.enabled(if: Programs.canRunPods, "pods need root, coterie-init and a kernel that gives name spaces"))
+        @Test(.enabled(if: Programs.canRunPods, "pods need root, coterie-init and namespaces"))
         func aPodOnASilentNodeKeepsItsJobWhileItsCommandRuns() async throws {
             try await withCluster(3) { cluster in
                 let (leader, node) = (try await cluster.untilLeader(), try await cluster.follower())

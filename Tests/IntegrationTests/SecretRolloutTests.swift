@@ -3,7 +3,7 @@ import TestSupport
 import Testing
 
 extension Integration {
-    @Suite(.enabled(if: Programs.canRunPods, "pods need root, coterie-init and a kernel that gives name spaces"))
+    @Suite(.enabled(if: Programs.canRunPods, "pods need root, coterie-init and namespaces"))
     struct SecretRollouts {
         private func secret(_ name: String, _ data: String) -> String {
             "{apiVersion: v1, kind: Secret, metadata: {name: \(name)}, stringData: {\(data)}}\n"

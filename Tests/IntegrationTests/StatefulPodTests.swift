@@ -5,7 +5,7 @@ import Testing
 import Wire
 
 extension Integration {
-    @Suite(.enabled(if: Programs.canRunPods, "pods need root, coterie-init and a kernel that gives name spaces"))
+    @Suite(.enabled(if: Programs.canRunPods, "pods need root, coterie-init and namespaces"))
     struct StatefulPods {
         /// Each start adds a row to a private file and prints their number. The lock fails if two pods use the data at once.
         private static let script =
