@@ -28,7 +28,6 @@ let services = inFolder(
         .target(name: "Credentials", dependencies: ["Model", "Wire"]),
         .target(name: "Leases", dependencies: ["Model", "Wire"]),
         .target(name: "Queues", dependencies: ["Model", "Wire"]),
-        .target(name: "ScatterGather", dependencies: ["Model", "Wire"]),
         .target(name: "Scheduling", dependencies: ["Model", "Wire"]),
     ])
 
@@ -57,25 +56,42 @@ let cluster = inFolder(
             ]),
     ])
 
-/// Containers on one machine: from the manifest to the first process of a pod, and the containers that Coterie supplies.
+/// Containers on one machine: from the manifest to the first process of a pod.
 let pods = inFolder(
     "Sources/Pods",
     [
         .target(name: "Manifests", dependencies: ["CYAML", "Model", "Wire"]),
         .target(name: "Images", dependencies: ["Model", "Wire", "Security", "EventLoop", "Transport"]),
         .target(name: "Pods", dependencies: ["CPlatform", "Model", "Wire", "EventLoop", "Images"]),
-        .target(
-            name: "SuppliedContainers",
-            dependencies: [
-                "Model", "Wire", "Security", "EventLoop", "Transport", "Leases", "Queues", "ScatterGather",
-                "Scheduling",
-                "Protocol", "Client",
-            ]),
         .target(name: "CSubordinateUsers"),
         .executableTarget(
             name: "coterie-init", dependencies: ["CSubordinateUsers"], linkerSettings: [.linkedLibrary("seccomp")]),
         .executableTarget(
             name: "coterie-unpack", dependencies: ["CSubordinateUsers"], linkerSettings: [.linkedLibrary("archive")]),
+    ])
+
+/// The six patterns: the programs that Coterie supplies as containers.
+let patterns = inFolder(
+    "Sources/Patterns",
+    [
+        .target(
+            name: "PatternKit", dependencies: ["Model", "Wire", "EventLoop", "Leases", "Queues", "Protocol", "Client"]),
+        .target(name: "Sidecar", dependencies: ["Model", "Wire", "EventLoop", "Client", "PatternKit"]),
+        .target(
+            name: "Ambassador",
+            dependencies: ["Model", "Wire", "Security", "EventLoop", "Transport", "Protocol", "Client", "PatternKit"]),
+        .target(name: "Adapter", dependencies: ["Model", "Wire", "EventLoop", "PatternKit"]),
+        .target(
+            name: "LeaderElection",
+            dependencies: ["Model", "Wire", "Security", "EventLoop", "Transport", "Leases", "Client", "PatternKit"]),
+        .target(name: "WorkQueue", dependencies: ["Model", "EventLoop", "Queues", "Client", "PatternKit"]),
+        .target(name: "ScatterCore", dependencies: ["Model", "Wire"]),
+        .target(
+            name: "ScatterGather",
+            dependencies: [
+                "Model", "Wire", "Security", "EventLoop", "Transport", "Scheduling", "Protocol", "Client",
+                "ScatterCore", "PatternKit",
+            ]),
     ])
 
 /// The agent and the command line, and the console.
@@ -92,9 +108,10 @@ let programs = inFolder(
             name: "coterie",
             dependencies: [
                 "CPlatform", "Model", "Wire", "Security", "EventLoop", "Transport", "Credentials", "Leases", "Queues",
-                "ScatterGather", "Scheduling", "Consensus", "Journal", "Protocol", "NodeCore", "Client", "Manifests",
+                "Scheduling", "Consensus", "Journal", "Protocol", "NodeCore", "Client", "Manifests",
                 "Images", "Pods",
-                "SuppliedContainers", "Node", .product(name: "ArgumentParser", package: "swift-argument-parser"),
+                "PatternKit", "Sidecar", "Ambassador", "Adapter", "LeaderElection", "WorkQueue", "ScatterGather",
+                "Node", .product(name: "ArgumentParser", package: "swift-argument-parser"),
             ]),
         .target(name: "CConsolePage", exclude: ["Page"]),
         .executableTarget(
@@ -117,7 +134,7 @@ let proof = inFolder(
         .executableTarget(
             name: "coterie-fuzz",
             dependencies: [
-                "Model", "Wire", "Security", "Queues", "ScatterGather", "Membership", "Consensus", "Protocol",
+                "Model", "Wire", "Security", "Queues", "ScatterCore", "Membership", "Consensus", "Protocol",
                 "Manifests",
             ]),
     ])
@@ -139,7 +156,6 @@ let tests = [
             .testTarget(name: "CredentialsTests", dependencies: ["Model", "Wire", "Credentials"]),
             .testTarget(name: "LeasesTests", dependencies: ["Model", "Wire", "Leases"]),
             .testTarget(name: "QueuesTests", dependencies: ["Model", "Wire", "Queues"]),
-            .testTarget(name: "ScatterGatherTests", dependencies: ["Model", "Wire", "ScatterGather"]),
             .testTarget(name: "SchedulingTests", dependencies: ["Model", "Wire", "Scheduling"]),
         ]),
     inFolder(
@@ -168,13 +184,18 @@ let tests = [
             .testTarget(name: "ImagesTests", dependencies: ["Model", "Wire", "Security", "Images", "coterie-unpack"]),
             .testTarget(
                 name: "PodsTests", dependencies: ["Model", "Wire", "EventLoop", "Images", "Pods", "coterie-init"]),
+        ]),
+    inFolder(
+        "Tests/Patterns",
+        [
             .testTarget(
-                name: "SuppliedContainersTests",
+                name: "PatternTests",
                 dependencies: [
-                    "Model", "Wire", "Security", "EventLoop", "Transport", "Leases", "Queues", "ScatterGather",
-                    "Scheduling",
-                    "Client", "SuppliedContainers",
+                    "Model", "Wire", "Security", "EventLoop", "Transport", "Leases", "Queues", "Scheduling", "Client",
+                    "ScatterCore", "PatternKit", "Sidecar", "Ambassador", "Adapter", "LeaderElection", "WorkQueue",
+                    "ScatterGather",
                 ]),
+            .testTarget(name: "ScatterCoreTests", dependencies: ["Model", "Wire", "ScatterCore"]),
         ]),
     inFolder(
         "Tests/Programs",
@@ -185,7 +206,7 @@ let tests = [
                     "Model", "Wire", "Security", "EventLoop", "Transport", "Credentials", "Queues", "Scheduling",
                     "Consensus", "Journal", "Protocol", "NodeCore", "Node",
                 ]),
-            .testTarget(name: "CommandTests", dependencies: ["Model", "SuppliedContainers", "coterie"]),
+            .testTarget(name: "CommandTests", dependencies: ["Model", "Wire", "coterie"]),
         ]),
     inFolder(
         "Tests/Proof",
@@ -225,7 +246,7 @@ func inFolder(_ folder: String, _ targets: [Target]) -> [Target] {
     return targets
 }
 
-let sources = ground + services + cluster + pods + programs + proof
+let sources = ground + services + cluster + pods + patterns + programs + proof
 
 /// SwiftPM refuses dependencies with unsafe flags, so the flags below apply only if this package is built for itself. SwiftPM
 /// keeps the sources of dependencies in a folder of this name.

@@ -1,7 +1,8 @@
 // `coterie ambassador …`: containers that give the pod's application one address on localhost for a service elsewhere.
 import ArgumentParser
 import Client
-import SuppliedContainers
+import PatternKit
+import Ambassador
 import Model
 
 struct AmbassadorGroup: ParsableCommand {

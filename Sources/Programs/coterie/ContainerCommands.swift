@@ -2,7 +2,10 @@
 // cluster through the pod's own socket.
 import ArgumentParser
 import Client
-import SuppliedContainers
+import PatternKit
+import Sidecar
+import Adapter
+import LeaderElection
 import Model
 
 struct SidecarGroup: ParsableCommand {

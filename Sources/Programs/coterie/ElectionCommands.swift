@@ -2,7 +2,8 @@
 // elections.
 import ArgumentParser
 import Client
-import SuppliedContainers
+import PatternKit
+import LeaderElection
 import EventLoop
 import Model
 import Wire

@@ -1,7 +1,7 @@
 // `coterie gather …`: shows and controls the scatter-gather jobs that the cluster knows.
 import ArgumentParser
 import Client
-import SuppliedContainers
+import ScatterGather
 import EventLoop
 import Model
 import Scheduling

@@ -2,9 +2,9 @@
 // writes.
 import ArgumentParser
 import Client
-import SuppliedContainers
-import Model
 import ScatterGather
+import Model
+import ScatterCore
 
 struct RootCommand: StrictCommand {
     static let configuration = CommandConfiguration(

@@ -8,7 +8,7 @@ import Manifests
 import Model
 import Node
 import Security
-import SuppliedContainers
+import PatternKit
 import Transport
 import Wire
 

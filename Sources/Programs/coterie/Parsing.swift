@@ -1,6 +1,6 @@
 // Parses the values of flags: durations and pairs. Reports errors in them.
 import ArgumentParser
-import SuppliedContainers
+import PatternKit
 import Model
 
 @Sendable func parseDuration(_ text: String) throws -> TimeSpan {

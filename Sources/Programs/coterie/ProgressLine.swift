@@ -1,7 +1,7 @@
 // Lines at the bottom of the terminal that show the progress of long work. They are redrawn regularly, and cleared
 // before any other output. Without a terminal on standard error there is no such line.
 import Glibc
-import SuppliedContainers
+import PatternKit
 
 final class ProgressLine {
     /// The visible progress line. Like all output it belongs to the main thread, which also runs the event loop.

@@ -2,7 +2,7 @@
 // this process, and the result returns to it.
 import ArgumentParser
 import Client
-import SuppliedContainers
+import ScatterGather
 import EventLoop
 import Glibc
 import Manifests

@@ -1,7 +1,7 @@
 // Runs the containers that Coterie supplies to pods, and the similar commands `elect` and `work`. Each runs until it
 // ends by itself or a signal stops it.
 import Client
-import SuppliedContainers
+import PatternKit
 import EventLoop
 import Glibc
 import Model

@@ -1,6 +1,7 @@
 // `coterie work` and `coterie worker`, the container that a WorkQueue runs.
 import ArgumentParser
-import SuppliedContainers
+import PatternKit
+import WorkQueue
 import Model
 
 /// The options that both commands have.

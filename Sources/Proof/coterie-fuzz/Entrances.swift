@@ -6,7 +6,7 @@ import Membership
 import Model
 import Protocol
 import Queues
-import ScatterGather
+import ScatterCore
 import Security
 import Wire
 

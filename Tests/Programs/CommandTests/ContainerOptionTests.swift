@@ -1,6 +1,5 @@
 // The options of containers and similar commands, from the words of a command line to the options of the container.
 import ArgumentParser
-import SuppliedContainers
 import Model
 import Testing
 

@@ -1,0 +1,115 @@
+// The connections that an ambassador forwards. No bytes are lost while the service cannot be reached, because the app's connection is not
+// read until the one to the service is open.
+import PatternKit
+import EventLoop
+import Model
+import Transport
+
+final class ForwardedConnections {
+    struct Limits {
+        /// How long one attempt may take.
+        var connectTimeout: TimeSpan
+        /// Number of further attempts after a failed one.
+        var retries: Int
+        /// Pause after all addresses of the service have been tried.
+        var retryDelay: TimeSpan
+        var connections: Int
+    }
+
+    private let loop: EventLoop
+    private let limits: Limits
+    private let report: Report
+    private var connections: [UInt64: Connection] = [:]
+    private var nextConnection: UInt64 = 0
+
+    init(loop: EventLoop, limits: Limits, report: @escaping Report) {
+        self.loop = loop
+        self.limits = limits
+        self.report = report
+    }
+
+    var count: Int { connections.count }
+    /// The last connection has ended.
+    var onEmpty: (() -> Void)?
+
+    func closeAll() {
+        let all = connections
+        connections = [:]
+        for (_, connection) in all.sorted(by: { $0.key < $1.key }) { connection.close() }
+    }
+
+    /// Connects an app, which has not been read yet, by the route.
+    func add(_ stream: ByteStream, by route: any ServiceRoute) {
+        guard connections.count < limits.connections else {
+            report("ambassador: \(connections.count) connections are open, one more is refused")
+            stream.close()
+            return
+        }
+        let id = nextConnection
+        nextConnection += 1
+        let connection = Connection(self, id: id, app: stream, route)
+        connections[id] = connection
+        connection.connect()
+    }
+
+    /// The connection of one app, from accept to the end of both directions.
+    private final class Connection {
+        private weak var owner: ForwardedConnections?
+        private let id: UInt64
+        private let app: ByteStream
+        private let route: any ServiceRoute
+        private let timer: LoopTimer
+        private var attempts = 0
+        private var relay: Relay?
+
+        init(_ owner: ForwardedConnections, id: UInt64, app: ByteStream, _ route: any ServiceRoute) {
+            self.owner = owner
+            self.id = id
+            self.app = app
+            self.route = route
+            timer = LoopTimer(loop: owner.loop)
+            app.onClose = { [weak self] _ in self?.close() }
+        }
+
+        func connect() {
+            guard let owner else { return }
+            attempts += 1
+            route.connect(timeout: owner.limits.connectTimeout) { [weak self] result in
+                guard let self, let owner = self.owner else {
+                    if case .success(let service) = result { service.stream.close() }
+                    return
+                }
+                switch result {
+                case .success(let service):
+                    relay = Relay(
+                        .plain(app, loop: owner.loop), service.stream, pendingB: service.pending, sharesTurns: false
+                    ) {
+                        [weak self] in self?.close()
+                    }
+                case .failure(let error): failed(error, owner)
+                }
+            }
+        }
+
+        private func failed(_ error: CoterieError, _ owner: ForwardedConnections) {
+            guard attempts <= owner.limits.retries else {
+                owner.report("ambassador: \(error); given up after \(attempts) attempts")
+                return close()
+            }
+            let hasTriedAll = attempts % max(route.addressCount, 1) == 0
+            timer.start(after: hasTriedAll ? owner.limits.retryDelay : .zero) { [weak self] in self?.connect() }
+        }
+
+        func close() {
+            timer.close()
+            relay?.close()
+            relay = nil
+            app.close()
+            guard let owner else { return }
+            self.owner = nil
+            owner.connections[id] = nil
+            route.closed()
+            if owner.connections.isEmpty { owner.onEmpty?() }
+        }
+    }
+}

@@ -1,0 +1,75 @@
+// The Redis ambassador (`coterie ambassador redis`). The app sees a single Redis server at localhost:6379; the
+// ambassador sends its writes to the master and its reads to a random replica. The idea is Burns and Oppenheimer's
+// ambassador pattern, extended for what today's clients send: RESP3, pipelines, transactions, blocking commands,
+// pub/sub.
+import PatternKit
+import EventLoop
+import Model
+
+public final class RedisAmbassador {
+    private let loop: EventLoop
+    let options: RedisAmbassadorOptions
+    private let report: Report
+    private let topology: RedisTopology
+    private var listener: Listener?
+    private var sessions: [UInt64: RedisSession] = [:]
+    private var nextSession: UInt64 = 0
+    var generator: SeededGenerator
+    /// For read-your-writes: when a write of any client was last acknowledged. One time is enough, because all clients
+    /// are in the same pod.
+    var lastWrite: MonotonicTime?
+
+    public init(loop: EventLoop, options: RedisAmbassadorOptions, report: @escaping Report = reportToStandardError) {
+        self.loop = loop
+        self.options = options
+        self.report = report
+        var system = SystemRandomNumberGenerator()
+        let seed = options.seed == 0 ? system.next() : options.seed
+        generator = SeededGenerator(seed: seed)
+        topology = RedisTopology(loop: loop, options: options, seed: seed &+ 1, report: report)
+    }
+
+    public func start() throws(CoterieError) {
+        let listener = try openListener(loop: loop, at: options.listen, environment: options.inherited)
+        listener.onConnection = { [weak self] stream in self?.accept(stream) }
+        self.listener = listener
+        topology.onMasterChange = { [weak self] in self?.each { $0.masterChanged() } }
+        topology.onServerFailed = { [weak self] server in self?.each { $0.serverFailed(server) } }
+        topology.start()
+    }
+
+    /// Nil before ``start()``.
+    public var localAddress: SocketAddress? { listener?.localAddress }
+    /// The replicas that may serve reads now.
+    public var fitReplicas: [Endpoint] {
+        topology.servers.filter { $0.isFit && $0 !== topology.master }.map(\.endpoint)
+    }
+    /// Number of commands learnt from the master; 0 until it has answered.
+    public var knownCommands: Int { topology.table.learnt }
+
+    /// Closes the listener and every connection.
+    public func stop() {
+        listener?.close()
+        listener = nil
+        topology.stop()
+        each { $0.close() }
+    }
+
+    private func each(_ body: (RedisSession) -> Void) {
+        for (_, session) in sessions.sorted(by: { $0.key < $1.key }) { body(session) }
+    }
+
+    private func accept(_ stream: ByteStream) {
+        guard sessions.count < options.maxClients else {
+            stream.write(RESP.error("ERR max number of clients reached"))
+            stream.close()
+            return
+        }
+        let session = RedisSession(owner: self, topology: topology, loop: loop, id: nextSession, client: stream)
+        sessions[nextSession] = session
+        nextSession += 1
+        session.start()
+    }
+
+    func sessionClosed(_ session: RedisSession) { sessions[session.id] = nil }
+}

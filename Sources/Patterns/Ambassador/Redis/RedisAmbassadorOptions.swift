@@ -1,0 +1,51 @@
+// The options of `coterie ambassador redis`.
+import PatternKit
+import Client
+import Model
+
+public struct RedisAmbassadorOptions: Sendable {
+    public static let replicaLimit = 64
+    public static let sentinelLimit = 16
+
+    /// How the ambassador finds the master and the replicas.
+    public enum Servers: Hashable, Sendable {
+        /// `--master` and `--replica`.
+        case fixed(master: Endpoint, replicas: [Endpoint])
+        /// `--discover`: any one of the servers. Its replication section leads to the others.
+        case discover(Endpoint)
+        /// `--sentinel` and `--master-name`.
+        case sentinel([Endpoint], masterName: String)
+    }
+
+    /// Where reads go: `--reads`.
+    public enum Reads: String, Sendable, CaseIterable {
+        case replicas, master
+    }
+
+    public var listen: SocketAddress = .loopback(port: 6379)
+    public var servers: Servers
+    public var reads: Reads = .replicas
+    /// `--read-your-writes`: after a write of this pod, reads go to the master until a replica is known to have that
+    /// write.
+    public var readYourWrites = false
+    /// User and password for the ambassador's own connections (health checks, command table): `$COTERIE_REDIS_USERNAME`
+    /// and `$COTERIE_REDIS_PASSWORD`. If they are not set, the ambassador uses the credentials of the client that
+    /// authenticated last.
+    public var username: String?
+    public var password: String?
+    public var connectTimeout: TimeSpan = .seconds(1)
+    /// How long a command waits for a master that cannot be reached, before the client gets an error.
+    public var masterWait: TimeSpan = .seconds(3)
+    public var healthInterval: TimeSpan = .seconds(1)
+    /// Limit of connected clients. A further client gets an error, and its connection is closed.
+    public var maxClients = 10_000
+    /// Seed for the choice of replicas; 0 stands for a random one.
+    public var seed: UInt64 = 0
+    public var inherited: InheritedListeners = .current
+
+    public init(servers: Servers) {
+        self.servers = servers
+        username = environmentVariable("COTERIE_REDIS_USERNAME")
+        password = environmentVariable("COTERIE_REDIS_PASSWORD")
+    }
+}

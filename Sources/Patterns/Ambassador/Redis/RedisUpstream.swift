@@ -1,0 +1,198 @@
+// The connection of one client to one Redis server. Clients do not share connections. So the state of a connection
+// (database, user, transaction, a blocking command) belongs to one client, and replies come in the order of its
+// requests.
+import PatternKit
+import EventLoop
+import Model
+
+/// What a connection reports to its client's session. All calls are made on the event loop, none after
+/// ``RedisUpstream/close()``.
+protocol RedisUpstreamOwner: AnyObject {
+    /// A part of the reply to `slot` has come.
+    func reply(to slot: UInt64, from upstream: RedisUpstream, bytes: UnsafeRawBufferPointer, isLast: Bool)
+    /// All replies from one read of the socket have been reported.
+    func repliesEnded(from upstream: RedisUpstream)
+    func upstreamConnected(_ upstream: RedisUpstream)
+    /// The requests in `slots` got no complete reply. If `wasConnected` is false, none of them has reached the server.
+    func upstreamFailed(_ upstream: RedisUpstream, slots: [UInt64], wasConnected: Bool, why: CoterieError)
+    /// The connection takes more bytes again.
+    func upstreamDrained(_ upstream: RedisUpstream)
+}
+
+final class RedisUpstream {
+    private enum Expected {
+        case slot(UInt64)
+        /// The reply to a command that restores the client's state. The client does not get it.
+        case hidden
+    }
+
+    let server: RedisServer
+    private let loop: EventLoop
+    private weak var owner: (any RedisUpstreamOwner)?
+    private var attempt: ConnectAttempt?
+    private(set) var stream: ByteStream?
+    private var scanner = RESPReplyScanner()
+    private var expected = FIFO<Expected>()
+    /// Bytes that are sent at the end of this turn of the event loop, or when the connection is open.
+    private var outgoing: [UInt8] = []
+    private var closed = false
+    private var hiddenReply: [UInt8] = []
+    private var wantsReading = true
+    /// The version of the client's ``RedisConnectionState`` that this connection has.
+    var stateVersion = 0
+
+    init(loop: EventLoop, server: RedisServer, timeout: TimeSpan, owner: any RedisUpstreamOwner) {
+        self.loop = loop
+        self.server = server
+        self.owner = owner
+        attempt = ConnectAttempt(loop: loop, to: server.endpoint, timeout: timeout) { [weak self] result in
+            guard let self else { return }
+            attempt = nil
+            switch result {
+            case .success(let stream): connected(stream)
+            case .failure(let error): fail(error)
+            }
+        }
+    }
+
+    var isConnected: Bool { stream != nil }
+    /// True if no reply is awaited and nothing waits to be sent.
+    var isIdle: Bool { expected.isEmpty && outgoing.isEmpty }
+    /// True while no more should be sent.
+    var isCongested: Bool { stream.map(\.isCongested) ?? (outgoing.count > 1 << 20) }
+
+    /// Queues the bytes of a command whose reply belongs to `slot`.
+    func send(_ bytes: some Collection<UInt8>, slot: UInt64) {
+        outgoing.append(contentsOf: bytes)
+        expected.append(.slot(slot))
+    }
+
+    /// Queues more bytes of the command queued last.
+    func sendBody(_ bytes: ArraySlice<UInt8>) {
+        guard let stream, bytes.count >= 16_384 else {
+            outgoing.append(contentsOf: bytes)
+            return
+        }
+        flush()
+        stream.write(Array(bytes))
+    }
+
+    /// Queues the commands that bring this connection to the client's state.
+    func replay(_ state: RedisConnectionState) {
+        for command in state.replay {
+            outgoing.append(contentsOf: command)
+            expected.append(.hidden)
+        }
+        stateVersion = state.version
+    }
+
+    func flush() {
+        guard let stream, !outgoing.isEmpty else { return }
+        let bytes = outgoing
+        outgoing = []
+        stream.write(bytes)
+    }
+
+    /// Starts or stops reading replies.
+    func setReading(_ wanted: Bool) {
+        guard wanted != wantsReading else { return }
+        wantsReading = wanted
+        if wanted { stream?.resumeReading() } else { stream?.pauseReading() }
+    }
+
+    /// Gives the connection away as a raw stream. Call this only if it is idle and connected.
+    func detach() -> ByteStream? {
+        let stream = self.stream
+        self.stream = nil
+        closed = true
+        owner = nil
+        stream?.onBytes = nil
+        stream?.onEnd = nil
+        stream?.onClose = nil
+        stream?.onDrain = nil
+        stream?.pauseReading()
+        return stream
+    }
+
+    func close() {
+        guard !closed else { return }
+        closed = true
+        owner = nil
+        attempt?.cancel()
+        attempt = nil
+        stream?.close()
+        stream = nil
+    }
+
+    /// Ends the connection as if it had failed.
+    func fail(_ why: CoterieError) {
+        guard !closed else { return }
+        let wasConnected = stream != nil
+        let owner = self.owner
+        var slots: [UInt64] = []
+        for item in expected.takeAll() { if case .slot(let slot) = item { slots.append(slot) } }
+        close()
+        owner?.upstreamFailed(self, slots: slots, wasConnected: wasConnected, why: why)
+    }
+
+    private func connected(_ stream: ByteStream) {
+        self.stream = stream
+        stream.onBytes = { [weak self] bytes in self?.received(bytes) }
+        stream.onEnd = { [weak self] in
+            guard let self else { return }
+            fail(CoterieError(.unavailable, "\(server.endpoint) closed the connection"))
+        }
+        stream.onClose = { [weak self] error in
+            guard let self else { return }
+            fail(
+                CoterieError(
+                    .unavailable, "connection to \(server.endpoint) lost: \(error.map { "\($0)" } ?? "closed")"))
+        }
+        stream.onDrain = { [weak self] in
+            guard let self else { return }
+            owner?.upstreamDrained(self)
+        }
+        if wantsReading { stream.resumeReading() }
+        flush()
+        owner?.upstreamConnected(self)
+    }
+
+    private func received(_ bytes: UnsafeRawBufferPointer) {
+        var at = 0
+        do throws(RESPError) {
+            while at < bytes.count && !closed {
+                let progress = try scanner.scan(bytes, from: at)
+                let end = if case .complete(let end) = progress { end } else { bytes.count }
+                let piece = UnsafeRawBufferPointer(rebasing: bytes[at..<end])
+                at = end
+                guard let next = expected.first else {
+                    // The server spoke before any request. It refuses the connection ("max number of clients reached"),
+                    // and will close it.
+                    throw RESPError(
+                        message:
+                            "\(server.endpoint) said without being asked: \(String(decoding: piece.prefix(100), as: UTF8.self))"
+                    )
+                }
+                let isLast = progress != .more
+                if isLast { expected.popFirst() }
+                switch next {
+                case .slot(let slot): owner?.reply(to: slot, from: self, bytes: piece, isLast: isLast)
+                case .hidden:
+                    if hiddenReply.count < 256 { hiddenReply.append(contentsOf: piece.prefix(256)) }
+                    guard isLast else { break }
+                    if hiddenReply.first == 0x2D {
+                        throw RESPError(
+                            message:
+                                "\(server.endpoint) refuses the client's state: \(String(decoding: hiddenReply.dropFirst(), as: UTF8.self))"
+                        )
+                    }
+                    hiddenReply = []
+                }
+            }
+        } catch {
+            fail(CoterieError(.failed, error.message))
+            return
+        }
+        if !closed { owner?.repliesEnded(from: self) }
+    }
+}

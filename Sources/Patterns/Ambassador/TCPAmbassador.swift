@@ -1,0 +1,63 @@
+// The TCP ambassador (`coterie ambassador tcp` and `coterie ambassador queue`): the app connects to localhost, and the
+// ambassador knows the way to the service.
+import PatternKit
+import EventLoop
+import Model
+
+public struct TCPAmbassadorOptions: Sendable {
+    public static let retryLimit = 100
+
+    public var listen: SocketAddress
+    /// How long one attempt may take.
+    public var connectTimeout: TimeSpan = .seconds(3)
+    /// Number of further attempts after a failed one, at most ``retryLimit``.
+    public var retries = 3
+    /// Pause after all addresses of the service have been tried.
+    public var retryDelay: TimeSpan = .milliseconds(100)
+    public var maxConnections = 10_000
+    public var inherited: InheritedListeners = .current
+
+    public init(listen: SocketAddress) { self.listen = listen }
+}
+
+public final class TCPAmbassador {
+    private let loop: EventLoop
+    private let options: TCPAmbassadorOptions
+    private let route: any ServiceRoute
+    private var listener: Listener?
+    private let connections: ForwardedConnections
+
+    /// `report` gets a line for each connection that cannot be served.
+    public init(
+        loop: EventLoop, options: TCPAmbassadorOptions, route: any ServiceRoute,
+        report: @escaping Report = reportToStandardError
+    ) {
+        self.loop = loop
+        self.options = options
+        self.route = route
+        let limits = ForwardedConnections.Limits(
+            connectTimeout: options.connectTimeout, retries: options.retries, retryDelay: options.retryDelay,
+            connections: options.maxConnections)
+        connections = ForwardedConnections(loop: loop, limits: limits, report: report)
+    }
+
+    public func start() throws(CoterieError) {
+        let listener = try openListener(loop: loop, at: options.listen, environment: options.inherited)
+        listener.onConnection = { [weak self] stream in
+            guard let self else { return stream.close() }
+            connections.add(stream, by: route)
+        }
+        self.listener = listener
+    }
+
+    /// Nil before ``start()``.
+    public var localAddress: SocketAddress? { listener?.localAddress }
+    public var connectionCount: Int { connections.count }
+
+    /// Stops listening and closes all connections.
+    public func stop() {
+        listener?.close()
+        listener = nil
+        connections.closeAll()
+    }
+}

@@ -1,0 +1,203 @@
+// `coterie elect NAME -- COMMAND` runs a command only while this process holds the lease NAME. All processes of the
+// command are dead before the cluster can grant the lease to another holder:
+//
+//     request sent ──────────── 3/4 ttl ──── 7/8 ttl ──────── ttl
+//                              SIGTERM       SIGKILL           the cluster may grant the lease to another
+//
+// If this process is killed, its ``TreeGuard`` kills the command's processes at once and releases the lease. If this
+// process is frozen, the guard kills them at 7/8 of the TTL.
+import PatternKit
+import Client
+import EventLoop
+import Glibc
+import Model
+
+public struct ElectedCommandOptions: Sendable {
+    public var election: String
+    public var ttl: TimeSpan = .seconds(10)
+    /// A single word is a line for `/bin/sh -c`; several words are a program and its arguments.
+    public var command: [String]
+    public var identity: ProgramIdentity = .current
+    /// When this process is asked to stop, the command gets SIGTERM and this long to end. The lease is held until then.
+    public var grace: TimeSpan = .seconds(10)
+    /// How the guard releases the lease when this process was killed; nil to leave that to the lease's end.
+    public var ifKilled: ReturnCommand?
+
+    public init(election: String, command: [String]) {
+        self.election = election
+        self.command = command
+    }
+}
+
+/// Checks an election's name and TTL at once, instead of letting the cluster refuse them later.
+public func checkElection(_ name: String, ttl: TimeSpan) throws(CoterieError) {
+    guard !name.isEmpty, name.utf8.count <= Limits.nameBytes, name.utf8.allSatisfy({ $0 > 32 && $0 != 127 }) else {
+        throw CoterieError(.badInput, "an election's name has 1 to \(Limits.nameBytes) bytes without spaces")
+    }
+    guard ttl >= .milliseconds(500), ttl <= .seconds(3_600) else {
+        throw CoterieError(.badInput, "--ttl \(ttl): out of range", hint: "500ms to 1h")
+    }
+}
+
+public final class ElectedCommand: SuppliedContainer {
+    private let loop: EventLoop
+    private let options: ElectedCommandOptions
+    private let campaign: ElectionCampaign
+    private let report: Report
+    private var child: ChildCommand?
+    private var tree: ProcessTree?
+    private var watchman: TreeGuard?
+    private var generator: SeededGenerator
+    private let warning: LoopTimer
+    private let graceTimer: LoopTimer
+    /// True after the command was ended because the lease ends. This process then ignores the exit code, and runs the
+    /// command again when it holds the lease again.
+    private var isTaken = false
+    /// Some processes outlived the last attempt to kill the command.
+    private var hasSurvivors = false
+    private var stopping: (() -> Void)?
+    private var isStopping = false
+
+    public var onExit: ((Int32) -> Void)?
+    /// The fencing token under which the command runs now.
+    public private(set) var token: UInt64?
+
+    public init(
+        loop: EventLoop, options: ElectedCommandOptions, service: any LeaseService,
+        report: @escaping Report = reportToStandardError
+    ) {
+        self.loop = loop
+        self.options = options
+        self.report = report
+        var system = SystemRandomNumberGenerator()
+        generator = SeededGenerator(seed: system.next())
+        // Two commands in one container are two candidates.
+        var identity = options.identity
+        identity.holder = nil
+        campaign = ElectionCampaign(
+            loop: loop, service: service, name: options.election, identity: identity, ttl: options.ttl,
+            seed: system.next(),
+            report: report)
+        warning = LoopTimer(loop: loop)
+        graceTimer = LoopTimer(loop: loop)
+    }
+
+    /// Process id of the command while it runs.
+    public var processID: Int32? { child?.processID }
+
+    public func start() throws(CoterieError) {
+        campaign.onChange = { [weak self] in self?.changed() }
+        campaign.onTermOver = { [weak self] in self?.termOver() }
+        campaign.hasWorkStopped = { [weak self] in self?.hasSurvivors == false }
+        campaign.start()
+    }
+
+    private func changed() {
+        guard campaign.leads, let view = campaign.current else { return warning.stop() }
+        // Do not start a command that would get SIGTERM almost at once: wait for a renewal.
+        if child == nil && !isStopping && view.deadline - options.ttl / 8 > loop.now { run(view.token) }
+        watchman?.expectNews(within: view.deadline - loop.now)
+        // The deadline is 7/8 of the TTL after the request was sent. SIGTERM comes 1/8 earlier, so that the command can
+        // end by itself.
+        warning.start(after: max(view.deadline - options.ttl / 8 - loop.now, .zero)) { [weak self] in
+            guard let self, let child else { return }
+            isTaken = true
+            report("elect: the lease could not be renewed; the command is asked to end")
+            child.signal(SIGTERM)
+        }
+    }
+
+    private func run(_ token: UInt64) {
+        isTaken = false
+        self.token = token
+        let mark = String(generator.next(), radix: 16) + String(generator.next(), radix: 16)
+        do throws(CoterieError) {
+            // Start the guard first, so that the command never runs without one.
+            let watchman = try TreeGuard(
+                loop: loop, mark: mark, ifKilled: options.ifKilled?.election(options.election, token: token))
+            self.watchman = watchman
+            let child = try ChildCommand(
+                loop: loop, words: commandWords(options.command),
+                environment: ["COTERIE_FENCING_TOKEN": "\(token)", ProcessTree.variable: mark], input: .inherit,
+                output: .inherit
+            ) { [weak self] code in self?.ended(code) }
+            self.child = child
+            tree = ProcessTree(leader: child.processID, mark: mark)
+            watchman.watch(leader: child.processID)
+            report("elect: leads \(options.election) with token \(token)")
+        } catch {
+            dismissGuard()
+            self.token = nil
+            report("elect: \(error.message)")
+            isStopping = true
+            campaign.stop { [self] in onExit?(ExitCode.ownFailure.rawValue) }
+        }
+    }
+
+    private func dismissGuard() {
+        watchman?.dismiss()
+        watchman = nil
+    }
+
+    private func termOver() {
+        warning.stop()
+        guard child != nil else { return }
+        isTaken = true
+        report("elect: leadership of \(options.election) is over; the command is killed")
+        killTree()
+    }
+
+    private func killTree() {
+        guard let tree else { return }
+        hasSurvivors = !tree.kill()
+        if hasSurvivors { report("elect: some processes of the command could not be killed yet") }
+    }
+
+    private func ended(_ code: Int32) {
+        warning.stop()
+        child = nil
+        token = nil
+        // Also end the processes that the command has left in the background.
+        killTree()
+        tree = nil
+        dismissGuard()
+        // If this process was frozen, the guard may have killed the command. The lease is over then, although the
+        // campaign has not noticed it yet.
+        if (isTaken || !campaign.leads) && !isStopping {
+            isTaken = false
+            changed()
+            return
+        }
+        isStopping = true
+        graceTimer.close()
+        campaign.stop { [self] in
+            onExit?(code)
+            let stopping = self.stopping
+            self.stopping = nil
+            stopping?()
+        }
+    }
+
+    /// Asks the command to end, and releases the lease after that. A second call kills the command.
+    public func stop(_ done: @escaping () -> Void) {
+        let earlier = stopping
+        stopping = {
+            earlier?()
+            done()
+        }
+        guard let child else {
+            isStopping = true
+            campaign.stop { [self] in
+                let stopping = self.stopping
+                self.stopping = nil
+                onExit?(0)
+                stopping?()
+            }
+            return
+        }
+        if isStopping { return killTree() }
+        isStopping = true
+        child.signal(SIGTERM)
+        graceTimer.start(after: options.grace) { [weak self] in self?.killTree() }
+    }
+}

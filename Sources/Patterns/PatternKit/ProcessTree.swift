@@ -1,0 +1,85 @@
+// Finds and kills all processes that a command has started. /proc shows them by process group and session, by their
+// parents, and by a mark in the environment, which descendants inherit. A process escapes only if it clears its
+// environment, starts a session of its own and outlives its parent.
+import Glibc
+
+package struct ProcessTree {
+    /// The environment variable that carries the mark.
+    package static let variable = "COTERIE_PROCESS_TREE"
+
+    /// The command's own process, leader of its session and group.
+    package let leader: Int32
+    /// A random text that no other tree has.
+    package let mark: String
+
+    package init(leader: Int32, mark: String) {
+        self.leader = leader
+        self.mark = mark
+    }
+
+    private struct Process {
+        var id: Int32
+        var parent: Int32
+        var group: Int32
+        var session: Int32
+    }
+
+    /// Kills all processes of the tree, including those that it starts meanwhile. True if none is left.
+    package func kill() -> Bool {
+        // Kill the process group at once, before the slower search.
+        if leader > 1 { Glibc.kill(-leader, SIGKILL) }
+        for _ in 0..<64 {
+            let alive = members()
+            if alive.isEmpty { return true }
+            // Kill the group first, in one call, so that its members cannot escape one by one.
+            if leader > 1 { Glibc.kill(-leader, SIGKILL) }
+            for id in alive where id > 1 { Glibc.kill(id, SIGKILL) }
+            // A process needs a moment to die, and longer if it is in an uninterruptible system call.
+            usleep(2_000)
+        }
+        return members().isEmpty
+    }
+
+    /// All living processes of the tree. Zombies do not count.
+    package func members() -> [Int32] {
+        let own = getpid()
+        var processes: [Process] = []
+        for name in directoryEntries("/proc") {
+            guard let id = Int32(name), id != own, let process = ProcessTree.process(id) else { continue }
+            processes.append(process)
+        }
+        var found = Set<Int32>()
+        for process in processes
+        where process.session == leader || process.group == leader || process.id == leader || isMarked(process.id) {
+            found.insert(process.id)
+        }
+        var grows = true
+        while grows {
+            grows = false
+            for process in processes where found.contains(process.parent) && found.insert(process.id).inserted {
+                grows = true
+            }
+        }
+        return found.sorted()
+    }
+
+    /// Nil if the process has ended or is a zombie.
+    private static func process(_ id: Int32) -> Process? {
+        let bytes = readPrefix(ofFile: "/proc/\(id)/stat", limit: 4_096)
+        // The process name stands in parentheses and may contain any character.
+        guard let close = bytes.lastIndex(of: 0x29) else { return nil }
+        let fields = bytes[(close + 1)...].split(separator: 32).prefix(4).map { String(decoding: $0, as: UTF8.self) }
+        guard fields.count == 4, fields[0] != "Z", fields[0] != "X", let parent = Int32(fields[1]),
+            let group = Int32(fields[2]),
+            let session = Int32(fields[3])
+        else { return nil }
+        return Process(id: id, parent: parent, group: group, session: session)
+    }
+
+    private func isMarked(_ id: Int32) -> Bool {
+        let wanted = Array("\(ProcessTree.variable)=\(mark)".utf8)
+        return readPrefix(ofFile: "/proc/\(id)/environ", limit: 2 << 20).split(separator: 0).contains {
+            $0.elementsEqual(wanted)
+        }
+    }
+}

@@ -1,0 +1,147 @@
+// Messages for people about a scatter-gather job: how it ended, which shards failed with their last error output, and
+// why it waits.
+import Model
+import ScatterCore
+import Wire
+
+public enum GatherReport {
+    /// The number of failures that are shown in full, and the number of lines for each.
+    private static let (told, lines) = (3, 10)
+
+    /// The messages at the end of a job; none if every shard succeeded. Each text begins with the event, and indented
+    /// lines follow.
+    public static func end(_ end: GatherEnd, id: String) -> [String] {
+        let counts = end.progress
+        switch end.state {
+        case .running, .succeeded: return []
+        case .cancelled: return ["gather \(id) was cancelled"] + failures(counts.failures, id: id)
+        case .partial, .failed:
+            var texts: [String] = []
+            // A root of an earlier version reports its own failure only in this field.
+            if let message = end.message, !counts.failures.contains(where: { $0.shard == nil }) {
+                texts.append(message)
+            }
+            let parts = [
+                (counts.failed, "failed"), (counts.timedOut, "timed out"),
+                (counts.cancelled, "were not run to their end"),
+            ]
+            let rest = parts.filter { $0.0 > 0 }.map { "\($0.0) \($0.1)" }.joined(separator: ", ")
+            if !rest.isEmpty { texts.append("\(counts.successful) of \(counts.total) shards succeeded, \(rest)") }
+            return texts + failures(counts.failures, id: id)
+        }
+    }
+
+    /// The first failures, each with the last lines of its command's standard error.
+    public static func failures(_ failures: [GatherFailure], id: String) -> [String] {
+        var seen: Set<String> = []
+        var texts: [String] = []
+        var isCut = failures.count > told
+        for failure in failures.prefix(told) {
+            var text = failure.summary
+            let last = failure.lastLines
+            if !last.isEmpty && !seen.insert(failure.standardError).inserted {
+                text += "\n    (the same)"
+            } else {
+                for line in last.suffix(lines) { text += "\n    " + line }
+                isCut = isCut || last.count > lines
+            }
+            texts.append(text)
+        }
+        if failures.contains(where: { $0.error == AttemptOutcome.exited(1).text && $0.standardError.isEmpty }) {
+            texts.append("if exit code 1 is normal for this command, as for grep without a match, add --ok-exit 0,1")
+        }
+        if isCut { texts.append("all that is kept of what failed: coterie gather logs \(id)") }
+        return texts
+    }
+
+    /// The progress line of a running job. `knowsTotal` means that no more shards will come, so that the line can show
+    /// the time left.
+    public static func progress(_ counts: GatherProgress, rate: WorkRate, knowsTotal: Bool) -> String {
+        let done = counts.successful + counts.failed + counts.timedOut + counts.cancelled
+        var parts = ["\(done) of \(counts.total)\(knowsTotal ? "" : " or more") shards"]
+        if let text = rate.text { parts.append(text) }
+        if knowsTotal, done < counts.total, let left = rate.timeLeft(for: UInt64(max(0, counts.total - done))) {
+            parts.append("\(left) left")
+        }
+        parts.append("\(counts.running) running")
+        if counts.failed + counts.timedOut > 0 { parts.append("\(counts.failed + counts.timedOut) failed") }
+        if counts.retried > 0 { parts.append("\(counts.retried) retried") }
+        return parts.joined(separator: ", ")
+    }
+
+    /// A line for each node: `node1   41 done  12/s  4 running`. At most `limit` lines, of the nodes that have done the most.
+    public static func nodes(_ shares: [GatherNodeShare], rates: [String: WorkRate], limit: Int) -> [String] {
+        var shown = shares.sorted { ($1.done, $0.node) < ($0.done, $1.node) }
+        let rest = shown.dropFirst(limit)
+        shown = shown.prefix(limit).sorted { $0.node < $1.node }
+        func wide(_ texts: [String]) -> Int { texts.map(\.count).max() ?? 0 }
+        let rows = shown.map { ($0.node, "\($0.done)", rates[$0.node]?.text ?? "-", "\($0.running)") }
+        let widths = (wide(rows.map(\.0)), wide(rows.map(\.1)), wide(rows.map(\.2)), wide(rows.map(\.3)))
+        func blanks(_ text: String, _ width: Int) -> String { String(repeating: " ", count: width - text.count) }
+        var lines = rows.map { node, done, rate, running in
+            "  \(node)\(blanks(node, widths.0))  \(blanks(done, widths.1))\(done) done  \(blanks(rate, widths.2))\(rate)"
+                + "  \(blanks(running, widths.3))\(running) running"
+        }
+        if !rest.isEmpty {
+            lines.append("  \(rest.count) more nodes  \(rest.reduce(0) { $0 + $1.done }) done")
+        }
+        return lines
+    }
+
+    /// - Parameter progress: the progress before the cancellation.
+    public static func cancelled(_ progress: GatherProgress, id: String) -> String {
+        // The root reports its counts twice a second, and had not reported any yet.
+        if progress.total == 0 { return "gather \(id) is cancelled" }
+        let parts = [
+            (progress.failed + progress.timedOut, "had failed"), (progress.running, "were running"),
+            (progress.pending, "had not begun"),
+        ]
+        let rest = parts.filter { $0.0 > 0 }.map { ", \($0.0) \($0.1)" }.joined()
+        return "gather \(id) is cancelled: \(progress.successful) of \(progress.total) shards were done\(rest)"
+    }
+
+    /// - Parameter obstacles: the field `waiting` of the job's document.
+    public static func waiting(_ obstacles: [String], id: String) -> String {
+        "gather \(id) waits for a node: \(obstacles.joined(separator: "; "))"
+    }
+}
+
+extension GatherFailure {
+    /// A line such as `shard 2 on node1: exit code 65 (attempts: 1)`.
+    public var summary: String {
+        guard let shard else { return node.isEmpty ? error : "\(error) (on \(node))" }
+        return "shard \(shard)\(node.isEmpty ? "" : " on \(node)"): \(error) (attempts: \(attempts))"
+    }
+
+    /// The last lines of the command's standard error, without control characters that could affect a terminal.
+    public var lastLines: [String] {
+        standardError.split(whereSeparator: \.isNewline).map { line in
+            let shown = line.unicodeScalars.filter { $0 == "\t" || ($0.value >= 32 && !(127..<160).contains($0.value)) }
+            return String(String.UnicodeScalarView(shown))
+        }
+    }
+}
+
+extension GatherProgress {
+    /// True once a leaf has received a shard.
+    var hasBegun: Bool { successful + failed + timedOut + running > 0 }
+
+    /// Reads the document of `gather show`. Missing numbers are 0.
+    public init(document: JSONValue) {
+        func count(_ value: JSONValue?) -> Int { value?.intValue.map { Int(clamping: $0) } ?? 0 }
+        func bytes(_ key: String) -> UInt64 { UInt64(clamping: document[key]?.intValue ?? 0) }
+        let shards = document["shards"]
+        self.init(
+            total: count(shards?["total"]), successful: count(shards?["successful"]), failed: count(shards?["failed"]),
+            timedOut: count(shards?["timedOut"]), cancelled: count(shards?["cancelled"]),
+            running: count(shards?["running"]),
+            pending: count(shards?["pending"]), retried: count(document["retried"]), hedged: count(document["hedged"]),
+            milliseconds: bytes("milliseconds"), bytesIn: bytes("bytesIn"), bytesOut: bytes("bytesOut"),
+            failures: (document["failures"]?.arrayValue ?? []).map {
+                GatherFailure(
+                    shard: $0["shard"]?.intValue.map { Int(clamping: $0) }, node: $0["node"]?.stringValue ?? "",
+                    attempts: count($0["attempts"]), error: $0["error"]?.stringValue ?? "",
+                    standardError: $0["stderr"]?.stringValue ?? "")
+            })
+    }
+}

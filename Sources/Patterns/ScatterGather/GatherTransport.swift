@@ -1,0 +1,175 @@
+// The connections of a scatter-gather job between root, leaves, client and cluster, as protocols. Tests replace them
+// with socket pairs in one process.
+import Client
+import EventLoop
+import Model
+import ScatterCore
+import Scheduling
+import Wire
+
+/// A byte stream in both directions with back-pressure. No callback follows ``close()``.
+public protocol GatherStream: AnyObject {
+    var isCongested: Bool { get }
+    var onDrain: (() -> Void)? { get set }
+    func write(_ bytes: [UInt8])
+    func start(
+        onBytes: @escaping (ArraySlice<UInt8>) -> Void, onEnd: @escaping () -> Void,
+        onClose: @escaping (CoterieError?) -> Void)
+    func pauseReading()
+    func resumeReading()
+    func close()
+}
+
+/// The operations that the processes of a job need from the cluster. Confined to the event loop. Each callback comes
+/// once, never from within the call.
+public protocol GatherTransport: AnyObject {
+    func dial(_ service: String, timeout: TimeSpan, then: @escaping (Result<any GatherStream, CoterieError>) -> Void)
+    /// Registers a service below this pod's own name. `then` receives the result of the first registration; later
+    /// renewals are automatic.
+    func listen(
+        _ service: String, onConnection: @escaping (any GatherStream) -> Void, then: @escaping (CoterieError?) -> Void)
+    func command(_ command: SchedulingCommand, then: @escaping (Result<SchedulingResult, CoterieError>) -> Void)
+    /// Tells this node what became of attempts: see ``GatherAttemptRecord``.
+    func record(_ lines: String, gather: String, then: @escaping (CoterieError?) -> Void)
+    /// The job's document, as printed by `gather show`.
+    func gather(_ id: String, then: @escaping (Result<JSONValue, CoterieError>) -> Void)
+    /// Stops listening.
+    func close()
+}
+
+extension RawStream: GatherStream {
+    public func write(_ bytes: [UInt8]) { write(bytes[...]) }
+}
+
+/// The transport of real jobs: connects through the cluster.
+public final class ClusterGatherTransport: GatherTransport {
+    private let client: ClusterClient
+    private var listeners: [ServiceListener] = []
+
+    public init(client: ClusterClient) { self.client = client }
+
+    public func dial(
+        _ service: String, timeout: TimeSpan, then: @escaping (Result<any GatherStream, CoterieError>) -> Void
+    ) {
+        client.dial(service, timeout: timeout) { then($0.map { $0 }) }
+    }
+
+    public func listen(
+        _ service: String, onConnection: @escaping (any GatherStream) -> Void, then: @escaping (CoterieError?) -> Void
+    ) {
+        client.listen(service, onConnection: { onConnection($0) }) { [weak self] result in
+            switch result {
+            case .success(let listener):
+                self?.listeners.append(listener)
+                then(nil)
+            case .failure(let error): then(error)
+            }
+        }
+    }
+
+    public func command(_ command: SchedulingCommand, then: @escaping (Result<SchedulingResult, CoterieError>) -> Void)
+    {
+        client.command(.scheduling(command)) { answer in
+            switch answer {
+            case .success(.scheduling(let result)): then(result.error.map { .failure($0) } ?? .success(result))
+            case .success: then(.failure(CoterieError(.failed, "an answer of the wrong kind")))
+            case .failure(let error): then(.failure(error))
+            }
+        }
+    }
+
+    public func record(_ lines: String, gather: String, then: @escaping (CoterieError?) -> Void) {
+        let order: JSONValue = ["verb": "attempts", "gather": .string(gather), "lines": .string(lines)]
+        client.admin(order) { answer in
+            if case .failure(let error) = answer { then(error) } else { then(nil) }
+        }
+    }
+
+    public func gather(_ id: String, then: @escaping (Result<JSONValue, CoterieError>) -> Void) {
+        client.query("gathers/\(id)") { then($0) }
+    }
+
+    public func close() {
+        for listener in listeners { listener.close() }
+        listeners = []
+    }
+}
+
+/// Sends and receives ``GatherMessage`` values over a stream.
+final class GatherChannel {
+    private let stream: any GatherStream
+    private var decoder = FrameDecoder(limit: GatherLimits.messageBytes)
+    private(set) var isClosed = false
+    private var isPaused = false
+    private var onMessage: ((GatherMessage) -> Void)?
+    private var onClosed: ((String) -> Void)?
+    /// When the last bytes arrived from the peer.
+    private(set) var lastHeard: MonotonicTime
+    private let loop: EventLoop
+
+    /// `onClosed` receives the reason, once. Not called after ``close()``.
+    init(
+        _ stream: any GatherStream, loop: EventLoop, onMessage: @escaping (GatherMessage) -> Void,
+        onClosed: @escaping (String) -> Void
+    ) {
+        self.stream = stream
+        self.loop = loop
+        self.onMessage = onMessage
+        self.onClosed = onClosed
+        lastHeard = loop.now
+        stream.start(
+            onBytes: { [weak self] bytes in self?.received(bytes) },
+            onEnd: { [weak self] in self?.fail("the other side closed") },
+            onClose: { [weak self] error in self?.fail(error?.message ?? "the connection is closed") })
+    }
+
+    var isCongested: Bool { stream.isCongested }
+    var onDrain: (() -> Void)? {
+        get { stream.onDrain }
+        set { if !isClosed { stream.onDrain = newValue } }
+    }
+
+    func send(_ message: GatherMessage) { if !isClosed { stream.write(message.encoded) } }
+
+    func pause() {
+        guard !isPaused, !isClosed else { return }
+        isPaused = true
+        stream.pauseReading()
+    }
+
+    func resume() {
+        guard isPaused, !isClosed else { return }
+        isPaused = false
+        lastHeard = loop.now
+        stream.resumeReading()
+    }
+
+    /// The time since the last bytes from the peer. Zero while reading is paused.
+    var silence: TimeSpan { isPaused ? .zero : loop.now - lastHeard }
+
+    private func received(_ bytes: ArraySlice<UInt8>) {
+        lastHeard = loop.now
+        decoder.feed(bytes)
+        do throws(WireError) {
+            while !isClosed, let frame = try decoder.next() { onMessage?(try GatherMessage(frame)) }
+        } catch {
+            fail("it said what is no message: \(error)")
+        }
+    }
+
+    func fail(_ why: String) {
+        guard !isClosed else { return }
+        let report = onClosed
+        close()
+        report?(why)
+    }
+
+    func close() {
+        guard !isClosed else { return }
+        isClosed = true
+        onMessage = nil
+        onClosed = nil
+        stream.onDrain = nil
+        stream.close()
+    }
+}

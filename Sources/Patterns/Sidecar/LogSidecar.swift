@@ -1,0 +1,191 @@
+// The log sidecar (`coterie sidecar logs`): reads the logs of the pod's other containers and sends them to log servers.
+// Directory events only make this faster: a scan every second finds what they miss. Files are identified by device,
+// inode and first bytes, so rotation by renaming neither loses nor repeats lines.
+import PatternKit
+import EventLoop
+import Glibc
+import Model
+
+public final class LogSidecar {
+    private let loop: EventLoop
+    private let options: LogSidecarOptions
+    private let report: Report
+    private var pipelines: [LogPipeline] = []
+    private var watchers: [String: DirectoryWatcher] = [:]
+    private let rescanTimer: LoopTimer
+    private let eventTimer: LoopTimer
+    private let graceTimer: LoopTimer
+    private var eventPending = false
+    private var scanNeeded = false
+    /// Names of the files that are being written. An event for one of them needs no scan, only reading.
+    private var currentNames = Set<String>()
+    private var stopping: (() -> Void)?
+    private var stopped = false
+    /// Files for which some target has a checkpoint. Rotated plain files are read only if they are among these, or
+    /// newer than one of these.
+    private var knownFiles: () -> Set<FileIdentity> = { [] }
+
+    public init(loop: EventLoop, options: LogSidecarOptions, report: @escaping Report = reportToStandardError) {
+        self.loop = loop
+        self.options = options
+        self.report = report
+        rescanTimer = LoopTimer(loop: loop)
+        eventTimer = LoopTimer(loop: loop)
+        graceTimer = LoopTimer(loop: loop)
+    }
+
+    public func start() throws(CoterieError) {
+        guard !options.targets.isEmpty, options.targets.count <= 8 else {
+            throw CoterieError(.badInput, "between one and eight --to are needed")
+        }
+        guard Set(options.targets).count == options.targets.count else {
+            throw CoterieError(.badInput, "a --to is given twice")
+        }
+        if let spool = options.spool, mkdir(spool, 0o700) != 0 && errno != EEXIST {
+            throw CoterieError(.failed, "cannot make the spool directory \(spool): \(String(cString: strerror(errno)))")
+        }
+        var files: [CheckpointFile] = []
+        var system = SystemRandomNumberGenerator()
+        for target in options.targets {
+            let name = String(decoding: target.description.utf8.map { isPlain($0) ? $0 : 95 }, as: UTF8.self)
+            let checkpoints = try CheckpointFile(path: options.spool.map { "\($0)/\(name).checkpoints" })
+            files.append(checkpoints)
+            let sink: any LogSink
+            switch target.kind {
+            case .syslog, .lines: sink = StreamLogSink(loop: loop, target: target, seed: system.next(), report: report)
+            case .http(let path):
+                sink = HTTPLogSink(loop: loop, target: target, path: path, seed: system.next(), report: report)
+            }
+            pipelines.append(
+                LogPipeline(
+                    loop: loop, target: target, sink: sink, checkpoints: checkpoints, pod: options.pod,
+                    spoolLimit: options.spoolLimit, report: report))
+        }
+        knownFiles = { files.reduce(into: []) { $0.formUnion($1.checkpoints.keys) } }
+        scan()
+        rescanTimer.start(every: .seconds(1)) { [weak self] in self?.scan() }
+    }
+
+    /// Sends what is left, including unfinished last lines, for at most the grace period. Then calls `then`.
+    public func stop(then: @escaping () -> Void = {}) {
+        guard stopping == nil, !stopped else { return }
+        stopping = then
+        scan()
+        var left = pipelines.count
+        if left == 0 { return end() }
+        graceTimer.start(after: options.grace) { [weak self] in
+            guard let self else { return }
+            report("sidecar: not everything could be sent within \(options.grace)")
+            end()
+        }
+        for pipeline in pipelines {
+            pipeline.onFinished = { [weak self] in
+                left -= 1
+                if left == 0 { self?.end() }
+            }
+        }
+        for pipeline in pipelines { pipeline.finish() }
+    }
+
+    private func end() {
+        guard !stopped else { return }
+        stopped = true
+        for pipeline in pipelines { pipeline.close() }
+        for (_, watcher) in watchers { watcher.close() }
+        watchers = [:]
+        rescanTimer.close()
+        eventTimer.close()
+        graceTimer.close()
+        let then = stopping
+        stopping = nil
+        then?()
+    }
+
+    // MARK: - Finding files
+
+    private func scan() {
+        guard !stopped else { return }
+        scanNeeded = false
+        watch()
+        let found = findContainerLogs() + findPlainFiles()
+        currentNames = Set(found.lazy.filter { $0.age == 0 }.map { lastComponent($0.path) })
+        for pipeline in pipelines { pipeline.reconcile(found) }
+    }
+
+    private func watch() {
+        let wanted = Set(options.files.flatMap { watchedDirectories(of: $0) } + [options.logsDirectory])
+        for path in watchers.keys.filter({ !wanted.contains($0) }) { watchers.removeValue(forKey: path)?.close() }
+        for path in wanted.sorted() where watchers[path] == nil && watchers.count < 256 {
+            // Watching fails if the directory does not exist yet. A later scan tries again.
+            watchers[path] = try? DirectoryWatcher(loop: loop, path: path) { [weak self] name in self?.event(name) }
+        }
+    }
+
+    /// Handles a directory event. Writes come in bursts, so it waits for 3 ms, and one read then takes many lines.
+    private func event(_ name: String?) {
+        if name.map({ !currentNames.contains($0) }) ?? true { scanNeeded = true }
+        guard !eventPending, !stopped else { return }
+        eventPending = true
+        eventTimer.start(after: .milliseconds(3)) { [weak self] in
+            guard let self, !stopped else { return }
+            eventPending = false
+            if scanNeeded { scan() } else { for pipeline in pipelines { pipeline.pump() } }
+        }
+    }
+
+    private func findContainerLogs() -> [FoundLog] {
+        var found: [FoundLog] = []
+        for name in directoryEntries(options.logsDirectory) {
+            guard let (container, age) = LogSidecar.containerLog(name), wants(container) else { continue }
+            let path = options.logsDirectory + "/" + name
+            guard let identity = fileIdentity(path) else { continue }
+            found.append(FoundLog(container: container, path: path, identity: identity, isCRI: true, age: age))
+        }
+        return found.sorted { ($0.container, $1.age) < ($1.container, $0.age) }
+    }
+
+    private func wants(_ container: String) -> Bool {
+        options.containers.isEmpty ? container != options.ownContainer : options.containers.contains(container)
+    }
+
+    /// Parses `NAME.log` or `NAME.log.N`. Nil for other names.
+    static func containerLog(_ file: String) -> (container: String, age: Int)? {
+        if file.hasSuffix(".log") { return file.utf8.count > 4 ? (String(file.dropLast(4)), 0) : nil }
+        guard let dot = file.lastIndex(of: "."), let age = Int(file[file.index(after: dot)...]), age > 0,
+            age < 1_000_000
+        else { return nil }
+        let rest = file[..<dot]
+        return rest.hasSuffix(".log") && rest.utf8.count > 4 ? (String(rest.dropLast(4)), age) : nil
+    }
+
+    private func findPlainFiles() -> [FoundLog] {
+        var found: [FoundLog] = []
+        var seen = Set<FileIdentity>()
+        let known = knownFiles()
+        for pattern in options.files {
+            for path in matches(of: pattern) {
+                guard let identity = fileIdentity(path), seen.insert(identity).inserted else { continue }
+                // Rotated files that were not sent completely before a restart: the oldest file that has a checkpoint,
+                // and all newer ones.
+                let name = lastComponent(path)
+                var older: [FoundLog] = []
+                for age in 1..<100 {
+                    guard let rotated = fileIdentity("\(path).\(age)") else { break }
+                    older.append(
+                        FoundLog(container: name, path: "\(path).\(age)", identity: rotated, isCRI: false, age: age))
+                }
+                if let oldest = older.lastIndex(where: { known.contains($0.identity) }) {
+                    for log in older[...oldest].reversed() where seen.insert(log.identity).inserted {
+                        found.append(log)
+                    }
+                }
+                found.append(FoundLog(container: name, path: path, identity: identity, isCRI: false, age: 0))
+            }
+        }
+        return found
+    }
+
+    private func isPlain(_ byte: UInt8) -> Bool {
+        (byte | 32 >= 97 && byte | 32 <= 122) || (byte >= 48 && byte <= 57) || byte == 45 || byte == 46
+    }
+}

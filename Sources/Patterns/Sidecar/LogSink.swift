@@ -1,0 +1,304 @@
+// Sends batches of encoded log records to a server. A sink reports which batches have certainly arrived. After a broken
+// connection, the pipeline reads the log files again from the last position that has arrived. So the log files are the
+// only buffer.
+import PatternKit
+import EventLoop
+import Glibc
+import Model
+import Wire
+
+/// The connection to a log server. All calls are made on the event loop. There are no callbacks after ``close()``.
+protocol LogSink: AnyObject {
+    /// True while the sink accepts another batch.
+    var isReady: Bool { get }
+    /// Called when `isReady` has become true.
+    var onReady: (() -> Void)? { get set }
+    /// Called when more batches have arrived, with their number. Batches arrive in the order in which they were sent.
+    var onArrived: ((Int) -> Void)? { get set }
+    /// Called when all batches that have not arrived are lost, and must be sent again.
+    var onLost: (() -> Void)? { get set }
+    /// Call this only while `isReady` is true.
+    func send(_ batch: [UInt8])
+    func close()
+}
+
+/// Sends syslog messages or JSON lines over TCP. Neither protocol has replies, so the sink must rely on what TCP knows:
+/// a batch has arrived when the server's kernel has acknowledged its bytes (SIOCOUTQ), and the server's receive window
+/// is wide again, which means that its process has read them.
+final class StreamLogSink: LogSink {
+    private let loop: EventLoop
+    private let target: LogTarget
+    private let report: Report
+    private var attempt: ConnectAttempt?
+    private var stream: ByteStream?
+    private let timer: LoopTimer
+    private var backOff = BackOff(first: .milliseconds(100), longest: .seconds(10))
+    private var generator: SeededGenerator
+    private var closed = false
+    private var saidDown = false
+    /// Bytes written to this connection, bytes that have arrived, and the end of each batch that has not arrived.
+    private var written: UInt64 = 0
+    private var arrivedBytes: UInt64 = 0
+    private var ends = FIFO<UInt64>()
+    private var lastWrite: MonotonicTime
+    private var widestWindow = 0
+
+    private static let queueLimit = 1 << 20
+    private static let pendingLimit: UInt64 = 16 << 20
+
+    var onReady: (() -> Void)?
+    var onArrived: ((Int) -> Void)?
+    var onLost: (() -> Void)?
+
+    init(loop: EventLoop, target: LogTarget, seed: UInt64, report: @escaping Report) {
+        self.loop = loop
+        self.target = target
+        self.report = report
+        timer = LoopTimer(loop: loop)
+        generator = SeededGenerator(seed: seed)
+        lastWrite = loop.now
+        connect()
+    }
+
+    var isReady: Bool {
+        guard let stream else { return false }
+        return stream.queuedBytes < StreamLogSink.queueLimit && written - arrivedBytes < StreamLogSink.pendingLimit
+    }
+
+    func send(_ batch: [UInt8]) {
+        guard let stream else { return }
+        written += UInt64(batch.count)
+        ends.append(written)
+        lastWrite = loop.now
+        stream.write(batch)
+        poll()
+    }
+
+    func close() {
+        closed = true
+        onReady = nil
+        onArrived = nil
+        onLost = nil
+        timer.close()
+        attempt?.cancel()
+        attempt = nil
+        stream?.close()
+        stream = nil
+    }
+
+    private func connect() {
+        attempt = ConnectAttempt(loop: loop, to: target.endpoint, timeout: .seconds(5)) { [weak self] result in
+            guard let self else { return }
+            attempt = nil
+            switch result {
+            case .success(let stream): connected(stream)
+            case .failure(let error): retry(error.message)
+            }
+        }
+    }
+
+    private func connected(_ stream: ByteStream) {
+        if saidDown { report("sidecar: \(target) is there again") }
+        saidDown = false
+        self.stream = stream
+        written = 0
+        arrivedBytes = 0
+        ends = FIFO()
+        widestWindow = 0
+        stream.onBytes = { _ in }
+        stream.onEnd = { [weak self] in
+            self?.poll()
+            self?.broke("it closed the connection")
+        }
+        stream.onClose = { [weak self] error in self?.broke(error.map { "\($0)" } ?? "closed") }
+        stream.onDrain = { [weak self] in
+            self?.poll()
+            if self?.isReady == true { self?.onReady?() }
+        }
+        stream.resumeReading()
+        onReady?()
+    }
+
+    private func broke(_ why: String) {
+        guard stream != nil else { return }
+        stream?.close()
+        stream = nil
+        ends = FIFO()
+        onLost?()
+        retry(why)
+    }
+
+    private func retry(_ why: String) {
+        guard !closed else { return }
+        if !saidDown { report("sidecar: \(target) is down: \(why); reading waits for it") }
+        saidDown = true
+        timer.start(after: backOff.next(using: &generator)) { [weak self] in self?.connect() }
+    }
+
+    /// Checks how many bytes have arrived.
+    private func poll() {
+        guard let stream, !ends.isEmpty, let descriptor = stream.descriptor else { return }
+        let before = isReady
+        var unacknowledged: Int32 = 0
+        guard ioctl(descriptor, UInt(0x5411), &unacknowledged) == 0 else { return }  // SIOCOUTQ
+        var unread = 0
+        if let window = peerWindow(descriptor) {
+            widestWindow = max(widestWindow, window)
+            unread = widestWindow - window
+        }
+        // The server may also have other reasons for a smaller window. So bytes that were acknowledged two seconds ago
+        // count as read.
+        if loop.now - lastWrite > .seconds(2) { unread = 0 }
+        let open = UInt64(stream.queuedBytes + Int(unacknowledged) + unread)
+        arrivedBytes = max(arrivedBytes, written > open ? written - open : 0)
+        var arrived = 0
+        while let end = ends.first, end <= arrivedBytes {
+            ends.popFirst()
+            arrived += 1
+        }
+        if arrived > 0 {
+            backOff.reset()
+            onArrived?(arrived)
+        }
+        if !ends.isEmpty { timer.start(after: .milliseconds(20)) { [weak self] in self?.poll() } }
+        if !before && isReady { onReady?() }
+    }
+
+    /// The server's receive window: `tcpi_snd_wnd`, in Linux 5.4 and later. The kernel never changes its offset in
+    /// `struct tcp_info`.
+    private func peerWindow(_ descriptor: Int32) -> Int? {
+        var info = [UInt32](repeating: 0, count: 64)
+        var length = socklen_t(256)
+        guard
+            info.withUnsafeMutableBytes({ getsockopt(descriptor, Int32(IPPROTO_TCP), 11, $0.baseAddress, &length) })
+                == 0, length >= 232
+        else { return nil }
+        return Int(info[228 / 4])
+    }
+}
+
+/// Sends JSON lines in POST requests, one request at a time over one connection. A batch has arrived when the response
+/// is 2xx.
+final class HTTPLogSink: LogSink {
+    private let loop: EventLoop
+    private let target: LogTarget
+    private let path: String
+    private let report: Report
+    private var attempt: ConnectAttempt?
+    private var stream: ByteStream?
+    private var parser = HTTPResponseParser()
+    private let timer: LoopTimer
+    private var backOff = BackOff(first: .milliseconds(100), longest: .seconds(10))
+    private var generator: SeededGenerator
+    private var closed = false
+    private var saidDown = false
+    private var batch: [UInt8]?
+    /// True during the pause after a failure. No batch is accepted then.
+    private var isWaiting = false
+
+    var onReady: (() -> Void)?
+    var onArrived: ((Int) -> Void)?
+    var onLost: (() -> Void)?
+
+    init(loop: EventLoop, target: LogTarget, path: String, seed: UInt64, report: @escaping Report) {
+        self.loop = loop
+        self.target = target
+        self.path = path
+        self.report = report
+        timer = LoopTimer(loop: loop)
+        generator = SeededGenerator(seed: seed)
+    }
+
+    var isReady: Bool { !closed && batch == nil && !isWaiting }
+
+    func send(_ batch: [UInt8]) {
+        self.batch = batch
+        if let stream { post(stream) } else { connect() }
+    }
+
+    func close() {
+        closed = true
+        onReady = nil
+        onArrived = nil
+        onLost = nil
+        timer.close()
+        attempt?.cancel()
+        attempt = nil
+        stream?.close()
+        stream = nil
+    }
+
+    private func connect() {
+        attempt = ConnectAttempt(loop: loop, to: target.endpoint, timeout: .seconds(5)) { [weak self] result in
+            guard let self else { return }
+            attempt = nil
+            switch result {
+            case .success(let stream):
+                self.stream = stream
+                parser = HTTPResponseParser()
+                stream.onBytes = { [weak self] bytes in self?.received(bytes) }
+                stream.onEnd = { [weak self] in
+                    guard let self else { return }
+                    if let status = parser.end() { answered(status) } else { failed("it closed the connection") }
+                }
+                stream.onClose = { [weak self] error in self?.failed(error.map { "\($0)" } ?? "closed") }
+                stream.resumeReading()
+                post(stream)
+            case .failure(let error): failed(error.message)
+            }
+        }
+    }
+
+    private func post(_ stream: ByteStream) {
+        guard let batch else { return }
+        let head =
+            "POST \(path) HTTP/1.1\r\nHost: \(target.endpoint)\r\nContent-Type: application/x-ndjson\r\n"
+            + "Content-Length: \(batch.count)\r\n\r\n"
+        stream.write(Array(head.utf8) + batch)
+        timer.start(after: .seconds(30)) { [weak self] in self?.failed("no answer within 30 s") }
+    }
+
+    private func received(_ bytes: UnsafeRawBufferPointer) {
+        do throws(HTTPError) {
+            if let status = try parser.feed(bytes) { answered(status) }
+        } catch {
+            failed(error.message)
+        }
+    }
+
+    private func answered(_ status: Int) {
+        guard batch != nil else { return failed("an answer without a question") }
+        guard (200..<300).contains(status) else { return failed("it answers \(status)") }
+        timer.stop()
+        batch = nil
+        backOff.reset()
+        if saidDown { report("sidecar: \(target) is there again") }
+        saidDown = false
+        if !parser.keepAlive { dropConnection() }
+        onArrived?(1)
+        if isReady { onReady?() }
+    }
+
+    private func dropConnection() {
+        stream?.close()
+        stream = nil
+    }
+
+    private func failed(_ why: String) {
+        guard !closed else { return }
+        dropConnection()
+        timer.stop()
+        // The server may close an idle connection at any time. Only a batch without a response is a failure.
+        guard batch != nil else { return }
+        batch = nil
+        isWaiting = true
+        if !saidDown { report("sidecar: \(target) fails: \(why); reading waits for it") }
+        saidDown = true
+        onLost?()
+        timer.start(after: backOff.next(using: &generator)) { [weak self] in
+            guard let self else { return }
+            isWaiting = false
+            onReady?()
+        }
+    }
+}

@@ -1,0 +1,504 @@
+import EventLoop
+import Glibc
+import Model
+import ScatterCore
+import Testing
+import Wire
+import Wire
+
+@testable import PatternKit
+@testable import ScatterGather
+
+@Suite(.serialized) struct GatherTests {
+    private func job(
+        root: ScatterGatherSpec.Sharder, with changeRoot: (inout GatherRootOptions) -> Void = { _ in },
+        leaves: Int = 3, leaf: String, input: String? = nil, _ change: (inout GatherClientOptions) -> Void = { _ in }
+    ) throws -> GatherJob {
+        let job = try GatherJob()
+        try job.startRoot(root, changeRoot)
+        try job.startLeaves(leaves, leaf, takesArguments: root == .arguments)
+        try job.startClient(input: input, change)
+        job.finish()
+        return job
+    }
+
+    @Test func linesAreSplitRunAndMergedInOrder() throws {
+        let input = (0..<100).map { "\($0)\n" }.joined()
+        // Later shards finish sooner.
+        let job = try job(
+            root: .lines(10), leaves: 4, leaf: "sleep 0.0$((9 - COTERIE_SHARD)); sed s/^/x/", input: input)
+        defer { job.tearDown() }
+        #expect(job.code == 0)
+        #expect(job.result == (0..<100).map { "x\($0)\n" }.joined())
+        #expect(job.progress.successful == 10 && job.progress.isConsistent)
+        #expect(job.progress.bytesIn == UInt64(input.utf8.count))
+        #expect(job.cluster.state == .succeeded && job.cluster.finishes == 1)
+        #expect(job.test.run { job.leafExits == [0, 0, 0, 0] && job.rootExit == 0 })
+        #expect(job.directory.names().filter { $0.hasPrefix("coterie-work") } == [], "no scratch directory is left")
+    }
+
+    @Test func theRootTellsItsNodeOfEveryAttempt() throws {
+        let job = try job(
+            root: .lines(1), leaves: 2,
+            leaf: "[ $COTERIE_SHARD != 1 ] || [ $COTERIE_ATTEMPT != 1 ] || { echo oops >&2; exit 3; }; cat",
+            input: "a\nbb\nccc\n")
+        defer { job.tearDown() }
+        #expect(job.test.run { job.cluster.attempts.contains("done") })
+        // An attempt may be told twice: while it runs, and when it has ended.
+        var last: [Int64: [JSONValue]] = [:]
+        for line in job.cluster.attempts.split(separator: "\n") {
+            let attempt = try #require(try JSONValue(parsing: String(line)).arrayValue)
+            last[try #require(attempt[0].intValue)] = attempt
+        }
+        let attempts = last.sorted { $0.key < $1.key }.map(\.value)
+        #expect(attempts.count == 4 && attempts.filter { $0[8] == "done" }.count == 3, "\(attempts)")
+        let failed = try #require(attempts.first { $0[8] == "failed" })
+        #expect(failed[1] == 1 && failed[2] == 1 && failed[9] == 3 && failed[11] == "exit code 3", "\(failed)")
+        #expect(failed[12] == "oops\n", "\(failed)")
+        let retry = try #require(attempts.first { $0[1] == 1 && $0[2] == 2 })
+        #expect(retry[8] == "done" && retry[10] == 3 && retry[4] != failed[4], "another node runs it again: \(retry)")
+        #expect(attempts.allSatisfy { ($0[6].intValue ?? .max) <= ($0[7].intValue ?? 0) })
+    }
+
+    @Test func theLeafFindsItsShardInItsEnvironment() throws {
+        let job = try job(
+            root: .index(3), with: { $0.plan.deadline = .seconds(60) }, leaf: "env | sort; pwd; ls -A; cat")
+        defer { job.tearDown() }
+        #expect(job.code == 0)
+        let lines = job.result.split(separator: "\n").map(String.init)
+        for line in ["COTERIE_JOB=g", "COTERIE_SHARD=0", "COTERIE_SHARD=1", "COTERIE_SHARD=2", "COTERIE_ATTEMPT=1"] {
+            #expect(lines.contains(line))
+        }
+        #expect(lines.filter { $0 == "COTERIE_SHARDS=3" }.count == 3)
+        #expect(lines.filter { $0.hasPrefix("COTERIE_NODE=node-") }.count == 3)
+        #expect(lines.filter { $0.hasPrefix("COTERIE_DEADLINE_MILLISECONDS=") }.count == 3)
+        #expect(lines.contains { $0.hasPrefix("HOME=") } && lines.contains { $0.hasPrefix("PATH=") })
+        let known = ["COTERIE", "HOME", "PATH", "LANG", "PWD", "SHLVL", "_", "OLDPWD"]
+        let foreign = lines.filter { line in line.contains("=") && !known.contains { line.hasPrefix($0) } }
+        #expect(foreign == [])
+    }
+
+    @Test func argumentsAreGivenAsTheFirstWord() throws {
+        let job = try job(
+            root: .arguments, leaf: "printf '[%s|%s]' \"$1\" \"$(cat)\"",
+            input: "a b\n\n$(echo no)\n\"q\"")
+        defer { job.tearDown() }
+        #expect(job.result == "[a b|][|][$(echo no)|][\"q\"|]")
+        #expect(job.code == 0)
+    }
+
+    @Test func theMergeGetsResultsInOrderOnItsInputAndAsFiles() throws {
+        let job = try job(
+            root: .index(12),
+            with: {
+                $0.mergeFiles = true
+                $0.merge = "ls $COTERIE_RESULTS | tr '\\n' ' '; cat; cat $COTERIE_RESULTS/000011"
+            },
+            leaf: "sleep 0.0$((COTERIE_SHARD % 3)); echo $COTERIE_SHARD")
+        defer { job.tearDown() }
+        let names = (0..<12).map { ($0 < 10 ? "00000" : "0000") + "\($0) " }.joined()
+        #expect(job.result == names + (0..<12).map { "\($0)\n" }.joined() + "11\n")
+        #expect(job.code == 0)
+    }
+
+    @Test func aMergeThatFailsFailsTheJobAndShowsNothing() throws {
+        let job = try job(root: .index(2), with: { $0.merge = "cat; exit 3" }, leaf: "echo x")
+        defer { job.tearDown() }
+        #expect(job.code == 1)
+        #expect(job.result == "")
+        #expect(job.cluster.state == .failed)
+    }
+
+    @Test func aFailureIsToldWithWhatTheCommandSaidLast() throws {
+        let leaf = "echo out; seq 2000 >&2; echo boom $COTERIE_SHARD $COTERIE_ATTEMPT >&2; exit 3"
+        let job = try job(root: .index(2), with: { $0.plan.retries = 1 }, leaf: leaf)
+        defer { job.tearDown() }
+        #expect(job.code == 1 && job.result == "")
+        for shard in 0..<2 {
+            let failure = try #require(job.cluster.progress.failures.first { $0.shard == shard })
+            #expect(failure.error == "exit code 3" && failure.attempts == 2)
+            #expect(failure.standardError.hasSuffix("\n2000\nboom \(shard) 2\n"))
+            #expect(!failure.standardError.contains("out") && failure.standardError.utf8.count <= 3_072)
+            #expect(
+                job.test.said.contains {
+                    $0.contains("shard \(shard) on node-") && $0.hasSuffix("\n    boom \(shard) 2")
+                })
+        }
+    }
+
+    @Test func whatAFailedMergeSaidIsToldAndKept() throws {
+        let job = try job(root: .index(2), with: { $0.merge = "cat; echo merge-boom >&2; exit 3" }, leaf: "echo x")
+        defer { job.tearDown() }
+        #expect(job.code == 1)
+        #expect(job.test.said.contains("scatter: the merge ended with exit code 3 (on root-node)\n    merge-boom"))
+        #expect(job.cluster.progress.failures.first?.shard == nil)
+        #expect(job.cluster.progress.failures.first?.standardError == "merge-boom\n")
+    }
+
+    /// What it leaves behind may hold its standard error open for as long as it likes.
+    @Test func aFailureIsNotHeldUpByWhatItsCommandLeftBehind() throws {
+        let job = try job(
+            root: .index(1), with: { $0.plan.retries = 0 }, leaves: 1, leaf: "setsid sleep 3 & echo boom >&2; exit 3")
+        defer { job.tearDown() }
+        #expect(job.progress.milliseconds < 2_500)
+        #expect(job.progress.failures.first?.standardError == "boom\n")
+    }
+
+    @Test func aMergeMayStopReadingEarly() throws {
+        let job = try job(
+            root: .index(20), with: { $0.merge = "head -n 1" }, leaf: "yes $COTERIE_SHARD | head -n 20000")
+        defer { job.tearDown() }
+        #expect(job.code == 0)
+        #expect(job.result == "0\n")
+    }
+
+    @Test func aShardThatFailsForGoodMakesTheResultPartial() throws {
+        let leaf = "[ $COTERIE_SHARD = 2 ] && exit 66; echo $COTERIE_SHARD"
+        let strict = try job(root: .index(4), leaf: leaf)
+        defer { strict.tearDown() }
+        #expect(strict.code == 7)
+        #expect(strict.state == .failed)
+        #expect(strict.result == "0\n1\n", "nothing behind the hole is passed on")
+        #expect(strict.progress.failed == 1 && strict.progress.successful == 3)
+        #expect(strict.progress.failures.first?.shard == 2 && strict.progress.failures.first?.attempts == 1)
+
+        let lenient = try job(root: .index(4), with: { $0.plan.minSuccess = 0.5 }, leaf: leaf)
+        defer { lenient.tearDown() }
+        #expect(lenient.code == 0)
+        #expect(lenient.state == .partial)
+        #expect(lenient.result == "0\n1\n3\n")
+
+        let propagated = try job(root: .index(4), leaf: leaf) { $0.propagate = true }
+        defer { propagated.tearDown() }
+        #expect(propagated.code == 66)
+    }
+
+    @Test func aShardIsRunAgainElsewhere() throws {
+        let job = try job(
+            root: .index(5), leaves: 2,
+            leaf: "[ $COTERIE_ATTEMPT = 1 ] && exit 75; echo $COTERIE_SHARD:$COTERIE_ATTEMPT")
+        defer { job.tearDown() }
+        #expect(job.code == 0)
+        #expect(job.result == (0..<5).map { "\($0):2\n" }.joined())
+        #expect(job.progress.retried == 5)
+    }
+
+    @Test func overTimeAShardIsKilledWithItsChildren() throws {
+        let place = TestDirectory()
+        let job = try job(
+            root: .index(1),
+            with: {
+                $0.plan.shardTimeout = .seconds(1)
+                $0.plan.retries = 0
+            },
+            leaf: "trap '' TERM; sleep 4321 & echo $! > \(place.path)/pid; wait; sleep 4321")
+        defer { job.tearDown() }
+        let child = Int32(place.lines("pid").first ?? "") ?? 0
+        #expect(child > 1)
+        let isGone = job.test.run {
+            // The child need not be gone: the process that inherits it may be slow to wait for it.
+            let status = String(decoding: readPrefix(ofFile: "/proc/\(child)/stat", limit: 4_096), as: UTF8.self)
+            return status.isEmpty || status.contains(") Z ")
+        }
+        #expect(isGone, "nothing of the group is left")
+        #expect(job.code == 1)
+        #expect(job.progress.timedOut == 1)
+        #expect(job.progress.failures.first?.error == "timed out")
+    }
+
+    @Test func theDeadlineEndsTheJob() throws {
+        let job = try job(
+            root: .index(3), with: { $0.plan.deadline = .seconds(2) },
+            leaf: "[ $COTERIE_SHARD = 0 ] || sleep 30; echo x")
+        defer { job.tearDown() }
+        #expect(job.code == 7)
+        #expect(job.progress.timedOut == 2)
+        let none = try self.job(root: .index(3), with: { $0.plan.deadline = .milliseconds(300) }, leaf: "sleep 30")
+        defer { none.tearDown() }
+        #expect(none.code == 6)
+    }
+
+    @Test func aStragglerIsOutrun() throws {
+        let job = try job(
+            root: .index(8), with: { $0.plan.hedge = .automatic }, leaves: 4,
+            leaf: "[ $COTERIE_SHARD$COTERIE_ATTEMPT = 51 ] && sleep 30; echo $COTERIE_SHARD")
+        defer { job.tearDown() }
+        #expect(job.result == (0..<8).map { "\($0)\n" }.joined())
+        #expect(job.progress.hedged == 1)
+        #expect(job.progress.milliseconds < 10_000)
+    }
+
+    @Test func theDeathOfALeafCostsNothingButTime() throws {
+        let job = try GatherJob()
+        defer { job.tearDown() }
+        try job.startRoot(.index(6)) {
+            $0.plan.retries = 0
+            $0.plan.hedge = .off
+        }
+        try job.startLeaves(3, "sleep 0.2; echo $COTERIE_SHARD")
+        try job.startClient()
+        #expect(job.test.run { job.leaves[1].runs == 1 })
+        job.leaves[1].stop {}
+        job.finish()
+        #expect(job.code == 0)
+        #expect(job.result == (0..<6).map { "\($0)\n" }.joined())
+        #expect(job.progress.failed == 0 && job.progress.retried == 1)
+    }
+
+    @Test func anotherRootIsFedFromTheBeginningAndNothingIsPutOutTwice() throws {
+        let job = try GatherJob()
+        defer { job.tearDown() }
+        let input = (0..<40).map { "line \($0)\n" }.joined()
+        try job.startRoot(.lines(1))
+        try job.startLeaves(2, "sleep 0.02; cat")
+        try job.startClient(input: input)
+        #expect(job.test.run { job.result.count > 40 })
+        try job.replaceRoot()
+        job.finish()
+        #expect(job.code == 0)
+        #expect(job.result == input)
+    }
+
+    @Test func anotherRootMustBringTheSameResult() throws {
+        let job = try GatherJob()
+        defer { job.tearDown() }
+        try job.startRoot(.index(40))
+        try job.startLeaves(2, "sleep 0.02; head -c 8 /dev/urandom | od -An -tx1")
+        try job.startClient()
+        #expect(job.test.run { job.result.count > 40 })
+        try job.replaceRoot()
+        job.finish()
+        #expect(job.code == 6)
+    }
+
+    @Test func aBrokenConnectionOfTheClientLosesNothing() throws {
+        let job = try GatherJob()
+        defer { job.tearDown() }
+        let input = (0..<40).map { "line \($0)\n" }.joined()
+        try job.startRoot(.lines(1))
+        try job.startLeaves(2, "sleep 0.02; cat")
+        try job.startClient(input: input)
+        for size in [40, 150] {
+            #expect(job.test.run { job.result.count > size })
+            job.cluster.cut("gather-g-root/client")
+        }
+        job.finish()
+        #expect(job.code == 0)
+        #expect(job.result == input)
+    }
+
+    @Test func unorderedResultsComeAsTheyAre() throws {
+        let job = try job(
+            root: .index(3), with: { $0.unordered = true },
+            leaf: "sleep 0.$((4 - 2 * COTERIE_SHARD)); echo $COTERIE_SHARD"
+        ) {
+            $0.unordered = true
+        }
+        defer { job.tearDown() }
+        #expect(job.result == "2\n1\n0\n")
+    }
+
+    @Test func aLargeResultIsBoundedInMemoryAndWhole() throws {
+        let job = try GatherJob()
+        defer { job.tearDown() }
+        let line = String(repeating: "0123456789abcdef", count: 64) + "\n"
+        let input = String(repeating: line, count: 6_000)
+        try job.startRoot(.bytes(100 << 10)) {
+            $0.inputLimit = 256 << 10
+            $0.resultMemory = 64 << 10
+            $0.backlogLimit = 512 << 10
+        }
+        try job.startLeaves(3, "cat")
+        try job.startClient(input: input)
+        job.finish()
+        #expect(job.code == 0)
+        #expect(job.result == input)
+    }
+
+    @Test func filesAreShippedToTheWorkingDirectory() throws {
+        let tools = TestDirectory()
+        tools.append("tool.sh", "#!/bin/sh\ncat; cat data.txt\n")
+        tools.append("data.txt", "data\n")
+        chmod(tools.path + "/tool.sh", 0o755)
+        let job = try job(root: .lines(1), leaf: "ls | tr '\\n' ' '; ./tool.sh", input: "a\nb\n") {
+            $0.files = [tools.path + "/tool.sh", tools.path + "/data.txt"]
+        }
+        defer { job.tearDown() }
+        #expect(job.result == "data.txt tool.sh a\ndata\ndata.txt tool.sh b\ndata\n")
+
+        let merged = try self.job(root: .index(1), with: { $0.merge = "./tool.sh" }, leaf: "echo x") {
+            $0.files = [tools.path + "/tool.sh", tools.path + "/data.txt"]
+        }
+        defer { merged.tearDown() }
+        #expect(merged.result == "x\ndata\n", "the merge finds them too")
+    }
+
+    @Test func emptyInputIsADoneJob() throws {
+        let job = try job(root: .lines(5), leaf: "echo never", input: "")
+        defer { job.tearDown() }
+        #expect(job.code == 0)
+        #expect(job.result == "")
+        #expect(job.progress.total == 0)
+    }
+
+    @Test func aPipeIsFedAsItComes() throws {
+        var ends: [Int32] = [-1, -1]
+        #expect(pipe(&ends) == 0)
+        let job = try GatherJob()
+        defer {
+            job.tearDown()
+            close(ends[0])
+        }
+        try job.startRoot(.lines(1))
+        try job.startLeaves(2, "cat")
+        let (reading, writing) = (ends[0], ends[1])
+        try job.startClient { $0.input = .descriptor(reading) }
+        #expect(writeAll(writing, Array("one\n".utf8)) == nil)
+        #expect(job.test.run { job.result == "one\n" }, "a result does not wait for the end of the input")
+        #expect(writeAll(writing, Array("two".utf8)) == nil)
+        close(writing)
+        job.finish()
+        #expect(job.result == "one\ntwo")
+    }
+
+    @Test func aCancelledClientExitsAsInterrupted() throws {
+        let job = try GatherJob()
+        defer { job.tearDown() }
+        try job.startRoot(.index(4))
+        try job.startLeaves(2, "sleep 30")
+        try job.startClient()
+        #expect(job.test.run { job.leaves.allSatisfy { $0.runs == 1 } })
+        #expect(job.test.run { job.client?.progress.running == 2 })
+        job.client?.cancel()
+        job.finish()
+        #expect(job.code == 130)
+        #expect(job.cluster.state == .cancelled)
+        #expect(job.cluster.progress.cancelled == 4)
+        #expect(
+            job.test.said.contains(
+                "scatter: gather g is cancelled: 0 of 4 shards were done, 2 were running, 2 had not begun"))
+    }
+
+    @Test func aJobThatCanNotBeginSaysWhy() throws {
+        let job = try GatherJob()
+        defer { job.tearDown() }
+        job.cluster.waiting = ["0 of 2 nodes can take it", "2 nodes (a, b) have no tag gpu=1"]
+        try job.startRoot(.index(4))
+        try job.startClient()
+        let line = "scatter: gather g waits for a node: 0 of 2 nodes can take it; 2 nodes (a, b) have no tag gpu=1"
+        #expect(job.test.run(within: .seconds(3)) { job.test.said.contains(line) })
+        try job.startLeaves(1, "true")
+        job.finish()
+        #expect(job.code == 0 && job.test.said.filter { $0 == line }.count == 1)
+    }
+
+    @Test func aClientThatIsGoneTakesItsJobWithIt() throws {
+        let job = try GatherJob()
+        defer { job.tearDown() }
+        try job.startRoot(.index(2)) { $0.clientPatience = .milliseconds(100) }
+        try job.startLeaves(2, "sleep 30")
+        #expect(job.test.run { job.cluster.state == .cancelled })
+        #expect(job.test.run { job.rootExit == 0 })
+    }
+
+    /// It waited a minute, and was cancelled without a reason.
+    @Test func theSecondRootOfADetachedJobSaysThatItsInputIsGone() throws {
+        let job = try GatherJob()
+        defer { job.tearDown() }
+        job.cluster.options = ["detach": "true"]
+        try job.startRoot(.lines(1)) { $0.clientPatience = .milliseconds(300) }
+        try job.startLeaves(1, "sleep 30")
+        try job.startClient(input: "a\nb\n") { $0.detach = true }
+        job.finish()
+        #expect(job.test.run { job.cluster.updates > 0 })
+        try job.replaceRoot()
+        #expect(job.test.run { job.cluster.state == .failed })
+        #expect(job.cluster.progress.failures.first?.error.contains("its input and files with it") == true)
+    }
+
+    @Test func aDetachedJobGoesOnAndItsResultCanBeFetched() throws {
+        let job = try GatherJob()
+        defer { job.tearDown() }
+        try job.startRoot(.lines(1))
+        try job.startLeaves(2, "sleep 0.1; cat")
+        try job.startClient(input: "a\nb\nc\n") { $0.detach = true }
+        job.finish()
+        #expect(job.code == 0 && job.state == .running)
+        #expect(job.test.run { job.cluster.state == .succeeded })
+        try job.startClient { $0.fetch = true }
+        job.finish()
+        #expect(job.code == 0)
+        #expect(job.result == "a\nb\nc\n")
+    }
+
+    @Test func theRootOfAManifestReadsItsOwnInput() throws {
+        let job = try GatherJob()
+        defer { job.tearDown() }
+        job.directory.append("given", "x\ny\n")
+        try job.startRoot(.lines(1)) {
+            $0.input = job.directory.path + "/given"
+            $0.attached = false
+        }
+        try job.startLeaves(1, "tr a-z A-Z")
+        #expect(job.test.run { job.cluster.state == .succeeded })
+        try job.startClient { $0.fetch = true }
+        job.finish()
+        #expect(job.result == "X\nY\n")
+    }
+
+    @Test func aJobThatIsNotThereIsNotFound() throws {
+        let job = try GatherJob()
+        defer { job.tearDown() }
+        job.cluster.exists = false
+        try job.startClient()
+        job.finish()
+        #expect(job.code == 4)
+    }
+
+    @Test func aJobThatEndedWithoutUsIsTold() throws {
+        let job = try GatherJob()
+        defer { job.tearDown() }
+        job.cluster.state = .cancelled
+        try job.startClient()
+        job.finish()
+        #expect(job.code == 1 && job.state == .cancelled)
+    }
+}
+
+@Suite struct GatherFileTests {
+    @Test func aLongSpoolGivesBackWhatIsForgotten() throws {
+        let directory = TestDirectory()
+        let spool = SegmentedSpool(in: directory.path, segmentBytes: 10)
+        try spool.append(Array(0..<25))
+        try spool.append(Array(25..<28))
+        #expect(spool.count == 28)
+        #expect(try spool.read(at: 8, limit: 100) == [8, 9])
+        #expect(try spool.read(at: 10, limit: 100) == Array(10..<20))
+        #expect(try spool.read(at: 28, limit: 1) == [])
+        spool.forget(0, 4)
+        spool.forget(6, 12)
+        #expect(try spool.read(at: 4, limit: 1) == [4])
+        spool.forget(4, 6)
+        #expect(throws: CoterieError.self) { try spool.read(at: 4, limit: 1) }
+        #expect(try spool.read(at: 12, limit: 1) == [12])
+    }
+
+    @Test func aResultMovesToDiskWhenItGrows() throws {
+        let directory = TestDirectory()
+        let buffer = ResultBuffer(directory: directory.path)
+        let piece = [UInt8](repeating: 7, count: 40_000)
+        try buffer.append(piece)
+        #expect(buffer.bytesInMemory == 40_000)
+        try buffer.append(piece + [8])
+        #expect(buffer.bytesInMemory == 0)
+        #expect(buffer.count == 80_001)
+        #expect(try buffer.read(at: 79_999, limit: 10) == [7, 8])
+        try buffer.write(to: directory.path + "/result")
+        #expect(directory.text("result").utf8.count == 80_001)
+    }
+
+    @Test func shippedPathsStayBelowTheWorkingDirectory() {
+        for path in ["a", "a/b", "..a"] { #expect(isShippable(path)) }
+        for path in ["", "/a", "../a", "a/../b", "a//b", "."] { #expect(!isShippable(path)) }
+    }
+}
