@@ -1,0 +1,78 @@
+// Tells a command that waits for input from one that is slow, by the system calls in which /proc shows its threads.
+import Glibc
+
+/// When in doubt, for example if /proc hides the system calls, a command counts as working.
+struct InputWait {
+    private enum Activity {
+        /// Waits for the pipe.
+        case reading
+        /// Waits for another thread or process of the command.
+        case idle
+        /// Computes, sleeps, or waits for a disk or the network.
+        case working
+    }
+
+    #if arch(x86_64)
+        private static let reads: Set<Int> = [0, 19]  // read, readv
+        private static let waits: Set<Int> = [61, 130, 202, 247]  // wait4, rt_sigsuspend, futex, waitid
+        /// poll, epoll_wait and epoll_pwait, with the position of their timeout in milliseconds.
+        private static let polls: [Int: Int] = [7: 2, 232: 3, 281: 3]
+        /// select, pselect6 and ppoll, with the position of the pointer to their timeout.
+        private static let selects: [Int: Int] = [23: 4, 270: 4, 271: 2]
+    #else
+        private static let reads: Set<Int> = [63, 65]
+        private static let waits: Set<Int> = [95, 98, 133, 260]
+        private static let polls: [Int: Int] = [22: 3]
+        private static let selects: [Int: Int] = [72: 4, 73: 2]
+    #endif
+
+    private let inode: ino_t
+
+    /// - Parameter pipe: either end of the command's standard input.
+    init?(pipe: Int32) {
+        var info = stat()
+        guard fstat(pipe, &info) == 0 else { return nil }
+        inode = info.st_ino
+    }
+
+    /// Whether a process or one of its descendants waits for the pipe, and none of them has anything else to do.
+    func blocks(treeOf leader: Int32) -> Bool {
+        // Searching for descendants is the expensive part.
+        guard !activities(of: leader).contains(.working) else { return false }
+        let all: [Activity] = ProcessTree(leader: leader, mark: "").members().flatMap(activities)
+        return all.contains(.reading) && !all.contains(.working)
+    }
+
+    private func activities(of process: Int32) -> [Activity] {
+        directoryEntries("/proc/\(process)/task").compactMap { Int32($0) }.map { activity(of: $0, in: process) }
+    }
+
+    private func activity(of thread: Int32, in process: Int32) -> Activity {
+        // The call's number and its six arguments in hexadecimal, or "running".
+        let fields: [String] = readPrefix(ofFile: "/proc/\(process)/task/\(thread)/syscall", limit: 256)
+            .split(separator: 32).map { String(decoding: $0, as: UTF8.self) }
+        let arguments: [UInt64] = fields.dropFirst().prefix(6).compactMap { UInt64($0.dropFirst(2), radix: 16) }
+        guard arguments.count == 6, let call = Int(fields[0]) else { return .working }
+        if InputWait.waits.contains(call) { return .idle }
+        if InputWait.reads.contains(call) {
+            guard let file = status(of: String(arguments[0]), in: process), file.st_mode & S_IFMT == S_IFIFO else {
+                return .working
+            }
+            return file.st_ino == inode ? .reading : .idle
+        }
+        let hasNoTimeout: Bool =
+            InputWait.polls[call].map { Int32(truncatingIfNeeded: arguments[$0]) < 0 }
+            ?? InputWait.selects[call].map { arguments[$0] == 0 } ?? false
+        guard hasNoTimeout else { return .working }
+        // An event loop. It may be waiting for any of the process's descriptors.
+        let files: [stat] = directoryEntries("/proc/\(process)/fd").filter { $0 != "2" }
+            .compactMap { status(of: $0, in: process) }
+        if files.contains(where: { $0.st_mode & S_IFMT == S_IFSOCK }) { return .working }
+        return files.contains { $0.st_mode & S_IFMT == S_IFIFO && $0.st_ino == inode } ? .reading : .idle
+    }
+
+    private func status(of descriptor: String, in process: Int32) -> stat? {
+        var info = stat()
+        return stat("/proc/\(process)/fd/\(descriptor)", &info) == 0 ? info : nil
+    }
+}

@@ -1,0 +1,258 @@
+// Drives one long-lived child that answers many requests, in order, on its standard input and output.
+import EventLoop
+import Glibc
+import Model
+
+/// Requests are pipelined: all that are sent in one turn of the loop share one write, and nothing waits for an answer.
+///
+///     let child = try StreamProcess(loop: loop, options: .init(program: "cat"), framing: .lines)
+///     child.onAnswer = { id, bytes in … }
+///     child.onExit = { exit in … }                  // retry exit.unanswered
+///     try child.send(1, Array("a\nb\n".utf8))
+///
+/// Each request ends up in exactly one of ``onAnswer`` and ``Exit/unanswered``. No callback runs during a call of this class,
+/// and none follows ``onExit``. The loop keeps the object alive until then.
+package final class StreamProcess {
+    package enum Framing: Hashable, Sendable {
+        /// A request of N lines is answered by N lines. A missing final newline is added. An empty request has no lines.
+        case lines
+        /// Requests and answers are a 4-byte big-endian length and that many bytes.
+        case frames
+    }
+
+    package struct Exit: Sendable {
+        package var status: ChildProcess.ExitStatus
+        /// Oldest first. The child was probably working on the first one.
+        package var unanswered: [UInt64]
+        /// Set if the child broke the protocol. It was killed for that, and its earlier answers may be misaligned.
+        package var fault: CoterieError?
+    }
+
+    /// An answer, with its newlines or without its length prefix.
+    package var onAnswer: ((UInt64, [UInt8]) -> Void)?
+    /// Called only if the options ask for a pipe as standard error.
+    package var onStandardError: (([UInt8]) -> Void)?
+    /// The child waits for more input although answers are missing. Called once per stall. The child keeps running:
+    /// ``closeInput()`` makes most programs flush.
+    package var onStall: ((CoterieError) -> Void)?
+    /// ``isCongested`` has become false.
+    package var onDrain: (() -> Void)?
+    package var onExit: ((Exit) -> Void)?
+
+    private let loop: EventLoop
+    private let child: ChildProcess
+    private let framing: Framing
+    private let sizeLimit: Int
+    private let watchdog: LoopTimer
+    private var answers: StreamAnswers
+    /// Requests of this turn, not yet written.
+    private var outgoing: [UInt8] = []
+    private var writtenBytes: UInt64 = 0
+    private var isFlushScheduled = false
+    private var wasCongested = false
+    private var isInputClosed = false
+    private var isPaused = false
+    private var isKilled = false
+    private var fault: CoterieError?
+    /// Answers that were parsed but not delivered, because a callback killed the child.
+    private var undelivered: [UInt64] = []
+    private var hadOutput = false
+    private var stalledChecks = 0
+
+    private static let highWater = 1 << 20
+    /// So many checks in a row make a stall.
+    private static let checksPerStall = 4
+
+    /// - Parameters:
+    ///   - options: standard input and output become pipes, and the child leads a process group, which ends with it.
+    ///   - sizeLimit: the largest answer, and the largest request in frames.
+    ///   - patience: how long a stall lasts before it is reported.
+    package init(
+        loop: EventLoop, options: ChildProcess.Options, framing: Framing, sizeLimit: Int = 64 << 20,
+        patience: TimeSpan = .seconds(3)
+    ) throws(CoterieError) {
+        var options = options
+        options.input = .pipe
+        options.output = .pipe
+        options.newProcessGroup = !options.newSession
+        var report: ((ChildProcess.ExitStatus) -> Void)?
+        do throws(UVError) { child = try ChildProcess(loop: loop, options: options) { report?($0) } } catch {
+            throw CoterieError(.failed, "cannot run \(options.program): \(error)")
+        }
+        self.loop = loop
+        self.framing = framing
+        self.sizeLimit = min(sizeLimit, Int(UInt32.max))
+        answers = StreamAnswers(framing: framing, sizeLimit: sizeLimit)
+        watchdog = LoopTimer(loop: loop)
+        report = { [self] in ended($0) }
+        child.input?.onDrain = { [self] in reportDrain() }
+        child.output?.onBytes = { [self] in received($0) }
+        child.error?.onBytes = { [self] in onStandardError?(Array($0)) }
+        child.output?.resumeReading()
+        child.error?.resumeReading()
+        let interval = TimeSpan(nanoseconds: patience.nanoseconds / Int64(StreamProcess.checksPerStall))
+        watchdog.start(every: interval) { [self] in checkForStall() }
+    }
+
+    package var processID: Int32 { child.pid }
+    package var unansweredCount: Int { answers.pendingCount }
+
+    // MARK: - Requests
+
+    /// Whether the sender should wait for ``onDrain``. Requests are accepted nevertheless.
+    package var isCongested: Bool { outgoing.count + (child.input?.queuedBytes ?? 0) > StreamProcess.highWater }
+
+    /// Throws if the request is too large for a frame, or after ``closeInput()``, ``kill()`` or ``onExit``.
+    package func send(_ id: UInt64, _ bytes: [UInt8]) throws(CoterieError) {
+        guard !isInputClosed else {
+            throw CoterieError(.unavailable, "the command takes no more requests")
+        }
+        let start: UInt64 = writtenBytes + UInt64(outgoing.count)
+        switch framing {
+        case .lines:
+            var lines: Int = bytes.withUnsafeBytes { StreamAnswers.skipLines(.max, in: $0, from: 0).lines }
+            outgoing += bytes
+            if let last = bytes.last, last != 10 {
+                outgoing.append(10)
+                lines += 1
+            }
+            answers.expect(id, lines: lines, at: start)
+        case .frames:
+            guard bytes.count <= sizeLimit else {
+                throw CoterieError(
+                    .tooLarge, "a request of \(bytes.count) bytes exceeds the frame limit of \(sizeLimit) bytes")
+            }
+            withUnsafeBytes(of: UInt32(bytes.count).bigEndian) { outgoing += $0 }
+            outgoing += bytes
+            answers.expect(id, lines: 1, at: start)
+        }
+        if isCongested { wasCongested = true }
+        scheduleFlush()
+    }
+
+    /// Ends the child's input after the requests that were sent. Their answers still arrive.
+    package func closeInput() {
+        isInputClosed = true
+        scheduleFlush()
+    }
+
+    /// Kills the child and its process group. No more answers arrive; ``onExit`` follows.
+    package func kill() {
+        isInputClosed = true
+        isKilled = true
+        child.kill(signal: SIGKILL, group: true)
+    }
+
+    private func scheduleFlush() {
+        guard !isFlushScheduled else { return }
+        isFlushScheduled = true
+        loop.beforeWaiting { [self] in flush() }
+    }
+
+    private func flush() {
+        isFlushScheduled = false
+        guard !child.hasEnded, !isKilled else { return }
+        // If the child has closed its input, the write is dropped, and its exit reports the requests.
+        child.input?.write(outgoing)
+        writtenBytes += UInt64(outgoing.count)
+        outgoing.removeAll(keepingCapacity: outgoing.capacity <= 2 * StreamProcess.highWater)
+        if isInputClosed { child.input?.shutdown() }
+        // Empty requests need no output.
+        received(UnsafeRawBufferPointer(start: nil, count: 0))
+        reportDrain()
+    }
+
+    private func reportDrain() {
+        guard wasCongested, !isCongested, !isInputClosed, child.input?.isClosed == false else { return }
+        wasCongested = false
+        onDrain?()
+    }
+
+    /// Bytes that wait in the pipe to the child. 0 if the pipe is closed.
+    private var unreadBytes: Int {
+        var count: Int32 = 0
+        guard let descriptor = child.input?.descriptor, ioctl(descriptor, UInt(FIONREAD), &count) == 0 else { return 0 }
+        return Int(count)
+    }
+
+    // MARK: - Answers
+
+    /// Stops reading answers, so that the child blocks. Answers that were already read, or that precede its exit, still arrive.
+    package func pauseAnswers() {
+        isPaused = true
+        child.output?.pauseReading()
+    }
+
+    package func resumeAnswers() {
+        isPaused = false
+        child.output?.resumeReading()
+    }
+
+    private func received(_ bytes: UnsafeRawBufferPointer) {
+        guard !isKilled else { return }
+        var consumed: UInt64 = writtenBytes
+        if !bytes.isEmpty {
+            hadOutput = true
+            consumed -= min(consumed, UInt64(unreadBytes))
+        }
+        do throws(CoterieError) { deliver(try answers.take(bytes, inputConsumed: consumed)) } catch { fail(error) }
+    }
+
+    private func deliver(_ complete: [StreamAnswers.Answer]) {
+        for answer in complete {
+            if isKilled { undelivered.append(answer.id) } else { onAnswer?(answer.id, answer.bytes) }
+        }
+    }
+
+    private func fail(_ error: CoterieError) {
+        fault = error
+        kill()
+    }
+
+    private func ended(_ status: ChildProcess.ExitStatus) {
+        child.killGroup(SIGKILL)
+        watchdog.close()
+        child.output?.readRemaining { received($0) }
+        if status == .exited(0), !isKilled, answers.lacksOnlyNewline {
+            let newline: [UInt8] = [10]
+            newline.withUnsafeBytes { received($0) }
+        }
+        child.error?.readRemaining { onStandardError?(Array($0)) }
+        for stream in [child.input, child.output, child.error] { stream?.close() }
+        isInputClosed = true
+        let report: ((Exit) -> Void)? = onExit
+        (onAnswer, onStandardError, onStall, onDrain, onExit) = (nil, nil, nil, nil, nil)
+        report?(Exit(status: status, unanswered: undelivered + answers.abandon(), fault: fault))
+    }
+
+    // MARK: - Stalls
+
+    private func checkForStall() {
+        defer { hadOutput = false }
+        let hasNoOutput: Bool = child.output?.isClosed ?? true
+        guard answers.pendingCount > 0, !hadOutput, !isPaused, !isKilled, hasNoOutput || waitsForInput else {
+            stalledChecks = 0
+            return
+        }
+        stalledChecks += 1
+        guard stalledChecks == StreamProcess.checksPerStall else { return }
+        guard !hasNoOutput else {
+            return fail(
+                CoterieError(
+                    .failed, "the command closed its standard output before it answered",
+                    hint: "write answers to standard output"))
+        }
+        let unit: String = framing == .lines ? "line" : "frame"
+        onStall?(
+            CoterieError(
+                .failed, "the command has read all its input and waits for more, but has not answered",
+                hint: "it probably buffers its output: flush after each answer, or run it with python3 -u or "
+                    + "stdbuf -oL; it must write one \(unit) for each \(unit) that it reads"))
+    }
+
+    private var waitsForInput: Bool {
+        guard let input = child.input, let descriptor = input.descriptor else { return false }
+        guard outgoing.isEmpty, input.queuedBytes == 0, unreadBytes == 0 else { return false }
+        return InputWait(pipe: descriptor)?.blocks(treeOf: child.pid) ?? false
+    }
+}
