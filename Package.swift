@@ -258,7 +258,7 @@ let small: Set = ["coterie", "coterie-console", "Manifests"]
 let simulated: Set = [
     "Model", "Wire", "Credentials", "Leases", "Queues", "Scheduling", "Membership", "Consensus", "Journal", "Protocol",
     "NodeCore",
-    "Linearizability", "Simulator", "ConsensusTests",
+    "ScatterCore", "Linearizability", "Simulator", "ConsensusTests",
 ]
 for target in sources + [benchmark] + tests.flatMap({ $0 }) where !isDependency {
     var settings: [SwiftSetting] = []

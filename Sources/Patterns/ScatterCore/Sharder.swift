@@ -1,4 +1,4 @@
-// Cuts a stream of records (lines) into shards. The sharder keeps only positions, no bytes: the driver stores the input
+// Cuts a stream of records into shards. The sharder keeps only positions, no bytes: the driver stores the input
 // on disk and reads each shard from there. So neither a huge line nor a huge shard needs memory here.
 import Model
 
@@ -15,24 +15,29 @@ public struct ShardRange: Hashable, Sendable {
     public var count: UInt64 { end - start }
 }
 
-/// An incremental sharder: bytes in, ranges out, in order and without gaps but for the line feeds that
-/// ``ScatterGatherSpec/Sharder/arguments`` leaves out. A record ends with its line feed; the last one may lack it. Bytes are
-/// never changed (a carriage return belongs to its line).
+/// An incremental sharder: bytes in, ranges out, in order and without gaps but for the terminators that
+/// ``ScatterGatherSpec/Sharder/arguments`` leaves out. The last record may lack its terminator. The ranges depend only on the
+/// input, not on how it is cut into chunks.
 public struct Sharder: Sendable {
     private let kind: ScatterGatherSpec.Sharder
     /// Bytes seen.
     public private(set) var position: UInt64 = 0
     /// Shards put out.
     public private(set) var shardCount = 0
+    private var scanner: RecordScanner
+    private var probe: InputProbe
     private var shardStart: UInt64 = 0
     private var recordStart: UInt64 = 0
-    private var lines = 0
+    private var records = 0
+    private var lastByte: UInt8 = 0
     private var boundaries: RecordBoundaries
     private var isFinished = false
 
-    /// - Parameter kind: its number must be at least 1; less is taken as 1.
-    public init(_ kind: ScatterGatherSpec.Sharder) {
+    /// - Parameter kind: its number must be at least 1; less is taken as 1. `lines` counts the records of `format`.
+    public init(_ kind: ScatterGatherSpec.Sharder, format: RecordFormat = .lines) {
         self.kind = kind
+        scanner = RecordScanner(format)
+        probe = InputProbe(checksQuotes: format.records == .lines)
         if case .shards(let count) = kind {
             boundaries = RecordBoundaries(limit: max(1 << 16, min(count, ScatterGatherSpec.shardLimit) * 8))
         } else {
@@ -45,27 +50,68 @@ public struct Sharder: Sendable {
         if case .index = kind { false } else { true }
     }
 
+    /// The header, without a byte order mark; empty if the format has none. It belongs to no shard, and the first shard starts
+    /// at its end. Set by the call that emits the first shard, at the latest.
+    public var header: ShardRange? { scanner.header }
+
+    /// What is suspicious about the input so far. A warning never goes away. Only the first MiB is searched for CSV.
+    public var warnings: [InputWarning] {
+        var found: [InputWarning] = []
+        // A single shard is the whole input, which a leaf can read in any format.
+        if shardCount > 1, let format = probe.compression { found.append(.compressed(format)) }
+        if shardCount > 1, let field = probe.multilineField { found.append(.multilineCSV(at: field)) }
+        if isFinished, let quote = scanner.openQuote { found.append(.unclosedQuote(at: quote)) }
+        return found
+    }
+
     /// Takes the next bytes; `emit` gets each shard that is complete now.
     public mutating func feed(_ bytes: UnsafeRawBufferPointer, emit: (ShardRange) -> Void) {
         let base = position
         position += UInt64(bytes.count)
+        guard Sharder.readsInput(kind), let last = bytes.last else { return }
+        lastByte = last
+        probe.feed(bytes, base: base)
+        var offset: Int = scanner.readHeader(in: bytes, base: base)
+        guard startRecords() else { return }
+        /// The offset of an input position, within the bytes that have not been scanned.
+        func clamped(_ place: UInt64) -> Int { max(offset, Int(min(max(place, base), position) - base)) }
         switch kind {
         case .index: return
+        case .lines(let count) where scanner.isStateless:
+            let count: Int = max(1, count)
+            while offset < bytes.count {
+                records += bytes.skip(count - records, of: scanner.terminator, from: &offset)
+                if records == count { cut(at: base + UInt64(offset), emit) }
+            }
         case .lines(let count):
-            forEachLineFeed(bytes) { offset in
-                lines += 1
-                if lines >= count { cut(at: base + UInt64(offset) + 1, emit) }
+            while let end = scanner.nextEnd(in: bytes, base: base, offset: &offset) {
+                records += 1
+                if records >= count { cut(at: end, emit) }
             }
         case .arguments:
-            forEachLineFeed(bytes) { offset in
-                let end = base + UInt64(offset)
-                put(ShardRange(shardStart, end), emit)
-                shardStart = end + 1
+            while let end = scanner.nextEnd(in: bytes, base: base, offset: &offset) {
+                put(ShardRange(shardStart, end - 1), emit)
+                shardStart = end
             }
         case .bytes(let limit):
-            forEachLineFeed(bytes) { offset in takeRecord(until: base + UInt64(offset) + 1, limit: limit, emit) }
+            while offset < bytes.count {
+                if scanner.isStateless {
+                    // Of the records that end below the limit, only the last one matters.
+                    let below: Int = clamped(shardStart + min(max(1, limit) - 1, position))
+                    if let found = bytes.findLast(scanner.terminator, in: offset..<below) {
+                        recordStart = base + UInt64(found) + 1
+                    }
+                    offset = below
+                }
+                guard let end = scanner.nextEnd(in: bytes, base: base, offset: &offset) else { break }
+                takeRecord(until: end, limit: limit, emit)
+            }
         case .shards:
-            forEachLineFeed(bytes) { offset in boundaries.add(base + UInt64(offset) + 1) }
+            while offset < bytes.count {
+                if scanner.isStateless { offset = clamped(boundaries.nextWanted - 1) }
+                guard let end = scanner.nextEnd(in: bytes, base: base, offset: &offset) else { break }
+                boundaries.add(end)
+            }
         }
     }
 
@@ -77,15 +123,28 @@ public struct Sharder: Sendable {
     public mutating func finish(emit: (ShardRange) -> Void) {
         guard !isFinished else { return }
         isFinished = true
+        scanner.finish(at: Sharder.readsInput(kind) ? position : 0)
+        startRecords()
         switch kind {
         case .index(let count): for _ in 0..<max(1, count) { put(ShardRange(0, 0), emit) }
         case .lines: if position > shardStart { cut(at: position, emit) }
-        case .arguments: if position > shardStart { put(ShardRange(shardStart, position), emit) }
+        case .arguments:
+            let end: UInt64 = scanner.terminates(lastByte) && position > shardStart ? position - 1 : position
+            if position > shardStart { put(ShardRange(shardStart, end), emit) }
         case .bytes(let limit):
             if position > recordStart { takeRecord(until: position, limit: limit, emit) }
             if position > shardStart { cut(at: position, emit) }
         case .shards(let count): divide(into: max(1, count), emit)
         }
+    }
+
+    /// Moves the first shard's start behind the header. False while the header is incomplete.
+    @discardableResult
+    private mutating func startRecords() -> Bool {
+        guard let header else { return false }
+        shardStart = max(shardStart, header.end)
+        recordStart = max(recordStart, header.end)
+        return true
     }
 
     /// A record that does not fit into the shard begins the next one; one larger than the limit is a shard of its own.
@@ -96,12 +155,12 @@ public struct Sharder: Sendable {
     }
 
     private mutating func divide(into count: Int, _ emit: (ShardRange) -> Void) {
-        var start: UInt64 = 0
+        var start: UInt64 = shardStart
         for k in 1..<max(count, 1) {
             // k·total/count without overflow.
-            let (high, low) = position.multipliedFullWidth(by: UInt64(k))
-            let target = UInt64(count).dividingFullWidth((high, low)).quotient
-            let end = max(start, boundaries.nearest(to: target, end: position))
+            let (high, low) = (position - shardStart).multipliedFullWidth(by: UInt64(k))
+            let target = shardStart + UInt64(count).dividingFullWidth((high, low)).quotient
+            let end = max(start, boundaries.nearest(to: target, start: shardStart, end: position))
             put(ShardRange(start, end), emit)
             start = end
         }
@@ -112,7 +171,7 @@ public struct Sharder: Sendable {
         put(ShardRange(shardStart, end), emit)
         shardStart = end
         recordStart = max(recordStart, end)
-        lines = 0
+        records = 0
     }
 
     private mutating func put(_ range: ShardRange, _ emit: (ShardRange) -> Void) {
@@ -129,9 +188,12 @@ struct RecordBoundaries: Sendable {
 
     init(limit: Int) { self.limit = limit }
 
+    /// ``add(_:)`` ignores places below this one.
+    var nextWanted: UInt64 { places.last.map { $0 + spacing } ?? 1 }
+
     /// Ascending.
     mutating func add(_ place: UInt64) {
-        if let last = places.last, place - last < spacing { return }
+        guard place >= nextWanted else { return }
         places.append(place)
         while places.count > limit {
             spacing *= 2
@@ -143,14 +205,10 @@ struct RecordBoundaries: Sendable {
     }
 
     /// The kept place, or one of the ends of the input, that is nearest to `target`; the earlier one of two.
-    func nearest(to target: UInt64, end: UInt64) -> UInt64 {
+    func nearest(to target: UInt64, start: UInt64, end: UInt64) -> UInt64 {
         let next = places.partitioningIndex { $0 >= target }
         let after = next < places.count ? places[next] : end
-        let before = next > 0 ? places[next - 1] : 0
+        let before = next > 0 ? places[next - 1] : start
         return target - before <= after - target ? before : after
     }
-}
-
-private func forEachLineFeed(_ bytes: UnsafeRawBufferPointer, _ body: (Int) -> Void) {
-    for offset in bytes.indices where bytes[offset] == 10 { body(offset) }
 }

@@ -1,0 +1,98 @@
+// Finds the ends of CSV rows in a stream, by the rules of Python's `csv` module.
+
+struct CSVScanner: Sendable {
+    private static let quote = UInt8(ascii: "\"")
+    /// In a tie the earlier one wins: a name is more likely to contain a comma than a tab.
+    private static let candidates: [UInt8] = [9, UInt8(ascii: ";"), UInt8(ascii: ",")]
+
+    private var delimiter: UInt8?
+    /// Rows that are still to be searched for the delimiter, and how often each candidate stood outside quotes.
+    private var rowsToDetect: Int
+    private var counts: [Int] = [0, 0, 0]
+    private var isQuoted = false
+    /// Whether a quote as the next byte is syntax: at the start of a field, or as the second of two. Elsewhere it is data.
+    private var quoteOpens = true
+    /// A row has ended with CR, and an LF may follow.
+    private var isAfterReturn = false
+    private var hasJustClosed = false
+    private var fieldHasBreak = false
+    private var quoteStart: UInt64 = 0
+
+    /// Whether text has followed a closing quote. No CSV writer produces that.
+    private(set) var isMalformed = false
+    /// The position of the first quoted field that holds a line feed, unless the input was malformed before its end.
+    private(set) var firstMultilineField: UInt64?
+
+    init(delimiter: UInt8?, headerRows: Int) {
+        self.delimiter = delimiter
+        rowsToDetect = max(1, headerRows)
+    }
+
+    var hasSeenDelimiter: Bool { counts.contains { $0 > 0 } }
+    /// The position of the quote that is open now.
+    var openQuote: UInt64? { isQuoted ? quoteStart : nil }
+
+    /// Moves `offset` past the end of the next row. False if the bytes end first.
+    /// - Parameter base: the position of `bytes` in the input.
+    mutating func nextRow(in bytes: UnsafeRawBufferPointer, base: UInt64, offset: inout Int) -> Bool {
+        while offset < bytes.count {
+            if isAfterReturn {
+                isAfterReturn = false
+                if bytes[offset] == 10 { offset += 1 }
+                return endRow()
+            }
+            if isQuoted {
+                guard let found = bytes.find(CSVScanner.quote, 10, 10, from: offset) else { break }
+                offset = found + 1
+                if bytes[found] == 10 {
+                    fieldHasBreak = true
+                } else {
+                    (isQuoted, quoteOpens, hasJustClosed) = (false, true, true)
+                }
+                continue
+            }
+            if hasJustClosed, bytes[offset] != CSVScanner.quote { endQuotedField(before: bytes[offset]) }
+            let found: Int = bytes.find(CSVScanner.quote, 10, 13, from: offset) ?? bytes.count
+            if found > offset { quoteOpens = isDelimiter(bytes[found - 1]) }
+            if delimiter == nil { count(bytes[offset..<found]) }
+            guard found < bytes.count else { break }
+            offset = found + 1
+            switch bytes[found] {
+            case 10: return endRow()
+            case 13: isAfterReturn = true
+            default:
+                if quoteOpens, !hasJustClosed { quoteStart = base + UInt64(found) }
+                (isQuoted, hasJustClosed) = (quoteOpens, false)
+            }
+        }
+        offset = bytes.count
+        return false
+    }
+
+    private func isDelimiter(_ byte: UInt8) -> Bool {
+        if let delimiter { byte == delimiter } else { CSVScanner.candidates.contains(byte) }
+    }
+
+    private mutating func count(_ bytes: Slice<UnsafeRawBufferPointer>) {
+        for (index, candidate) in CSVScanner.candidates.enumerated() {
+            counts[index] += bytes.count { $0 == candidate }
+        }
+    }
+
+    private mutating func endQuotedField(before byte: UInt8) {
+        if byte != 10, byte != 13, !isDelimiter(byte) { isMalformed = true }
+        if fieldHasBreak, !isMalformed, firstMultilineField == nil { firstMultilineField = quoteStart }
+        (hasJustClosed, fieldHasBreak) = (false, false)
+    }
+
+    private mutating func endRow() -> Bool {
+        quoteOpens = true
+        guard delimiter == nil else { return true }
+        rowsToDetect -= 1
+        if rowsToDetect == 0 {
+            let best: Int? = hasSeenDelimiter ? counts.firstIndex(of: counts.max() ?? 0) : nil
+            delimiter = best.map { CSVScanner.candidates[$0] } ?? UInt8(ascii: ",")
+        }
+        return true
+    }
+}

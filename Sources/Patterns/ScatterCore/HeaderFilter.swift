@@ -1,0 +1,60 @@
+// Every shard gets the input's header, so every result may start with a header. The output needs only the first.
+
+/// Joins results, and drops a result's header if it repeats that of the first result that has any output. Other beginnings
+/// are data and stay, because many leaves print no header. For the same reason a lone number, as from `wc -l`, always stays.
+///
+/// To resume an output in the middle, feed the first result that is not empty again and discard what it returns.
+public struct HeaderFilter: Sendable {
+    /// A longer beginning is no header.
+    static let limit = 1 << 20
+
+    private let format: RecordFormat
+    private var scanner: RecordScanner
+    /// The beginning of the current result, until it is known whether it is a header.
+    private var held: [UInt8] = []
+    private var isHolding: Bool
+    private var first: [UInt8]?
+
+    /// - Parameter format: that of the input. Without header lines, all bytes pass.
+    public init(_ format: RecordFormat) {
+        self.format = format
+        scanner = RecordScanner(format)
+        isHolding = format.headerLines > 0
+    }
+
+    /// Takes the next bytes of the current result, and returns the next bytes of the output.
+    public mutating func feed(_ bytes: [UInt8]) -> [UInt8] {
+        guard isHolding else { return bytes }
+        let base = UInt64(held.count)
+        held += bytes
+        _ = bytes.withUnsafeBytes { scanner.readHeader(in: $0, base: base) }
+        return scanner.header != nil || held.count > HeaderFilter.limit ? release() : []
+    }
+
+    /// Ends the current result, and returns what was held back.
+    public mutating func endResult() -> [UInt8] {
+        scanner.finish(at: UInt64(held.count))
+        let rest: [UInt8] = held.isEmpty ? [] : release()
+        scanner = RecordScanner(format)
+        isHolding = format.headerLines > 0
+        return rest
+    }
+
+    private mutating func release() -> [UInt8] {
+        let bytes: [UInt8] = held
+        (held, isHolding) = ([], false)
+        var header: [UInt8] = []
+        var end = 0
+        if let range = scanner.header, range.end < HeaderFilter.limit {
+            end = Int(range.end)
+            header = Array(bytes[Int(range.start)..<end])
+            while header.last == 10 || header.last == 13 { header.removeLast() }
+        }
+        guard let first else {
+            let isNumber: Bool = header.allSatisfy { "0123456789+-. ".utf8.contains($0) }
+            self.first = isNumber ? [] : header
+            return bytes
+        }
+        return !first.isEmpty && header == first ? Array(bytes[end...]) : bytes
+    }
+}
