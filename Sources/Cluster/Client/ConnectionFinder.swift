@@ -1,4 +1,5 @@
-// Tries the addresses of a client, round after round, until a node accepts the connection.
+// Tries the addresses of a client, round after round, until a node accepts the connection. An address that is slow to
+// answer does not hold up the next one: the attempts then overlap, and the first welcome wins.
 import EventLoop
 import Model
 import Security
@@ -14,6 +15,11 @@ final class ConnectionFinder {
         case forever
     }
 
+    /// How long an attempt has to itself.
+    static let headStart = TimeSpan.milliseconds(500)
+
+    /// An address that is not tried.
+    var excluded: SocketAddress?
     private let loop: EventLoop
     private let book: EndpointBook
     private let key: (any AccessKey)?
@@ -23,7 +29,8 @@ final class ConnectionFinder {
     private var rest: [SocketAddress] = []
     /// Whether the names were looked up in this round.
     private var hasLookedUp = false
-    private var current: OpeningConnection?
+    private var isLookingUp = false
+    private var attempts: [SocketAddress: OpeningConnection] = [:]
     private let timer: LoopTimer
     private var done: ((Result<OpenConnection, CoterieError>) -> Void)?
     /// The error of each address in the last complete round.
@@ -54,8 +61,8 @@ final class ConnectionFinder {
     func cancel() {
         done = nil
         timer.close()
-        current?.cancel()
-        current = nil
+        for attempt in attempts.values { attempt.cancel() }
+        attempts = [:]
     }
 
     private func beginRound() {
@@ -68,25 +75,31 @@ final class ConnectionFinder {
     /// Looks up the given names again, because what did not answer may have another address now. New addresses come next.
     private func lookUp(_ names: GivenAddresses) {
         hasLookedUp = true
+        isLookingUp = true
         loop.blocking {
             Result { () throws(CoterieError) in try names.lookUp() }
         } then: { [weak self] result in
             guard let self, done != nil else { return }
-            rest += book.lookedUp(result).reversed()
-            if current == nil { next() }
+            isLookingUp = false
+            let new = book.lookedUp(result)
+            rest += new.reversed()
+            if !new.isEmpty || attempts.isEmpty { next() }
         }
     }
 
     private func next() {
         guard done != nil else { return }
+        timer.stop()
+        rest.removeAll { $0 == excluded || attempts[$0] != nil }
         guard let address = rest.popLast() else {
             if !hasLookedUp, let names = book.names { return lookUp(names) }
-            return endRound()
+            if attempts.isEmpty, !isLookingUp { endRound() }
+            return
         }
         let opening = OpeningConnection(loop: loop, address: address, key: key, cluster: book.cluster) {
             [weak self] result in
             guard let self else { return }
-            current = nil
+            attempts[address] = nil
             switch result {
             case .success(let connection):
                 book.worked(address)
@@ -98,7 +111,8 @@ final class ConnectionFinder {
                 next()
             }
         }
-        current = opening
+        attempts[address] = opening
+        timer.start(after: ConnectionFinder.headStart) { [weak self] in self?.next() }
         opening.start()
     }
 

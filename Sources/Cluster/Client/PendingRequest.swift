@@ -67,6 +67,10 @@ public final class PendingRequest {
 
     var isWatch: Bool { if case .watch = kind { true } else { false } }
     var isAdmin: Bool { if case .admin = kind { true } else { false } }
+    /// Whether no other node can continue the request.
+    var isBoundToNode: Bool {
+        if case .query(let path) = kind { path.hasPrefix("snapshot") } else { isWatch && hasDelivered }
+    }
     var isCommand: Bool { if case .command = kind { true } else { false } }
     /// Whether the request may change something, so that the caller must learn of an unknown outcome.
     var changesSomething: Bool { isCommand || isAdmin }

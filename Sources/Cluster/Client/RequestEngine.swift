@@ -3,6 +3,9 @@
 // session and sequence, so the cluster applies each of them once.
 //
 //     idle ──request──▶ searching ──welcome──▶ open ──broken, silent or without leader──▶ searching …
+//
+// When its node seems frozen (``NodeWatchdog``), the engine connects to another one first and only then leaves. So a false
+// alarm costs nothing if the node speaks again meanwhile, or if no other node is better.
 import EventLoop
 import Model
 import Protocol
@@ -16,6 +19,9 @@ final class RequestEngine {
     /// If a node leaves a request unanswered for this long, beyond any wait that the request asked for, the client
     /// moves to another node.
     static let silenceLimit = TimeSpan.seconds(5)
+    /// How long a node has to answer a ping. Doubles with each move until an answer arrives, because the network may
+    /// just be too slow for a large request.
+    static let pingPatience = TimeSpan.milliseconds(300)
     /// A client that stays connected for this long asks for the addresses of the other members.
     static let learnAfter = TimeSpan.seconds(1)
     /// How long a request that may change something can still be answered after its task was cancelled.
@@ -52,6 +58,10 @@ final class RequestEngine {
     private let silenceTimer: LoopTimer
     private var silenceArmed = false
     private let learnTimer: LoopTimer
+    private var watchdog: NodeWatchdog?
+    private var pingPatience = RequestEngine.pingPatience
+    /// Looks for another node while the present one seems frozen.
+    private var escape: ConnectionFinder?
 
     init(
         loop: EventLoop, book: EndpointBook, key: (any AccessKey)?, givesUpOnNobody: Bool,
@@ -172,6 +182,7 @@ final class RequestEngine {
         let link: FrameLink? = if case .open(let link, _) = state { link } else { nil }
         if case .searching(let finder) = state { finder.cancel() }
         state = .closed
+        stopWatching()
         link?.close()
         for timer in [deadlineTimer, retryTimer, silenceTimer, learnTimer] { timer.close() }
         let all = everyone
@@ -224,23 +235,31 @@ final class RequestEngine {
             // A call-back may have made a new request.
             if case .idle = state, !unsent.isEmpty { search() }
         case .success(let connection):
-            let link = connection.link
-            let address = connection.address
-            state = .open(link, address)
-            link.onFrame = { [weak self] frame in self?.received(frame) }
-            link.onClose = { [weak self, weak link] _ in
-                guard let self, let link else { return }
-                lost(link)
-            }
-            if key != nil { learnTimer.start(after: RequestEngine.learnAfter) { [weak self] in self?.learn() } }
+            adopt(connection)
             send()
         }
     }
 
+    private func adopt(_ connection: OpenConnection) {
+        let link = connection.link
+        state = .open(link, connection.address)
+        link.onFrame = { [weak self] frame in self?.received(frame) }
+        link.onClose = { [weak self, weak link] _ in
+            guard let self, let link else { return }
+            lost(link)
+        }
+        let watchdog = NodeWatchdog(loop: loop, link: link)
+        watchdog.patience = { [weak self] in self?.patienceWithNode }
+        watchdog.onSuspicion = { [weak self] in self?.suspect($0) }
+        self.watchdog = watchdog
+        if key != nil { learnTimer.start(after: RequestEngine.learnAfter) { [weak self] in self?.learn() } }
+    }
+
     /// The connection is gone, or the client leaves it. Requests that may be sent again move to the next connection;
     /// the others fail.
-    private func lost(_ link: FrameLink) {
+    private func lost(_ link: FrameLink, successor: OpenConnection? = nil) {
         guard case .open(let current, let address) = state, current === link else { return }
+        stopWatching()
         link.close()
         learnTimer.stop()
         book.avoid(address)
@@ -250,11 +269,45 @@ final class RequestEngine {
         inFlight = [:]
         for request in flying { request.channel = nil }
         unsent = (flying.filter { mayMove($0) } + unsent).sorted { $0.number < $1.number }
+        if let successor { adopt(successor) }
         for request in flying where !mayMove(request) {
             let why = "the connection to \(address) was lost"
             finish(request, .failure(outcome(of: request, "and then \(why)") ?? CoterieError(.unavailable, why)))
         }
-        if case .idle = state, !unsent.isEmpty { search() }
+        if case .idle = state, !unsent.isEmpty { search() } else { send() }
+    }
+
+    // MARK: - Frozen nodes
+
+    /// How long the node may leave a ping unanswered; nil if nothing waits for it, or there is no other node.
+    private var patienceWithNode: TimeSpan? {
+        guard !inFlight.isEmpty, book.endpoints.count > 1 || book.names != nil else { return nil }
+        // Leaving fails an order, a watch or a download. An order has its own deadline.
+        if inFlight.values.contains(where: \.isAdmin) { return TimeSpan(nanoseconds: .max) }
+        return inFlight.values.allSatisfy(\.isBoundToNode) ? RequestEngine.silenceLimit : pingPatience
+    }
+
+    private func suspect(_ isFrozen: Bool) {
+        escape?.cancel()
+        escape = nil
+        guard isFrozen, case .open(let link, let address) = state else { return }
+        let finder = ConnectionFinder(
+            loop: loop, book: book, key: key, patience: .forever, givesUpOnNobody: false, backOff: backOff
+        ) { [weak self] result in
+            guard case .success(let connection) = result else { return }
+            guard let self else { return connection.link.close() }
+            pingPatience = min(pingPatience * 2, RequestEngine.silenceLimit)
+            lost(link, successor: connection)
+        }
+        finder.excluded = address
+        escape = finder
+        finder.start()
+    }
+
+    private func stopWatching() {
+        watchdog?.close()
+        watchdog = nil
+        suspect(false)
     }
 
     private func mayMove(_ request: PendingRequest) -> Bool {
@@ -296,7 +349,7 @@ final class RequestEngine {
                 }
                 continue
             }
-            while inFlight[nextChannel] != nil { nextChannel &+= 1 }
+            while inFlight[nextChannel] != nil || nextChannel == NodeWatchdog.channel { nextChannel &+= 1 }
             let channel = nextChannel
             nextChannel &+= 1
             request.channel = channel
@@ -306,6 +359,7 @@ final class RequestEngine {
             inFlight[channel] = request
             link.send(kind: FrameKind.request.rawValue, channel: channel, payload: payload)
         }
+        if !inFlight.isEmpty { watchdog?.expectAnswer() }
         watchSilence()
     }
 
@@ -330,6 +384,7 @@ final class RequestEngine {
     // MARK: - Answers
 
     private func received(_ frame: Frame) {
+        if frame.channel == NodeWatchdog.channel { watchdog?.pingAnswered() }
         guard let request = inFlight[frame.channel] else { return }
         switch FrameKind(rawValue: frame.kind) {
         case .response:
@@ -358,6 +413,7 @@ final class RequestEngine {
 
     private func good() {
         hasFailed = false
+        pingPatience = RequestEngine.pingPatience
         backOff.reset()
         retryDelay.reset()
     }
@@ -460,7 +516,7 @@ final class RequestEngine {
         silenceTimer.start(after: .seconds(1)) { [weak self] in self?.checkSilence() }
     }
 
-    /// Leaves a node that hangs with its connections open. Stays if an order or a watch is under way, because those
+    /// Leaves a node that answers pings but no requests. Stays if an order or a watch is under way, because those
     /// cannot be repeated.
     private func checkSilence() {
         silenceArmed = false

@@ -55,6 +55,9 @@ final class FakeNode {
     private let listener: Listener
     private(set) var connections: [Connection] = []
     private(set) var connectionCount = 0
+    /// A frozen node accepts connections, as its kernel would, and answers nothing.
+    var isFrozen = false
+    private(set) var pings = 0
     var onRequest: ((ClientRequest, UInt32, Connection) -> Void)?
     var onFrame: ((FrameKind, Frame, Connection) -> Void)?
 
@@ -102,7 +105,7 @@ final class FakeNode {
     }
 
     private func received(_ frame: Frame, _ connection: Connection) {
-        guard let kind = FrameKind(rawValue: frame.kind) else { return }
+        guard let kind = FrameKind(rawValue: frame.kind), !isFrozen else { return }
         switch kind {
         case .hello:
             #expect((try? Hello(decoding: frame.payload))?.role == .client)
@@ -114,6 +117,10 @@ final class FakeNode {
             guard let request = try? ClientRequest(decoding: frame.payload) else {
                 Issue.record("malformed request")
                 return
+            }
+            if case .query("version") = request, frame.channel == .max {
+                pings += 1
+                return connection.succeed(frame.channel, Array("{}".utf8))
             }
             onRequest?(request, frame.channel, connection)
         default: onFrame?(kind, frame, connection)

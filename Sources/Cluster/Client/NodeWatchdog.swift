@@ -1,0 +1,89 @@
+// Notices that the node at the other end of a connection is frozen. Unanswered requests prove nothing, because they may
+// wait for a job or for the disk. So after a quiet spell the client sends a ping: a query that nodes of every release
+// answer at once, without a leader and whatever the client's permissions.
+import EventLoop
+import Model
+import Protocol
+import Transport
+
+/// Watches one connection while the client waits for something on it.
+final class NodeWatchdog {
+    /// No request uses this channel.
+    static let channel = UInt32.max
+    /// How long the node may be quiet before it gets a ping.
+    static let quiet = TimeSpan.milliseconds(500)
+
+    private let loop: EventLoop
+    private let link: FrameLink
+    private let timer: LoopTimer
+    private var quietSince: MonotonicTime
+    private var pingedAt = MonotonicTime.zero
+    private var isPingOpen = false
+    private var isSuspected = false
+
+    /// How long after a ping the node counts as frozen; nil while there is no reason to watch it.
+    var patience: () -> TimeSpan? = { nil }
+    /// Called with true when the node seems frozen, and with false if it then speaks again.
+    var onSuspicion: ((Bool) -> Void)?
+
+    init(loop: EventLoop, link: FrameLink) {
+        self.loop = loop
+        self.link = link
+        timer = LoopTimer(loop: loop)
+        quietSince = loop.now
+        // Bytes count rather than frames, because a large answer may take long on a slow network.
+        let receive = link.stream.onBytes
+        link.stream.onBytes = { [weak self] bytes in
+            self?.heard()
+            receive?(bytes)
+        }
+    }
+
+    /// Call after sending a request.
+    func expectAnswer() {
+        guard !timer.isActive, !isSuspected else { return }
+        quietSince = loop.now
+        checkLater()
+    }
+
+    func pingAnswered() { isPingOpen = false }
+
+    func close() {
+        onSuspicion = nil
+        patience = { nil }
+        timer.close()
+    }
+
+    private func heard() {
+        quietSince = loop.now
+        guard isSuspected else { return }
+        isSuspected = false
+        checkLater()
+        onSuspicion?(false)
+    }
+
+    private func checkLater() { timer.start(at: quietSince + NodeWatchdog.quiet) { [weak self] in self?.check() } }
+
+    private func check() {
+        guard let patience = patience() else { return }
+        guard loop.now >= quietSince + NodeWatchdog.quiet else { return checkLater() }
+        let before = quietSince
+        timer.start(after: min(patience, NodeWatchdog.quiet)) { [weak self] in self?.judge(quietSince: before) }
+        pingedAt = loop.now
+        guard !isPingOpen else { return }
+        isPingOpen = true
+        link.send(
+            kind: FrameKind.request.rawValue, channel: NodeWatchdog.channel,
+            payload: ClientRequest.query(path: "version").encoded)
+    }
+
+    private func judge(quietSince before: MonotonicTime) {
+        guard quietSince == before, let patience = patience() else { return check() }
+        let left = pingedAt + patience - loop.now
+        guard left <= .zero else {
+            return timer.start(after: min(left, NodeWatchdog.quiet)) { [weak self] in self?.judge(quietSince: before) }
+        }
+        isSuspected = true
+        onSuspicion?(true)
+    }
+}
