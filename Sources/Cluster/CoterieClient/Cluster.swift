@@ -140,10 +140,12 @@ public actor Cluster {
     func campaign(_ election: String, ttl: TimeSpan) async throws -> Leadership {
         let key = LeaseMachine.electionPrefix + election
         let holder = LeaseHolder.thisProgram()
+        let began = loop.now
         while true {
             let sent = loop.now
             let command = LeaseCommand.acquire(
-                key: key, holder: holder.id, info: holder.info, ttlMilliseconds: UInt64(clamping: ttl.milliseconds))
+                key: key, holder: holder.id, info: LeaseHolder.info(holder.info, waited: sent - began),
+                ttlMilliseconds: UInt64(clamping: ttl.milliseconds))
             switch try await lease(command, wait: ttl / 3) {
             case .granted(let token, _):
                 // A late grant may have expired already. Acquiring again renews it, or waits for the next turn.

@@ -157,7 +157,7 @@ extension NodeCore {
         if !leases.isEmpty { changes.topics.insert(.elections) }
         guard raft?.isReady ?? false else { return }
         for tube in tubes { router.jobsReady(state.queues.readyCount(tube), in: tube) }
-        for lease in leases { router.leaseFreed(lease) }
+        for lease in leases { router.leaseFreed(lease, now: now) }
     }
 
     mutating func serveReads() {

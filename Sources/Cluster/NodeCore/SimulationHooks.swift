@@ -106,7 +106,12 @@ extension NodeCore {
         guard !router.leading.parked.isEmpty, router.leading.proposedCount == 0, router.leading.gathered.isEmpty,
             raft?.isReady ?? false, raft?.transferTarget == nil
         else { return nil }
-        return router.leading.parked.all.map(\.command).first { !state.mustWait($0) }.map { "\($0)" }
+        return router.leading.parked.all.map(\.command).first(where: isServable).map { "\($0)" }
+    }
+
+    private func isServable(_ command: StateCommand) -> Bool {
+        if let lease = command.waitedLease, router.leading.leaseWaiters.isKept(lease, now: now) { return false }
+        return !state.mustWait(command)
     }
 
     /// An acquire that waits at this leader although its lease is free. Entries up to `logEnd` may still take the
@@ -115,7 +120,7 @@ extension NodeCore {
         guard router.leading.parked.hasLeaseWaiters, let raft, raft.isReady, raft.transferTarget == nil else {
             return nil
         }
-        return router.leading.parked.all.map(\.command).first { $0.waitedLease != nil && !state.mustWait($0) }
+        return router.leading.parked.all.map(\.command).first { $0.waitedLease != nil && isServable($0) }
             .map { ("\($0)", raft.lastIndex, !router.leading.gathered.isEmpty) }
     }
 }

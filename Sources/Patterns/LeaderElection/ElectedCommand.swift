@@ -22,6 +22,14 @@ public struct ElectedCommandOptions: Sendable {
     public var grace: TimeSpan = .seconds(10)
     /// How the guard releases the lease when this process was killed; nil to leave that to the lease's end.
     public var ifKilled: ReturnCommand?
+    /// How long to wait for another holder; nil for no limit.
+    public var waitLimit: TimeSpan?
+    /// How long after ``waitLimit`` the cluster's answer may come.
+    public var answerPatience: TimeSpan = .seconds(5)
+    /// The exit code if the wait limit passes and the command never ran.
+    public var busyCode = ExitCode.deadline.rawValue
+    /// Never start the command a second time.
+    public var runsOnce = false
 
     public init(election: String, command: [String]) {
         self.election = election
@@ -57,6 +65,13 @@ public final class ElectedCommand: SuppliedContainer {
     private var hasSurvivors = false
     private var stopping: (() -> Void)?
     private var isStopping = false
+    private let waitTimer: LoopTimer
+    private var hasRun = false
+    /// Replaces the command's exit code.
+    private var ownCode: Int32?
+
+    /// The signal for which ``stop(_:)`` is called. It decides the exit code while the command does not run.
+    public var stopSignal = SIGTERM
 
     public var onExit: ((Int32) -> Void)?
     /// The fencing token under which the command runs now.
@@ -80,6 +95,7 @@ public final class ElectedCommand: SuppliedContainer {
             report: report)
         warning = LoopTimer(loop: loop)
         graceTimer = LoopTimer(loop: loop)
+        waitTimer = LoopTimer(loop: loop)
     }
 
     /// Process id of the command while it runs.
@@ -89,7 +105,33 @@ public final class ElectedCommand: SuppliedContainer {
         campaign.onChange = { [weak self] in self?.changed() }
         campaign.onTermOver = { [weak self] in self?.termOver() }
         campaign.hasWorkStopped = { [weak self] in self?.hasSurvivors == false }
+        campaign.waitLimit = options.waitLimit
+        campaign.onTaken = { [weak self] holder in
+            guard let self, child == nil else { return }
+            let code = hasRun ? ExitCode.ownFailure.rawValue : options.busyCode
+            fail("\(options.election) is held by \(holder ?? "another process")", code: code)
+        }
+        campaign.onRefused = { [weak self] in self?.fail("\($0)") }
+        limitWait()
         campaign.start()
+    }
+
+    /// The campaign ends a wait only when the cluster answers.
+    private func limitWait() {
+        guard let limit = options.waitLimit else { return }
+        let patience = limit + options.answerPatience
+        waitTimer.start(after: patience) { [weak self] in
+            guard let self else { return }
+            fail("the cluster did not grant \(options.election) within \(patience) (see: coterie status)")
+        }
+    }
+
+    /// Stops the command if it runs, and ends with a code of our own.
+    private func fail(_ reason: String, code: Int32 = ExitCode.ownFailure.rawValue) {
+        guard !isStopping else { return }
+        report("elect: \(reason)")
+        ownCode = code
+        stop {}
     }
 
     private func changed() {
@@ -109,6 +151,8 @@ public final class ElectedCommand: SuppliedContainer {
 
     private func run(_ token: UInt64) {
         isTaken = false
+        hasRun = true
+        waitTimer.stop()
         self.token = token
         let mark = String(generator.next(), radix: 16) + String(generator.next(), radix: 16)
         do throws(CoterieError) {
@@ -129,8 +173,8 @@ public final class ElectedCommand: SuppliedContainer {
             dismissGuard()
             self.token = nil
             report("elect: \(error.message)")
-            isStopping = true
-            campaign.stop { [self] in onExit?(ExitCode.ownFailure.rawValue) }
+            ownCode = ExitCode.ownFailure.rawValue
+            stop {}
         }
     }
 
@@ -165,13 +209,17 @@ public final class ElectedCommand: SuppliedContainer {
         // campaign has not noticed it yet.
         if (isTaken || !campaign.leads) && !isStopping {
             isTaken = false
+            guard !options.runsOnce else {
+                return fail("the lease of \(options.election) was lost before the command had finished")
+            }
+            limitWait()
             changed()
             return
         }
         isStopping = true
         graceTimer.close()
         campaign.stop { [self] in
-            onExit?(code)
+            onExit?(ownCode ?? code)
             let stopping = self.stopping
             self.stopping = nil
             stopping?()
@@ -185,12 +233,15 @@ public final class ElectedCommand: SuppliedContainer {
             earlier?()
             done()
         }
+        waitTimer.close()
         guard let child else {
+            // The lease is being released, and that ends this process with the right code.
+            if isStopping { return }
             isStopping = true
             campaign.stop { [self] in
                 let stopping = self.stopping
                 self.stopping = nil
-                onExit?(0)
+                onExit?(ownCode ?? 128 + stopSignal)
                 stopping?()
             }
             return

@@ -8,6 +8,8 @@
 //      ▲  │ held: told who leads, stand again          │
 //      │  └── waits at the cluster up to ttl/3         │
 //      └────── after a pause ◀── resigned ◀────────────┘
+//
+// While the pod's application is down, the campaign is suspended: it neither stands nor renews.
 import PatternKit
 import Client
 import EventLoop
@@ -21,6 +23,7 @@ public final class ElectionCampaign: Candidate {
         case leading(token: UInt64)
         /// Has released the lease, and waits so that others can get it.
         case resting
+        case suspended
         case stopped
     }
 
@@ -44,6 +47,13 @@ public final class ElectionCampaign: Candidate {
     private var outstandingSince = MonotonicTime.zero
     private var backOff: BackOff
     private var outage = Outage()
+    private var standingSince = MonotonicTime.zero
+    private var refusedSince: MonotonicTime?
+    private var isEligible = true
+    /// The token of a lease that a suspended campaign may still hold.
+    private var abandoned: UInt64?
+    /// The next campaign must wait: it has the same holder, so a late release would end its term.
+    private var isReleasing = false
 
     public private(set) var current: ElectionView?
     public var onChange: (() -> Void)?
@@ -52,6 +62,12 @@ public final class ElectionCampaign: Candidate {
     /// Whether all work under the lease has stopped. If so, a revoked lease is released early. Otherwise it expires,
     /// because an app may rely on the deadline that it was told.
     var hasWorkStopped: () -> Bool = { false }
+    /// How long each campaign waits for another holder; nil for no limit.
+    var waitLimit: TimeSpan?
+    /// Called when ``waitLimit`` has passed, with the name of the holder if it is known. The campaign asks no more.
+    var onTaken: ((String?) -> Void)?
+    /// Called when the cluster does not accept this program's key or permissions. The owner should stop the campaign.
+    var onRefused: ((CoterieError) -> Void)?
 
     /// `name` is the name of the election; `ttl` may be 100 ms to one hour.
     public init(
@@ -132,6 +148,47 @@ public final class ElectionCampaign: Candidate {
         }
     }
 
+    // MARK: - The pod's application
+
+    /// Suspends or resumes the campaign. `application` must have been read after the previous call.
+    func follow(_ application: ApplicationState) {
+        let wasEligible = isEligible
+        isEligible = application.down == nil
+        guard let container = application.down else {
+            guard !wasEligible else { return }
+            report("elector: the application runs again")
+            if case .suspended = state, !isReleasing { newCampaign() }
+            return
+        }
+        guard wasEligible else {
+            // No process is left of those that were told that this pod leads.
+            if !application.isAnyRunning, !isReleasing { releaseAbandoned() }
+            return
+        }
+        report("elector: the container \(container) is down, so this pod does not lead")
+        switch state {
+        case .leading(let token): abandoned = token
+        case .standing: break
+        case .idle, .resting, .suspended, .stopped: return
+        }
+        enter(.suspended)
+        show(nil)
+    }
+
+    private func releaseAbandoned() {
+        guard case .suspended = state, let token = abandoned else { return }
+        isReleasing = true
+        service.lease(.release(key: key, token: token), wait: nil) { [weak self] result in
+            guard let self, case .suspended = state else { return }
+            guard case .success = result else {
+                return timer.start(after: backOff.next(using: &generator)) { [weak self] in self?.releaseAbandoned() }
+            }
+            if abandoned == token { abandoned = nil }
+            isReleasing = false
+            if isEligible { newCampaign() }
+        }
+    }
+
     // MARK: - Standing for election
 
     private func enter(_ next: State) {
@@ -143,6 +200,9 @@ public final class ElectionCampaign: Candidate {
 
     private func newCampaign() {
         if case .stopped = state { return }
+        guard isEligible else { return enter(.suspended) }
+        abandoned = nil
+        standingSince = loop.now
         holder =
             identity.holder.map(LeaseHolder.id(ofContainer:))
             ?? "\(identity.name)/\(String(generator.next(), radix: 16))"
@@ -154,14 +214,18 @@ public final class ElectionCampaign: Candidate {
         guard case .standing = state else { return }
         let era = era
         let sent = loop.now
+        let info = LeaseHolder.info(identity.info, waited: sent - standingSince)
         service.lease(
-            .acquire(key: key, holder: holder, info: identity.info, ttlMilliseconds: UInt64(max(ttl.milliseconds, 0))),
-            wait: ttl / 3
+            .acquire(key: key, holder: holder, info: info, ttlMilliseconds: UInt64(max(ttl.milliseconds, 0))),
+            wait: min(ttl / 3, waitLeft)
         ) { [weak self] result in
-            guard let self, era == self.era else { return }
-            stood(result, sent: sent)
+            guard let self else { return }
+            if era == self.era { return stood(result, sent: sent) }
+            if case .suspended = state, case .success(.granted(let token, _)) = result { abandoned = token }
         }
     }
+
+    private var waitLeft: TimeSpan { waitLimit.map { max(standingSince + $0 - loop.now, .zero) } ?? ttl }
 
     private func stood(_ result: Result<LeaseResult, CoterieError>, sent: MonotonicTime) {
         switch result {
@@ -187,10 +251,14 @@ public final class ElectionCampaign: Candidate {
             } else {
                 show(nil)
             }
+            guard waitLeft > .zero else {
+                onTaken?(view.holder.map { $0.info["name"] ?? $0.id })
+                return
+            }
             // If the cluster answered at once instead of waiting, pause before the next request.
             let asked = answered - sent
             if asked < ttl / 6 {
-                timer.start(after: min(ttl / 6, .seconds(1))) { [weak self] in self?.stand() }
+                timer.start(after: min(ttl / 6, .seconds(1), waitLeft)) { [weak self] in self?.stand() }
             } else {
                 stand()
             }
@@ -203,9 +271,22 @@ public final class ElectionCampaign: Candidate {
     private func reached() {
         if outage.end() { report("elector: the cluster answers again") }
         backOff.reset()
+        refusedSince = nil
+    }
+
+    /// Tells the owner of a refusal that will last. A pod is refused for a moment while its node replays the log.
+    private func endsCampaign(_ error: CoterieError) -> Bool {
+        guard error.code == .notAllowed, let onRefused else { return false }
+        let since = refusedSince ?? loop.now
+        refusedSince = since
+        guard identity.holder == nil || loop.now - since >= .seconds(10) else { return false }
+        self.onRefused = nil
+        onRefused(error)
+        return true
     }
 
     private func unreachable(_ error: CoterieError) {
+        if endsCampaign(error) { return }
         if outage.add(error) { report("elector: \(error); tried again") }
         timer.start(after: backOff.next(using: &generator)) { [weak self] in self?.stand() }
     }
@@ -257,6 +338,7 @@ public final class ElectionCampaign: Candidate {
     }
 
     private func failed(_ error: CoterieError) {
+        if endsCampaign(error) { return }
         if outage.add(error) { report("elector: cannot renew: \(error); tried again") }
         renewLater(backOff.next(using: &generator))
     }

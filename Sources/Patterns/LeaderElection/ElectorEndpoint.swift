@@ -129,6 +129,8 @@ public final class ElectorEndpoint {
     /// Fires when the view that watchers were told last runs out.
     private let expiry: LoopTimer
     private var told: ElectionView?
+    /// Whether any request has arrived.
+    private(set) var wasAsked = false
 
     public init(
         loop: EventLoop, options: ElectorOptions, source: any ElectionSource,
@@ -161,6 +163,7 @@ public final class ElectorEndpoint {
     }
 
     private func serve(_ exchange: HTTPExchange) {
+        wasAsked = true
         switch ElectorAnswer.route(exchange.request, view: source.current, now: loop.now) {
         case .reply(let status, let body): exchange.answer(.json(body, status: status))
         case .watch: addWatcher(exchange)

@@ -507,6 +507,13 @@ final class PodAgent {
         runs.filter { $0.value.name == pod }.max { $0.value.generation < $1.value.generation }?.key
     }
 
+    /// A pod on this node as the runtime has it, which the cluster may not know yet.
+    func present(_ pod: String) -> (PodSpec, PodStatus)? {
+        guard let key = latestRun(of: pod), let spec = runtime?.spec(key: key), let status = runtime?.status(key: key)
+        else { return nil }
+        return (spec, status)
+    }
+
     /// Runs a command in a container of a pod on this node.
     func exec(_ pod: String, _ request: ExecRequest) throws(CoterieError) -> ExecSession {
         guard let runtime, let key = latestRun(of: pod) else {

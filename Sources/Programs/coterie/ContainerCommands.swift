@@ -172,9 +172,13 @@ struct ElectorCommand: StrictCommand {
                     ttl: options.ttl, seed: system.next())
                 elector = Elector(loop: loop, options: options, candidate: campaign)
             } else {
-                elector = Elector(loop: loop, options: options, service: ClusterAccess(client))
+                // Only a pod that a Coterie node runs has a holder.
+                let ownPod: OwnPodQuery = { client.query("own-pod", then: $0) }
+                elector = Elector(
+                    loop: loop, options: options, service: ClusterAccess(client),
+                    ownPod: ProgramIdentity.current.holder == nil ? nil : ownPod)
             }
-            return SuppliedRun(start: { try elector.start() }, stop: { elector.stop($0) })
+            return SuppliedRun(elector)
         }
     }
 

@@ -11,12 +11,14 @@ import Wire
 struct ElectCommand: CommandRunner {
     static let configuration = CommandConfiguration(
         commandName: "elect", abstract: "Run a command only while this process holds an election.",
-        usage: "coterie elect NAME [--ttl D] [--grace D] -- COMMAND…",
+        usage: "coterie elect NAME [--ttl D] [--grace D] [--try | --wait D] [--once] -- COMMAND…",
         discussion: """
             The command finds its fencing token in COTERIE_FENCING_TOKEN. Its whole process tree is stopped before the lease can pass on. \
-            One word is a line for /bin/sh -c. Exits with the command's code; 125 for Coterie's own failures.
+            One word is a line for /bin/sh -c. Exits with the command's code; 125 for Coterie's own failures. Waiters are served \
+            in order of arrival.
 
             coterie elect billing --ttl 10s -- ./bill --token-from-env
+            coterie elect backup --try --once -- ./backup.sh
             """)
     @Argument(help: "The election.") var name: String
     @Argument(parsing: .postTerminator, help: "The command, behind --.") var command: [String] = []
@@ -29,6 +31,16 @@ struct ElectCommand: CommandRunner {
             "How long the command may take to end when it is asked to (default 10s).", valueName: "duration"),
         transform: parseDuration)
     var grace: TimeSpan?
+    @Flag(name: .customLong("try"), help: "Give up at once if another process holds the election.") var isTry = false
+    @Option(
+        help: ArgumentHelp("Give up if another process still holds it after this long.", valueName: "duration"),
+        transform: parseDuration)
+    var wait: TimeSpan?
+    @Option(
+        help: ArgumentHelp("The exit code for giving up (default 6).", valueName: "code"),
+        transform: parseNumber(in: 0...255))
+    var busyExit: Int?
+    @Flag(help: "If the lease is lost, exit with 125 instead of running the command again.") var once = false
     @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
 
     func options() throws(CoterieError) -> ElectedCommandOptions {
@@ -36,6 +48,14 @@ struct ElectCommand: CommandRunner {
         if let ttl { options.ttl = ttl }
         if let grace { options.grace = grace }
         try checkElection(name, ttl: options.ttl)
+        guard !isTry || wait == nil else { throw CoterieError(.badInput, "--try and --wait exclude each other") }
+        options.waitLimit = isTry ? .zero : wait
+        if let busyExit {
+            guard options.waitLimit != nil else { throw CoterieError(.badInput, "--busy-exit needs --try or --wait") }
+            options.busyCode = Int32(busyExit)
+        }
+        if Invocation.options.timeoutGiven { options.answerPatience = Invocation.options.timeout }
+        options.runsOnce = once
         return options
     }
 
@@ -46,7 +66,9 @@ struct ElectCommand: CommandRunner {
             var options = options
             options.ifKilled = try Invocation.returnCommand()
             let engine = ElectedCommand(loop: loop, options: options, service: ClusterAccess(client))
-            return SuppliedRun(engine)
+            var run = SuppliedRun(engine)
+            run.noteSignal = { engine.stopSignal = $0 }
+            return run
         }
     }
 }

@@ -12,6 +12,8 @@ struct SuppliedRun {
     let stop: (@escaping () -> Void) -> Void
     /// Sets the callback for an end that was not requested. Nil if the container runs until it is stopped.
     let onExit: ((@escaping (Int32) -> Void) -> Void)?
+    /// Receives the number of a signal before ``stop`` is called for it.
+    var noteSignal: ((Int32) -> Void)?
 
     init(start: @escaping () throws -> Void, stop: @escaping (@escaping () -> Void) -> Void) {
         self.start = start
@@ -63,6 +65,7 @@ struct SuppliedRun {
                 try SignalWatcher(loop: loop, signal: number) {
                     signals += 1
                     if signals > 2 { _exit(128 + number) }
+                    noteSignal?(number)
                     onSignal?()
                 })
         }

@@ -236,6 +236,8 @@ public struct LeaseMachine: Sendable {
     /// The current state of a lease. Nil if the key was never leased, or its last lease is forgotten.
     public func lease(_ key: String, now: UInt64) -> LeaseView? { entries[key].map { view(key, $0, now) } }
 
+    public func isFree(_ key: String) -> Bool { entries[key]?.holder == nil }
+
     /// Whether an acquire by this holder would have to wait.
     public func isTaken(_ key: String, for holder: String) -> Bool {
         guard let entry = entries[key], let present = entry.holder else { return false }
@@ -272,7 +274,7 @@ public struct LeaseMachine: Sendable {
                 .init("node", JSONValue(present.info["node"])),
             ]
             for (name, value) in present.info.sorted(by: { $0.key < $1.key })
-            where !["id", "pod", "node", "revoked"].contains(name) {
+            where !["id", "pod", "node", "revoked", LeaseHolder.waitedKey].contains(name) {
                 members.append(.init(name, .string(value)))
             }
             if entries[key]?.isRevoked == true { members.append(.init("revoked", true)) }

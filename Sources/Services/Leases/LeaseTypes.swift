@@ -82,6 +82,16 @@ public struct LeaseHolder: Hashable, Sendable {
         self.info = info
     }
 
+    /// The key in `info` under which an acquire states for how many milliseconds its holder has waited. Waiters are
+    /// served in that order.
+    public static let waitedKey = "waitedMilliseconds"
+
+    /// `info` for an acquire whose holder has waited for `span`.
+    public static func info(_ info: [String: String], waited span: TimeSpan) -> [String: String] {
+        guard span.milliseconds > 0 else { return info }
+        return info.merging([waitedKey: "\(UInt32(clamping: span.milliseconds))"]) { $1 }
+    }
+
     /// The id under which a container of a pod campaigns. It has a number from the node's agent, which can then release
     /// the lease when the pod has ended.
     public static func id(ofContainer number: UInt64) -> String { "container/\(number)" }

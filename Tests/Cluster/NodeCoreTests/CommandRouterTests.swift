@@ -1,5 +1,6 @@
 // How commands travel through a single node, which leads a cluster of its own.
 import Consensus
+import Leases
 import Model
 import Protocol
 import Queues
@@ -84,6 +85,68 @@ private struct Alone {
     }
 
     private func id(_ channel: UInt32) -> RequestID { RequestID(connection: 1, channel: channel) }
+
+    private func acquire(_ node: inout Alone, _ n: UInt32, _ holder: String, wait: TimeSpan, waited: TimeSpan = .zero) {
+        let info = LeaseHolder.info([:], waited: waited)
+        let acquire = LeaseCommand.acquire(key: "k", holder: holder, info: info, ttlMilliseconds: 600_000)
+        node.ask(id(n), command(UInt64(n), .lease(acquire), wait: wait))
+        node.run(.milliseconds(20))
+    }
+
+    /// Releases the lease, and returns who had it.
+    @discardableResult
+    private func release(_ node: inout Alone, _ n: UInt32) -> String? {
+        let lease = node.core.state.leases.lease("k", now: 0)
+        node.ask(id(n), command(UInt64(n), .lease(.release(key: "k", token: lease?.token ?? 0))))
+        node.run(.milliseconds(20))
+        return lease?.holder?.id
+    }
+
+    @Test func aWaiterKeepsItsPlaceFromOneRequestToTheNext() throws {
+        var node = try Alone()
+        acquire(&node, 1, "holder", wait: .zero)
+        acquire(&node, 2, "a", wait: .milliseconds(200))
+        acquire(&node, 3, "b", wait: .seconds(60))
+        node.run(.milliseconds(200))
+        #expect(node.result(id(2))?.isEmptyHanded == true)
+        // The lease becomes free while the first waiter is between two requests, and a newcomer arrives.
+        release(&node, 4)
+        acquire(&node, 5, "c", wait: .seconds(60))
+        acquire(&node, 6, "a", wait: .seconds(60))
+        #expect((7...9).map { release(&node, $0) } == ["a", "b", "c"])
+    }
+
+    @Test func aWaiterThatDoesNotReturnHoldsNobodyUp() throws {
+        var node = try Alone()
+        acquire(&node, 1, "holder", wait: .zero)
+        acquire(&node, 2, "gone", wait: .milliseconds(200))
+        acquire(&node, 3, "b", wait: .seconds(60))
+        node.run(.milliseconds(200))
+        release(&node, 4)
+        node.run(LeaseWaiters.gap)
+        #expect(release(&node, 5) == "b")
+    }
+
+    @Test func aWaitNeverEndsWithHeldWhileTheLeaseIsFree() throws {
+        var node = try Alone()
+        acquire(&node, 1, "holder", wait: .zero)
+        acquire(&node, 2, "gone", wait: .milliseconds(50))
+        node.run(.milliseconds(50))
+        release(&node, 3)
+        acquire(&node, 4, "b", wait: .milliseconds(50))
+        node.run(.milliseconds(50))
+        #expect(node.result(id(4))?.isEmptyHanded == false)
+    }
+
+    /// After a leader change, the requests arrive in any order.
+    @Test func aNewLeaderOrdersWaitersByTheTimeThatTheyHaveWaited() throws {
+        var node = try Alone()
+        acquire(&node, 1, "holder", wait: .zero)
+        for (n, waited) in [(2, 1_000), (3, 2_500), (4, 0), (5, 1_800)] as [(UInt32, Int64)] {
+            acquire(&node, n, "\(waited)", wait: .seconds(60), waited: .milliseconds(waited))
+        }
+        #expect((6...10).map { release(&node, $0) } == ["holder", "2500", "1800", "1000", "0"])
+    }
 
     /// Such a reserve once came back empty although there was a job, was tried again at once, and filled the log as
     /// fast as the disk could write.

@@ -12,12 +12,14 @@ struct ElectedCommandTests {
     private let directory = TestDirectory()
 
     private func elect(
-        _ test: TestLoop, _ leases: TestLeases, _ name: String, _ command: String, ttl: TimeSpan = .seconds(2)
+        _ test: TestLoop, _ leases: TestLeases, _ name: String, _ command: String, ttl: TimeSpan = .seconds(2),
+        _ adjust: (inout ElectedCommandOptions) -> Void = { _ in }
     ) -> ElectedCommand {
         var options = ElectedCommandOptions(election: "job", command: [command])
         options.ttl = ttl
         options.identity = ProgramIdentity(name: name)
         options.grace = .milliseconds(300)
+        adjust(&options)
         return ElectedCommand(loop: test.loop, options: options, service: leases, report: test.report)
     }
 
@@ -84,6 +86,50 @@ struct ElectedCommandTests {
         #expect(code == nil, "the signal was ours, so the code is not the command's")
         elected.stop {}
         #expect(test.run { code == 143 })
+    }
+
+    @Test func withRunsOnceALostLeaseIsAFailure() throws {
+        let test = try TestLoop()
+        let leases = TestLeases(test.loop)
+        let command = "trap 'exit 0' TERM; echo run >> \(directory.path)/runs; sleep 60 & wait"
+        let elected = elect(test, leases, "a", command) { $0.runsOnce = true }
+        var code: Int32?
+        elected.onExit = { code = $0 }
+        try elected.start()
+        #expect(test.run { directory.lines("runs").count == 1 })
+        leases.isCut = true
+        #expect(test.run { elected.processID == nil })
+        leases.isCut = false
+        #expect(test.run { code != nil })
+        #expect(code == 125 && directory.lines("runs").count == 1)
+        #expect(test.said.contains { $0.contains("was lost before the command had finished") })
+    }
+
+    @Test func aWaitLimitAlsoHoldsWhenTheClusterIsSilent() throws {
+        let test = try TestLoop()
+        let leases = TestLeases(test.loop)
+        leases.isCut = true
+        let elected = elect(test, leases, "a", "true") {
+            ($0.waitLimit, $0.answerPatience) = (.zero, .milliseconds(50))
+        }
+        var code: Int32?
+        elected.onExit = { code = $0 }
+        try elected.start()
+        #expect(test.run { code != nil })
+        #expect(code == 125, "nobody said that the lock is held")
+    }
+
+    @Test func aRefusalStopsTheRunningCommand() throws {
+        let test = try TestLoop()
+        let leases = TestLeases(test.loop)
+        let elected = elect(test, leases, "a", "exec sleep 60")
+        var code: Int32?
+        elected.onExit = { code = $0 }
+        try elected.start()
+        #expect(test.run { elected.processID != nil })
+        leases.refusal = CoterieError(.notAllowed, "revoked")
+        #expect(test.run { code != nil })
+        #expect(code == 125 && elected.processID == nil && test.said.contains("elect: revoked"))
     }
 
     @Test func theOtherOneRunsOnlyAfterTheFirst() throws {

@@ -153,6 +153,8 @@ final class TestLeases: LeaseService {
     private let start: MonotonicTime
     /// True: all further requests are lost.
     var isCut = false
+    /// If set, all further requests fail with it.
+    var refusal: CoterieError?
     private(set) var renewals = 0
     private(set) var asked: [LeaseCommand] = []
 
@@ -171,6 +173,7 @@ final class TestLeases: LeaseService {
     func lease(_ command: LeaseCommand, wait: TimeSpan?, done: @escaping (Result<LeaseResult, CoterieError>) -> Void) {
         asked.append(command)
         if isCut { return }
+        if let refusal { return loop.beforeWaiting { done(.failure(refusal)) } }
         index += 1
         let result = machine.apply(command, index: index, now: now)
         if case .renewed = result { renewals += 1 }

@@ -189,6 +189,8 @@ public enum AccessTable {
     private static func need(toRead path: [String], _ facts: some AccessFacts) -> Need {
         switch path.first {
         case "version", "leader": return .claims([])
+        // Tells a pod about its own containers.
+        case "own-pod": return .claims([])
         case "members": return .claims([.members])
         case "queues" where path.count > 1: return .claims([.queue(path[1], path.count == 2 ? .stats : .read)])
         case "queues", "queue-stats": return .claims([.queue("*", .stats)])

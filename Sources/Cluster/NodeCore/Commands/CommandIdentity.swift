@@ -81,6 +81,9 @@ extension ReplicatedState {
         }
     }
 
+    /// Whether the command is an acquire of a lease that nobody holds.
+    func isFreeLease(_ command: StateCommand) -> Bool { command.waitedLease.map(leases.isFree) ?? false }
+
     /// The result of a wait that ended without a job or lease.
     func emptyHanded(_ command: StateCommand) -> StateResult {
         guard let key = command.waitedLease else { return .queue(.reserved([])) }

@@ -298,7 +298,7 @@ struct CommandRouter: Sendable {
 
     mutating func jobsReady(_ count: Int, in tube: String) { leading.jobsReady(count, in: tube) }
 
-    mutating func leaseFreed(_ lease: String) { leading.leaseFreed(lease) }
+    mutating func leaseFreed(_ lease: String, now: MonotonicTime) { leading.leaseFreed(lease, now: now) }
 
     // MARK: - Frames from other nodes
 

@@ -21,6 +21,8 @@ struct LeaderCommands: Sendable {
         var stage: Stage
         /// See ``StateCommand/addedBytes``.
         var addedBytes = 0
+        /// Since when the holder of an acquire has waited, over all its requests.
+        var since = MonotonicTime.zero
     }
 
     /// A command that another node has forwarded to this one.
@@ -45,6 +47,7 @@ struct LeaderCommands: Sendable {
     private(set) var bodyBytes = 0
     private(set) var gathered: GatheredCommands
     private(set) var parked = ParkedCommands()
+    private(set) var leaseWaiters = LeaseWaiters()
     /// Commands that other nodes forwarded before this leader had committed an entry of its term, oldest first.
     /// Commands that may wait stay here until then; the others join the leader's first entry.
     private var early: [Forwarded] = []
@@ -92,10 +95,18 @@ struct LeaderCommands: Sendable {
     ) -> Answer? {
         let key = CommandKey(command)
         if held[key] != nil {
-            let isOver = (waitUntil ?? now) <= now && !isBehindAnswers
+            let isOver = (waitUntil ?? now) <= now && !isBehindAnswers && !state.isFreeLease(command.command)
             return takeAgain(key, from: origin, waitUntil: waitUntil, endsWait: isOver, state, now: now)
         }
         if let reply = state.earlierReply(to: command) { return Answer(origins: [origin], result: .success(reply)) }
+        let since = leaseWaiters.arrive(command.command, now: now)
+        if let lease = command.command.waitedLease, let waitUntil, waitUntil > now, state.isFreeLease(command.command),
+            leaseWaiters.isContended(lease, now: now), parked.count < LeaderCommands.parkedLimit
+        {
+            held[key] = Held(origins: [origin], stage: .parked(parked.add(command, until: waitUntil)), since: since)
+            leaseFreed(lease, now: now)
+            return nil
+        }
         if let waitUntil, waitUntil > now || !isBehindAnswers, state.mustWait(command.command) {
             guard waitUntil > now else {
                 return Answer(origins: [origin], result: .success(state.emptyHanded(command.command)))
@@ -104,7 +115,7 @@ struct LeaderCommands: Sendable {
                 let error = CoterieError(.busy, "too many waiting clients", hint: "try again later")
                 return Answer(origins: [origin], result: .failure(error))
             }
-            held[key] = Held(origins: [origin], stage: .parked(parked.add(command, until: waitUntil)))
+            held[key] = Held(origins: [origin], stage: .parked(parked.add(command, until: waitUntil)), since: since)
             return nil
         }
         let added = command.command.addedBytes
@@ -112,7 +123,7 @@ struct LeaderCommands: Sendable {
             return Answer(origins: [origin], result: .failure(QueueMemory.refusal(limit: queueMemory)))
         }
         bodyBytes += added
-        held[key] = Held(origins: [origin], stage: .proposed(waitUntil: waitUntil), addedBytes: added)
+        held[key] = Held(origins: [origin], stage: .proposed(waitUntil: waitUntil), addedBytes: added, since: since)
         gathered.add(command)
         // Add the reserves that wait for these jobs to the same log entry, so that delivery costs no second round.
         if case .queue(.put(let jobs)) = command.command { grant(jobs) }
@@ -195,7 +206,8 @@ struct LeaderCommands: Sendable {
         gathered.stays(key.session)
         // A job or lease that became free since the command was proposed has already sent its wake-up: check again.
         if state.mustWait(applied.command.command) {
-            held[key] = Held(origins: known.origins, stage: .parked(parked.add(applied.command, until: waitUntil)))
+            known.stage = .parked(parked.add(applied.command, until: waitUntil))
+            held[key] = known
         } else {
             held[key] = known
             gathered.add(applied.command)
@@ -218,8 +230,12 @@ struct LeaderCommands: Sendable {
         for id in parked.first(count, forTube: tube) { wake(id) }
     }
 
-    mutating func leaseFreed(_ lease: String) {
-        if let id = parked.first(forLease: lease) { wake(id) }
+    /// Proposes the acquire whose holder has waited longest, unless that holder is between two requests.
+    mutating func leaseFreed(_ lease: String, now: MonotonicTime) {
+        let waiters = parked.all(forLease: lease).map { (since: held[$0.key]?.since ?? now, id: $0.id) }
+        guard let first = waiters.min(by: { $0 < $1 }) else { return }
+        guard leaseWaiters.keep(lease, from: first.since, now: now) else { return wake(first.id) }
+        parked.look(by: leaseWaiters.nextDeadline)
     }
 
     private mutating func wake(_ id: ParkedCommands.ID) {
@@ -235,9 +251,17 @@ struct LeaderCommands: Sendable {
             parked.postpone(until: now + .milliseconds(2))
             return []
         }
+        for lease in leaseWaiters.expire(now: now) where state.leases.isFree(lease) { leaseFreed(lease, now: now) }
+        defer { parked.look(by: leaseWaiters.nextDeadline) }
         return parked.expired(now: now).compactMap { id in
+            // "Held" would be a wrong answer while the lease is only kept for another waiter.
+            if let command = parked.command(id), state.isFreeLease(command) {
+                wake(id)
+                return nil
+            }
             guard let command = parked.remove(id)?.command, let gone = held.removeValue(forKey: CommandKey(command))
             else { return nil }
+            leaseWaiters.waitEnded(command.command, since: gone.since, now: now)
             return Answer(origins: gone.origins, result: .success(state.emptyHanded(command.command)))
         }
     }

@@ -53,14 +53,21 @@ struct ParkedCommands: Sendable {
     /// The first `count` commands that wait for a job in this tube.
     func first(_ count: Int, forTube tube: String) -> ArraySlice<ID> { tubes.first(count, for: tube) }
 
-    /// The first command that waits for this lease.
-    func first(forLease lease: String) -> ID? { leases.first(1, for: lease).first }
+    /// The commands that wait for this lease, oldest first.
+    func all(forLease lease: String) -> [(id: ID, key: CommandKey)] {
+        leases.first(.max, for: lease).compactMap { id in commands[id].map { (id, CommandKey($0.command)) } }
+    }
+
+    func command(_ id: ID) -> StateCommand? { commands[id]?.command.command }
 
     /// The commands whose wait is over, oldest first. Each must then be removed.
     mutating func expired(now: MonotonicTime) -> [ID] {
         nextDeadline = commands.values.lazy.map(\.until).filter { $0 > now }.min() ?? .distantFuture
         return commands.filter { $0.value.until <= now }.keys.sorted()
     }
+
+    /// Looks for the end of waits at this time at the latest.
+    mutating func look(by time: MonotonicTime) { nextDeadline = min(nextDeadline, time) }
 
     /// Looks for the end of waits again at this time.
     mutating func postpone(until time: MonotonicTime) { nextDeadline = time }
