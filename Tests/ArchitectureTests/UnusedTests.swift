@@ -13,6 +13,8 @@ struct UnusedTests {
         "customMirror": "keeps the cluster key out of logs",
         "syncMilliseconds": "an option of beanstalkd that has no effect here",
         "neverSync": "an option of beanstalkd that has no effect here",
+        "segmentBytes": "an option of beanstalkd that has no effect here",
+        "compaction": "an option of beanstalkd that has no effect here",
         "noCompaction": "an option of beanstalkd that has no effect here",
         "fitReplicas": "tests wait until the ambassador has found the replicas",
         "knownCommands": "tests wait until the ambassador has learnt the commands",

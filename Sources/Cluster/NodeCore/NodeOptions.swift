@@ -29,6 +29,8 @@ public struct NodeOptions: Sendable {
     public var dataDirectory = "DIRECTORY"
     /// How many bytes of jobs this node has memory for; nil for no limit. See ``QueueMemory``.
     public var queueMemory: Int?
+    /// The size limit of jobs from the queue port, whatever their tube's `job-size`; nil to follow that setting.
+    public var queueJobBytes: Int?
     /// The jobs that connections to this process hold; nil if it serves none.
     public var connectionHolders: ConnectionHolders?
     /// How much memory and CPU the node has for pods; zero for no limit.

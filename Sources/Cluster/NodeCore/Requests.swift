@@ -75,6 +75,7 @@ extension NodeCore {
 
     /// A command of a connection of the queue protocol.
     mutating func receive(_ command: ClientCommand, local id: UInt64, _ authority: Authority) {
+        if authority == .queuePort { makeRoom(for: command.command) }
         let command = authority == .queuePort ? command : withoutDefaultTube(command, authority)
         switch judge(.command(command.command), by: authority, from: .local(id)) {
         case .allowed: submit(command, origin: .local(id))

@@ -14,7 +14,7 @@ extension Agent {
         let verb: String? = if case .admin(let order) = request { order["verb"]?.stringValue } else { nil }
         let isServedHere =
             switch request {
-            case .watch, .query("metrics"): true
+            case .watch, .query("metrics"), .query(RemoteTubeUse.path), .query("own-pod"): true
             case .query("queues"): otherLeader != nil
             case .query(let path):
                 SnapshotDownloads.serves(path) || path.hasPrefix("attempts/") || path.hasPrefix("reservations")
@@ -35,6 +35,9 @@ extension Agent {
             watches.start(id, path: path, authority: authority)
         case _ where refusal != nil: clients.respond(id, refusal.map { .failure($0) } ?? .done)
         case .query("metrics"): clients.respond(id, .success(metricsDocument.utf8))
+        case .query(RemoteTubeUse.path):
+            clients.respond(id, .success(RemoteTubeUse.document(of: queueServer.tubeUse).utf8))
+        case .query("own-pod"): clients.respond(id, ownPod(of: authority))
         case .query("queues"): askLeaderForQueues(id, authority)
         case .query("snapshot"): input(.localRead(exports.begin(id)))
         case .query(let path) where path.hasPrefix("attempts/"): findAttempts(path, for: id)
@@ -57,6 +60,31 @@ extension Agent {
         // The decision may be worth a line in the audit log, which is one of the core's effects.
         defer { scheduleFlush() }
         return core.decide(request, by: authority, from: source)
+    }
+
+    /// Tells a pod the state of its containers, as this node sees it now.
+    private func ownPod(of authority: Authority) -> ClientResponse {
+        guard case .pod(let name) = authority else {
+            return .failure(CoterieError(.badInput, "only a pod can ask for its own containers"))
+        }
+        guard let (spec, status) = pods.present(name) else {
+            return .failure(CoterieError(.unavailable, "the pod \(name) does not run here"))
+        }
+        let sidecars = spec.initContainers.filter(\.restartAlways).map(\.name)
+        let containers = status.containers.map { container -> JSONValue in
+            let isDown =
+                switch container.state {
+                case .running: false
+                case .waiting: container.lastExit != nil
+                case .terminated(let code, _): code != 0
+                }
+            let role = sidecars.contains(container.name) ? "sidecar" : container.isInit ? "init" : "app"
+            return [
+                "name": .string(container.name), "role": .string(role),
+                "running": .bool(container.state == .running), "down": .bool(isDown),
+            ]
+        }
+        return .success(JSONValue.object([.init("containers", .array(containers))]).utf8)
     }
 
     func address(of source: AuditSource) -> String {

@@ -21,6 +21,7 @@ extension Agent {
         #endif
         settings.snapshotEntries = 50_000
         settings.queueMemory = options.queueMemory
+        settings.queueJobBytes = options.queueJobBytes
         settings.highestLevel = options.highestLevel
         // The log keeps what was written since the last snapshot in memory, also of jobs that are gone.
         settings.snapshotBytes = min(settings.snapshotBytes, max(options.queueMemory / 2, 8 << 20))

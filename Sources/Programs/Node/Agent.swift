@@ -233,6 +233,7 @@ public final class Agent {
             self?.core.queueAnswer(query, node: figures, by: authority) ?? .unavailable
         }
         queueServer.onRefused = { [weak self] in self?.refusedQueueUser() }
+        wireQueuePort()
         if let listener = bound.queue {
             queueServer.serve(listener, onlyFor: options.queueUsers == .owner ? UInt32(geteuid()) : nil)
         }

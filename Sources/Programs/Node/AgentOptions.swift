@@ -9,6 +9,8 @@ public struct AgentOptions: Sendable {
     public enum QueueListener: Hashable, Sendable {
         case off
         case at(SocketAddress)
+        /// A socket that is bound already.
+        case descriptor(Int32)
     }
 
     /// Which local users may use a queue port on loopback: only the agent's own user and root, or everyone.
@@ -44,6 +46,8 @@ public struct AgentOptions: Sendable {
     public var httpCertificate: (file: String, keyFile: String)?
     public var queue: QueueListener = .off
     public var queueUsers: QueueUsers = .owner
+    /// See ``NodeOptions/queueJobBytes``.
+    public var queueJobBytes: Int?
     public var tags: [String: String] = [:]
     public var sandbox: SandboxMode = .auto
     public var podsOnExit: PodsOnExit = .keep

@@ -53,6 +53,17 @@ struct BoundListeners {
         case .off:
             queue = nil
             queueAddress = nil
+        case .descriptor(let descriptor):
+            do throws(UVError) {
+                let listener = try Listener(loop: loop, adopting: descriptor)
+                queue = listener
+                queueAddress = listener.localAddress
+            } catch {
+                udp.close()
+                streams.close()
+                local.close()
+                throw CoterieError(.failed, "cannot listen on the queue port's socket \(descriptor): \(error)")
+            }
         case .at(let wanted):
             do throws(UVError) {
                 let listener = try Listener(loop: loop, bind: wanted)

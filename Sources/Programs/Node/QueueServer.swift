@@ -49,6 +49,20 @@ final class QueueServer {
     /// How long a client has to read its last answer before the connection is closed completely.
     static let lingerTime = TimeSpan.milliseconds(250)
 
+    let remoteTubes: RemoteTubeUse
+    /// The `job-size` of a tube; nil if ``jobLimit`` holds for all tubes.
+    var jobSizeOfTube: (@Sendable (String) -> Int)?
+    var jobLimit: Int {
+        get { figures.maxJobSize }
+        set { figures.maxJobSize = newValue }
+    }
+    /// beanstalkd's drain mode: every put is answered with DRAINING.
+    var refusesPuts: Bool {
+        get { figures.isDraining }
+        set { figures.isDraining = newValue }
+    }
+    var tubeUse: [String: TubeUse] { figures.tubes }
+
     var onInput: ((NodeInput) -> Void)?
     /// A connection of another user of this machine was refused.
     var onRefused: (() -> Void)?
@@ -57,6 +71,7 @@ final class QueueServer {
     init(loop: EventLoop, nodeID: NodeID, version: String, holders: ConnectionHolders) {
         self.loop = loop
         self.holders = holders
+        remoteTubes = RemoteTubeUse(loop: loop)
         startedAt = loop.now
         figures.pid = Int(getpid())
         figures.version = "1.12+coterie.\(version)"
@@ -118,15 +133,28 @@ final class QueueServer {
         let id = nextID
         nextID += 1
         asked[id] = connection
+        if case .queue(.pause(let tube, let milliseconds, create: false)) = command.command {
+            remoteTubes.refresh { [weak self] in
+                guard let self, asked[id] != nil else { return }
+                var command = command
+                let isUsed = figures.tubes[tube] != nil || remoteTubes.tubes[tube] != nil
+                command.command = .queue(.pause(tube: tube, milliseconds: milliseconds, create: isUsed))
+                onInput?(.local(id, command, connection.authority))
+            }
+            return id
+        }
         onInput?(.local(id, command, connection.authority))
         return id
     }
 
-    fileprivate func read(for connection: QueueConnection) -> UInt64 {
+    fileprivate func read(_ query: BeanstalkSession.Query, for connection: QueueConnection) -> UInt64 {
         let id = nextID
         nextID += 1
         asked[id] = connection
-        if reads.begin(id) { onInput?(.localRead(id)) }
+        let begin = { [weak self] in
+            if let self, asked[id] != nil, reads.begin(id) { onInput?(.localRead(id)) }
+        }
+        if query.isAboutTubeUse { remoteTubes.refresh(then: begin) } else { begin() }
         return id
     }
 
@@ -179,6 +207,8 @@ final class QueueServer {
 
     fileprivate func outcome(of query: BeanstalkSession.Query, by authority: Authority) -> BeanstalkSession.Outcome {
         if query == .stats { measure() }
+        var figures = figures
+        if query.isAboutTubeUse { figures.add(remoteTubes.tubes) }
         return answer?(query, figures, authority) ?? .unavailable
     }
 
@@ -241,6 +271,7 @@ final class QueueServer {
 
     func stop() {
         outcomeTimer.close()
+        remoteTubes.close()
         close()
         connections = [:]
     }
@@ -279,7 +310,8 @@ final class QueueConnection {
         self.server = server
         self.number = number
         self.stream = stream
-        self.session = BeanstalkSession(holder: holder)
+        self.session = BeanstalkSession(jobLimit: server.jobLimit, holder: holder)
+        self.session.jobSizeOfTube = server.jobSizeOfTube
         clientSession = session
         self.authority = authority
         address = stream.stream.peerText
@@ -309,6 +341,7 @@ final class QueueConnection {
     private func turn(_ body: (inout BeanstalkSession) -> Void) {
         guard isOpen, endedAt == nil, let server else { return }
         session.tick(now: server.now)
+        session.isDraining = server.refusesPuts
         body(&session)
         guard !isRunning else { return }
         isRunning = true
@@ -357,7 +390,7 @@ final class QueueConnection {
             // A reserve may wait as long as its client wants.
             if wait == nil { watchOutcome() }
         case .query(let id, let query):
-            underWay = (id, server.read(for: self), query)
+            underWay = (id, server.read(query, for: self), query)
             watchOutcome()
         case .cancel(let id):
             if let current = underWay, current.id == id {

@@ -220,7 +220,8 @@ struct AgentCommand: ParsableCommand {
 
 /// Runs one node from its start to its end.
 enum AgentRun {
-    static func run(_ options: AgentOptions) throws {
+    /// `signals`: what to do on signals other than SIGTERM and SIGINT.
+    static func run(_ options: AgentOptions, signals handlers: [Int32: @Sendable (Agent) -> Void] = [:]) throws {
         try Invocation.runLoop { loop in
             let manager = ServiceManager(loop: loop)
             defer { manager?.close() }
@@ -240,6 +241,9 @@ enum AgentRun {
                         if signals.count > 1 { _exit(128 + number) }
                         onSignal?(number)
                     })
+            }
+            for (number, handler) in handlers {
+                watchers.append(try SignalWatcher(loop: loop, signal: number) { handler(agent) })
             }
             agent.start()
             let names = options.joinNames.map { SeedName($0, loop: loop, agent: agent) }

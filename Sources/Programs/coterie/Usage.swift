@@ -17,6 +17,7 @@ extension Coterie {
     /// for a request such as `--help`.
     static func command(_ words: [String]) throws -> any ParsableCommand {
         try CommandNames.check(words)
+        let words = words.first == "beanstalkd" ? BeanstalkdCommand.separating(words) : words
         let command: any ParsableCommand
         do {
             command = try parseAsRoot(words)

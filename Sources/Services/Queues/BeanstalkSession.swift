@@ -71,6 +71,8 @@ public struct BeanstalkSession: Sendable {
 
     public let holder: UInt64
     public let jobLimit: Int
+    /// The `job-size` of a tube, which may allow more than ``jobLimit``.
+    public var jobSizeOfTube: (@Sendable (String) -> Int)?
     /// Answer every put with DRAINING.
     public var isDraining = false
     /// Answer every reserve with TIMED_OUT at once: see ``endReserves()``.
@@ -297,9 +299,12 @@ public struct BeanstalkSession: Sendable {
                 }
                 let line = input[position..<end]
                 position = end + 2
-                let command: BeanstalkCommand
+                var command: BeanstalkCommand
                 do {
                     command = try BeanstalkCommand(line: line, jobLimit: jobLimit)
+                    if case .oversizedPut = command, let limit = jobSizeOfTube?(usedTube) {
+                        command = try BeanstalkCommand(line: line, jobLimit: limit)
+                    }
                 } catch {
                     switch error {
                     case .badFormat: return .refusal("BAD_FORMAT")

@@ -35,6 +35,12 @@ public struct TubeUse: Sendable, Hashable {
         self.watching = watching
         self.waiting = waiting
     }
+
+    public mutating func add(_ other: TubeUse) {
+        using += other.using
+        watching += other.watching
+        waiting += other.waiting
+    }
 }
 
 /// The part of `stats` that describes the answering node rather than the replicated queues.
@@ -60,6 +66,11 @@ public struct NodeFigures: Sendable, Hashable {
     /// Use of each tube by this node's connections.
     public private(set) var tubes: [String: TubeUse] = [:]
     public init() {}
+
+    /// Adds the use of tubes by the connections of other nodes.
+    public mutating func add(_ others: [String: TubeUse]) {
+        for (name, use) in others { tubes[name, default: TubeUse()].add(use) }
+    }
 
     /// Counts a connection that has opened, closed, or changed what it does. So no query has to look at all connections.
     public mutating func replace(_ old: ConnectionUse?, by new: ConnectionUse?) {

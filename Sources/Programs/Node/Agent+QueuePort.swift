@@ -1,0 +1,27 @@
+// What the queue port needs from the rest of the agent: size limits, drain mode, and the other nodes.
+import Membership
+import Model
+import NodeCore
+
+extension Agent {
+    func wireQueuePort() {
+        if let limit = options.queueJobBytes {
+            queueServer.jobLimit = limit
+        } else {
+            // Sessions are values that may cross threads, but this agent's stay on its loop.
+            nonisolated(unsafe) let jobSize = { [weak self] (tube: String) in self?.core.jobSize(ofTube: tube) ?? 0 }
+            queueServer.jobSizeOfTube = { jobSize($0) }
+        }
+        queueServer.remoteTubes.peers = { [weak self] in
+            guard let self else { return nil }
+            let others = core.membership.members.filter { $0.state == .alive && $0.id != self.directory.id }
+            return (others.map(\.address), watches.key)
+        }
+    }
+
+    /// Starts beanstalkd's drain mode, which lasts until the process ends: the queue port refuses every put.
+    public func refusePuts() {
+        queueServer.refusesPuts = true
+        log(.warning, "drain mode: the queue port refuses new jobs until the next start")
+    }
+}
