@@ -18,6 +18,7 @@ extension World {
         public var jobs = 0
         public var reservations = 0
         public var grants = 0
+        public var revocations = 0
         public var podsBound = 0
         public var digestsCompared = 0
         public var replays = 0
@@ -70,6 +71,7 @@ extension World {
             a.jobs += b.jobs
             a.reservations += b.reservations
             a.grants += b.grants
+            a.revocations += b.revocations
             a.podsBound += b.podsBound
             a.digestsCompared += b.digestsCompared
             a.replays += b.replays

@@ -61,6 +61,8 @@ extension World {
         case .unknown(wasSent: false): recorder.refuse(id, at: recordTime)
         case .unknown: recorder.giveUp(id, at: recordTime)
         case .result(.queue(.refused)), .result(.lease(.refused)): recorder.refuse(id, at: recordTime)
+        // The model knows no revocations, after which a token is refused although its lease goes on.
+        case .result(.lease(.lost)) where settings.resignations: recorder.refuse(id, at: recordTime)
         case .result(.lease(.held)) where waited: recorder.giveUp(id, at: recordTime)
         case .result(let result):
             if let answer = answer(result, to: call) {

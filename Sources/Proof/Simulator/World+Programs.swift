@@ -20,7 +20,7 @@ extension World {
         case .producer: produce(client)
         case .worker: reserve(client)
         case .elector: run(client)
-        case .observer: look(client)
+        case .observer: if settings.resignations { revoke(client) } else { look(client) }
         case .keeper: if settings.workloads { keepWorkload(client) } else { keepPods(client) }
         case .porter: if stage == .chaos { takeLocalTurn(client) }
         case .probe: probeTurn(client)
@@ -213,11 +213,23 @@ extension World {
             case .result(.lease(.lost)):
                 self.oracle.gaveUp(held.key, client: client.index)
                 client.held = nil
+                // Confirms that the work has stopped.
+                if self.settings.resignations {
+                    self.ask(client, .lease(.release(key: held.key, token: token))) { _ in }
+                }
             case .result(let result): throw Violation("a renewal was answered with \(result)")
             default:
                 self.oracle.gaveUp(held.key, client: client.index)
                 client.held = nil
             }
+        }
+    }
+
+    private func revoke(_ client: SimulatedClient) {
+        guard stage == .chaos, client.active == 0, client.generator.chance(0.2) else { return }
+        let key = "election/e\(client.generator.next() % 2)"
+        ask(client, .lease(.revoke(key: key, token: oracle.newestToken(of: key)))) { [weak self] ending in
+            if case .result(.lease(.held)) = ending { self?.figures.revocations += 1 }
         }
     }
 

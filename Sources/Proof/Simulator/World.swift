@@ -103,7 +103,7 @@ public final class World {
         if settings.onlyPausesLeaders { roles = [.observer, .observer, .observer, .keeper, .porter] }
         if settings.workloads { roles = [.keeper, .keeper, .observer] }
         if settings.queueMemory != nil { roles = [.producer, .producer, .producer, .observer] }
-        roles = [.producer, .worker] + roles
+        roles = settings.resignations ? [.observer] + roles.map { _ in .elector } : [.producer, .worker] + roles
         for i in 0..<settings.clients {
             clients.append(SimulatedClient(index: i, role: roles[i % roles.count], generator: generator.fork()))
         }

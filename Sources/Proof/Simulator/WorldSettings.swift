@@ -54,6 +54,8 @@ public struct WorldSettings: Sendable, CustomStringConvertible {
     public var cutTransfers = false
     /// Probability that an elected leader dies instead of renewing, so that its lease must expire.
     public var vanishing = 0.0
+    /// All clients compete for locks, or revoke them as `election resign` does.
+    public var resignations = false
     /// Fraction of the crashes of single nodes that happen during a write to the log.
     public var crashesInWrites = 0.0
     /// Maximum deviation of a node's clock speed, in millionths.

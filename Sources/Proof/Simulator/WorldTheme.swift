@@ -15,6 +15,8 @@ public enum WorldTheme: String, Sendable, CaseIterable {
     case workloads
     /// Workloads of whose pods there may be one only.
     case singlePods = "single-pods"
+    /// Locks whose holders are asked to resign, while nodes freeze and the network splits.
+    case locks
 }
 
 extension WorldSettings {
@@ -34,6 +36,12 @@ extension WorldSettings {
         case .copies: copyNodes()
         case .strangers: reflections = 0.5
         case .workloads, .singlePods: break
+        case .locks:
+            self = withoutLaterFaults()
+            (resignations, vanishing, clockDrift) = (true, 0.1, 20_000)
+            (nodes, expect, founders, clients) = (3, 3, 3, 6)
+            (partitions, pauses, diskFaults, loss) = (true, true, false, min(loss, 0.02))
+            faultPause = .seconds(1)
         case .fullQueues:
             queueMemory = 150_000
             (clients, strays, largeBodies, diskFaults) = (6, 0, 0.5, false)

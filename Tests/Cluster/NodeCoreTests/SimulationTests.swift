@@ -186,6 +186,12 @@ import Testing
         #expect(total.reflections > 1_000, "\(total)")
     }
 
+    /// No lock has two holders, whether they resign, lose their node or are cut off.
+    @Test func holdersOfALockNeverOverlap() {
+        let total = figures(of: .locks, 0..<12)
+        #expect(total.grants > 50 && total.revocations > 30, "\(total)")
+    }
+
     /// Full queues refuse puts and nothing else, and what is refused is in no log.
     @Test func fullQueuesLoseNothing() {
         let total = figures(of: .fullQueues, 0..<10)
