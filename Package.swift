@@ -11,6 +11,7 @@ let ground = inFolder(
         .systemLibrary(name: "CUV", pkgConfig: "libuv", providers: [.apt(["libuv1-dev"])]),
         .systemLibrary(name: "COpenSSL", pkgConfig: "openssl", providers: [.apt(["libssl-dev"])]),
         .systemLibrary(name: "CYAML", pkgConfig: "yaml-0.1", providers: [.apt(["libyaml-dev"])]),
+        .systemLibrary(name: "CCompression", pkgConfig: "libzstd", providers: [.apt(["libzstd-dev", "zlib1g-dev"])]),
         .target(
             name: "CPlatform",
             cSettings: [.define("COTERIE_COMMIT", to: "\"\(Context.environment["COTERIE_COMMIT"] ?? "")\"")]),
@@ -87,6 +88,9 @@ let patterns = inFolder(
         .target(name: "WorkQueue", dependencies: ["Model", "EventLoop", "Queues", "Client", "PatternKit"]),
         .target(name: "ScatterCore", dependencies: ["Model", "Wire"]),
         .target(
+            name: "JobFiles",
+            dependencies: ["CCompression", "Model", "Wire", "Security", "EventLoop", "Transport", "ScatterCore"]),
+        .target(
             name: "ScatterGather",
             dependencies: [
                 "Model", "Wire", "Security", "EventLoop", "Transport", "Scheduling", "Protocol", "Client",
@@ -109,7 +113,7 @@ let programs = inFolder(
             dependencies: [
                 "CPlatform", "Model", "Wire", "Security", "EventLoop", "Transport", "Credentials", "Leases", "Queues",
                 "Scheduling", "Consensus", "Journal", "Protocol", "NodeCore", "Client", "Manifests",
-                "Images", "Pods",
+                "Images", "Pods", "JobFiles",
                 "PatternKit", "Sidecar", "Ambassador", "Adapter", "LeaderElection", "WorkQueue", "ScatterGather",
                 "Node", .product(name: "ArgumentParser", package: "swift-argument-parser"),
             ]),
@@ -196,6 +200,7 @@ let tests = [
                     "ScatterGather",
                 ]),
             .testTarget(name: "ScatterCoreTests", dependencies: ["Model", "Wire", "ScatterCore"]),
+            .testTarget(name: "JobFilesTests", dependencies: ["Model", "Wire", "ScatterCore", "JobFiles"]),
         ]),
     inFolder(
         "Tests/Programs",

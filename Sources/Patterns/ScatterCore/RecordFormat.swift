@@ -47,7 +47,14 @@ public enum Compression: String, Hashable, Sendable {
     case gzip, zstd
 
     /// So many bytes identify a format.
-    public static let magicBytes = 4
+    static let magicBytes = 4
+
+    /// Whether more bytes could still show that data with this beginning is compressed.
+    public static func isUndecided(by beginning: some Collection<UInt8>) -> Bool {
+        guard beginning.count < magicBytes else { return false }
+        let magics: [[UInt8]] = [[0x1F, 0x8B, 0x08, 0], [0x28, 0xB5, 0x2F, 0xFD], [0x50, 0x2A, 0x4D, 0x18]]
+        return magics.contains { Compression(beginning: Array(beginning) + $0.dropFirst(beginning.count)) != nil }
+    }
 
     /// The format of data that begins with these bytes, if it is compressed.
     public init?(beginning: some Collection<UInt8>) {

@@ -3,6 +3,7 @@ import ArgumentParser
 import Client
 import EventLoop
 import Glibc
+import JobFiles
 import Model
 import Protocol
 
@@ -68,6 +69,10 @@ func splitPath(_ path: String) throws(CoterieError) -> (directory: String, name:
     return (directory.isEmpty ? "." : directory, parts.last ?? ".")
 }
 
+private func reportLeftOut(_ path: String, _ reason: String) {
+    writeErrorBytes(TerminalText.bytes("coterie: left out \(path): \(reason)\n"))
+}
+
 private struct Copy: Sendable {
     var place: PodPath
     var local: String
@@ -107,7 +112,7 @@ private struct Copy: Sendable {
         guard descriptor >= 0 else {
             throw CoterieError(.failed, "cp: cannot write into \(directory): \(errnoText())")
         }
-        let tree = TreeWriter(into: descriptor, names: source.name == "." ? nil : (source.name, name))
+        let tree = TreeWriter(into: descriptor, names: source.name == "." ? nil : (source.name, name), onLeftOut: reportLeftOut)
         let command = RemoteCommand(client: client, loop: loop)
         command.onOutput = { bytes throws(CoterieError) in try tree.take(bytes) }
         let code = try await run(["tar", "-c", "-f", "-", "-C", source.directory, "./" + source.name], command)
@@ -130,10 +135,10 @@ private struct Copy: Sendable {
         if try await run(["test", "-d", place.path], RemoteCommand(client: client, loop: loop)) != 0 {
             (directory, name) = try splitPath(place.path)
         }
-        let tree = UnsafeTransfer(TreeReader(String(cString: path), as: name))
+        let tree = TreeReader(String(cString: path), as: name, onLeftOut: reportLeftOut)
         let command = RemoteCommand(client: client, loop: loop)
-        command.input = { tree.value.next() }
+        command.input = { (try? tree.next()) ?? [] }
         try check(try await run(["tar", "-x", "-m", "-p", "-f", "-", "-C", directory], command))
-        return tree.value.leftOut
+        return tree.leftOut
     }
 }

@@ -1,13 +1,26 @@
-// Writes what an archive from a pod holds, for `coterie cp`. The pod may be hostile, so the archive decides nothing about places
+// Writes what an archive holds, for jobs and `coterie cp`. Its sender may be hostile, so the archive decides nothing about places
 // outside of the copy: every directory on the way to an entry is opened without following links, and links that lead out are
-// left out.
+// not created.
 import EventLoop
 import Glibc
 import Model
 import Wire
 
 /// Writes the entries of an archive below one directory of this machine. Owns the directory's descriptor.
-final class TreeWriter {
+/// Calls block. Make them on any thread, one at a time.
+package final class TreeWriter: @unchecked Sendable {
+    struct Written {
+        var path: [String]
+        var isDirectory: Bool
+        var mode: mode_t
+
+        var name: String { path.last ?? "" }
+        /// Bytes, because strings equate different spellings of one accent.
+        var key: [UInt8] { Array(path.joined(separator: "/").utf8) }
+    }
+
+    private static let depthLimit = 256
+
     /// The directory that gets the copy.
     private let place: Int32
     /// The name of the copied object in the archive, and its name here. Nil to write the contents of a directory into `place`.
@@ -17,19 +30,46 @@ final class TreeWriter {
     private var mode: mode_t = 0
     /// Directories get their modes at the end, because one may forbid to write into it.
     private var directories: [(path: [String], mode: mode_t)] = []
-    private(set) var leftOut = 0
+    private let label: String
+    private let allowedModes: UInt32
+    /// Nil for a job's archive.
+    private let onLeftOut: ((_ path: String, _ reason: String) -> Void)?
+    package private(set) var leftOut = 0
+    /// What a job's archive has created, each path once, and a directory before its contents.
+    private(set) var written: [Written] = []
+    private var writtenKeys: Set<[UInt8]> = []
 
-    init(into place: Int32, names: (old: String, new: String)?) {
-        self.place = place
-        self.names = names
+    /// Unpacks what `tar` in a container sends. Entries that cannot be copied safely are left out.
+    package init(
+        into place: Int32, names: (old: String, new: String)?,
+        onLeftOut: @escaping (_ path: String, _ reason: String) -> Void
+    ) {
+        (self.place, self.names, self.onLeftOut) = (place, names, onLeftOut)
+        (label, allowedModes) = ("the archive from the container", 0o777)
     }
+
+    /// Unpacks a job's archive into an existing directory. An entry that cannot be copied safely is an error. Directories
+    /// that the archive omits are created, and all stay writable for their owner, who must be able to remove them.
+    /// - Parameter label: names the archive in errors.
+    package convenience init(into directory: String, label: String = "the archive") throws(CoterieError) {
+        let place: Int32 = open(directory, O_RDONLY | O_DIRECTORY | O_CLOEXEC)
+        guard place >= 0 else { throw CoterieError(.failed, "cannot write into \(directory): \(errnoText())") }
+        self.init(into: place, label: label, modes: 0o777)
+    }
+
+    init(into place: Int32, label: String, modes: UInt32) {
+        (self.place, self.label, allowedModes) = (place, label, modes)
+        (names, onLeftOut) = (nil, nil)
+    }
+
+    private var isForJob: Bool { onLeftOut == nil }
 
     deinit {
         if file >= 0 { close(file) }
         close(place)
     }
 
-    func take(_ bytes: [UInt8]) throws(CoterieError) {
+    package func take(_ bytes: [UInt8]) throws(CoterieError) {
         reader.feed(bytes)
         while let event = try next() {
             switch event {
@@ -44,14 +84,14 @@ final class TreeWriter {
 
     private func next() throws(CoterieError) -> TarReader.Event? {
         do throws(WireError) { return try reader.next() } catch {
-            throw CoterieError(.failed, "the container's tar has sent a damaged archive: \(error)")
+            throw CoterieError(.failed, "\(label) is damaged: \(error)")
         }
     }
 
     /// Call it after the last bytes.
-    func finish() throws(CoterieError) {
+    package func finish() throws(CoterieError) {
         endFile()
-        guard reader.isComplete else { throw CoterieError(.failed, "the archive from the container is not whole") }
+        guard reader.isComplete else { throw CoterieError(.failed, "\(label) is not whole") }
         for (path, mode) in directories.reversed() {
             let parent = try openDirectory(path.dropLast())
             fchmodat(parent, path.last ?? ".", mode, 0)
@@ -69,19 +109,20 @@ final class TreeWriter {
     // MARK: - Entries
 
     private func write(_ entry: TarEntry) throws(CoterieError) {
-        if entry.kind == .misnamed { return leaveOut(entry, "its name is not UTF-8") }
+        if entry.kind == .misnamed { return try leaveOut(entry, "its name is not UTF-8") }
         let path = try localPath(entry.path)
         guard let name = path.last else { return }
+        if isForJob { try makeParents(of: path) }
         let parent = try openDirectory(path.dropLast())
         defer { close(parent) }
-        mode = mode_t(entry.mode & 0o777)
+        mode = mode_t(entry.mode & allowedModes) | (isForJob && entry.kind == .directory ? 0o700 : 0)
         var status: Int32 = 0
         switch entry.kind {
         case .directory:
             status = mkdirat(parent, name, 0o700)
             if status == 0 {
                 directories.append((path, mode))
-            } else if errno == EEXIST, TreeWriter.kind(of: name, in: parent) == S_IFDIR {
+            } else if errno == EEXIST, fileKind(of: name, in: parent) == S_IFDIR {
                 status = 0
             }
         case .file:
@@ -91,7 +132,7 @@ final class TreeWriter {
         case .link(let target):
             // The copied object itself is one level below `place`, and a link may not lead beside it either.
             guard TreeWriter.staysInside(target, depth: path.count - (names == nil ? 1 : 2)) else {
-                return leaveOut(entry, "the link leads out of the copy, to \(target.debugDescription)")
+                return try leaveOut(entry, "the link leads out of the copy, to \(target.debugDescription)")
             }
             TreeWriter.remove(name, from: parent, ifOneOf: [S_IFREG, S_IFLNK])
             status = symlinkat(target, parent, name)
@@ -100,23 +141,37 @@ final class TreeWriter {
             let otherParent = try openDirectory(other.dropLast())
             defer { close(otherParent) }
             // A link may lead out when it stands elsewhere, so only files get second names.
-            guard let file = other.last, TreeWriter.kind(of: file, in: otherParent) == S_IFREG else {
-                return leaveOut(
+            guard let file = other.last, fileKind(of: file, in: otherParent) == S_IFREG else {
+                return try leaveOut(
                     entry, "it is a second name of \(target.debugDescription), which is no file of the copy")
             }
             TreeWriter.remove(name, from: parent, ifOneOf: [S_IFREG])
             status = linkat(otherParent, file, parent, name, 0)
-        case .special, .misnamed: return leaveOut(entry, "it is a device or a pipe")
+        case .special, .misnamed: return try leaveOut(entry, "it is a device or a pipe")
         }
         guard status >= 0 else {
             throw CoterieError(.failed, "cannot write \(path.joined(separator: "/").debugDescription): \(errnoText())")
         }
+        let item = Written(path: path, isDirectory: entry.kind == .directory, mode: mode)
+        if isForJob, writtenKeys.insert(item.key).inserted { written.append(item) }
     }
 
-    private func leaveOut(_ entry: TarEntry, _ why: String) {
-        leftOut += 1
+    private func makeParents(of path: [String]) throws(CoterieError) {
+        guard path.count <= TreeWriter.depthLimit else {
+            throw CoterieError(.tooLarge, "\(label) has a path of more than \(TreeWriter.depthLimit) names")
+        }
+        let parent: String = path.dropLast().joined(separator: "/")
+        guard !parent.isEmpty, !writtenKeys.contains(Array(parent.utf8)) else { return }
+        try write(TarEntry(path: parent, kind: .directory, mode: 0o755))
+    }
+
+    private func leaveOut(_ entry: TarEntry, _ why: String) throws(CoterieError) {
         // A name can hold control characters for the terminal, which `debugDescription` makes harmless.
-        writeError("coterie: left out \(entry.path.debugDescription): \(why)")
+        guard let onLeftOut else {
+            throw CoterieError(.notAllowed, "cannot unpack \(entry.path.debugDescription) from \(label): \(why)")
+        }
+        leftOut += 1
+        onLeftOut(entry.path.debugDescription, why)
     }
 
     /// The path below `place` of something in the archive.
@@ -124,8 +179,8 @@ final class TreeWriter {
         var parts = path.pathComponents().filter { $0 != "." }
         guard !path.isAbsolutePath, !parts.contains(".."), names == nil || parts.first == names?.old else {
             throw CoterieError(
-                .notAllowed, "the archive from the container leads out of the copy: \(path.debugDescription)",
-                hint: "nothing more was copied; do not trust this pod")
+                .notAllowed, "\(label) leads out of the copy: \(path.debugDescription)",
+                hint: isForJob ? nil : "nothing more was copied; do not trust this pod")
         }
         if let names { parts[0] = names.new }
         return parts
@@ -133,14 +188,7 @@ final class TreeWriter {
 
     /// Opens a directory of the copy. The caller closes it.
     private func openDirectory(_ path: ArraySlice<String>) throws(CoterieError) -> Int32 {
-        var directory = openat(place, ".", O_RDONLY | O_DIRECTORY | O_CLOEXEC)
-        for part in path where directory >= 0 {
-            let next = openat(directory, part, O_RDONLY | O_DIRECTORY | O_NOFOLLOW | O_CLOEXEC)
-            let code = errno
-            close(directory)
-            errno = code
-            directory = next
-        }
+        let directory: Int32 = JobFiles.openDirectory(path, below: place)
         guard directory >= 0 else {
             let name = path.joined(separator: "/")
             throw CoterieError(.failed, "cannot write into \(name.debugDescription): \(errnoText())")
@@ -148,14 +196,9 @@ final class TreeWriter {
         return directory
     }
 
-    private static func kind(of name: String, in directory: Int32) -> mode_t? {
-        var info = stat()
-        return fstatat(directory, name, &info, AT_SYMLINK_NOFOLLOW) == 0 ? info.st_mode & S_IFMT : nil
-    }
-
     /// Makes room for a new version. Anything else that has the name stays, and then the new one cannot be written.
     private static func remove(_ name: String, from directory: Int32, ifOneOf kinds: [mode_t]) {
-        if let kind = kind(of: name, in: directory), kinds.contains(kind) { unlinkat(directory, name, 0) }
+        if let kind = fileKind(of: name, in: directory), kinds.contains(kind) { unlinkat(directory, name, 0) }
     }
 
     /// Whether a link leads to a place inside of the copy. It stands `depth` directories below the top. All of these are real

@@ -1,16 +1,15 @@
 // What a hostile pod can put into an archive, and what becomes of it on the machine of `coterie cp`.
 import Foundation
+import JobFiles
 import Model
 import Testing
 import Wire
-
-@testable import coterie
 
 @Suite struct TreeWriterTests {
     /// Copies entries into the directory `here/copy`, and returns what was left out, or the error.
     private func copy(_ entries: [TarEntry], in here: String) throws -> Int {
         let place = open(here, O_RDONLY | O_DIRECTORY)
-        let writer = TreeWriter(into: place, names: (old: "x", new: "copy"))
+        let writer = TreeWriter(into: place, names: (old: "x", new: "copy")) { _, _ in }
         for entry in entries {
             try writer.take(entry.header)
             guard case .file(let bytes) = entry.kind else { continue }

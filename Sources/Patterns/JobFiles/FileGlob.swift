@@ -1,0 +1,128 @@
+// Expands the patterns of `--files`. They are quoted, so that a million matches need no command line.
+import Glibc
+import Model
+
+/// Patterns are those of bash with `globstar`: `*`, `?`, `[…]`, `{a,b}`, a leading `~/`, and `**` for any number of directories.
+/// Wildcards do not match a leading dot, and `**` follows no links. A directory stands for all files below it.
+package struct FileGlob {
+    private static let alternativeLimit = 1_024
+
+    private let pattern: String
+    private let limit: Int
+    private var found: Set<[UInt8]> = []
+
+    /// The regular files that match, sorted by bytes within each pattern, and each path once. Throws if a pattern matches nothing.
+    package static func expand(_ patterns: [String], limit: Int = ScatterGatherSpec.shardLimit) throws(CoterieError)
+        -> [String]
+    {
+        var paths: [String] = []
+        var seen: Set<[UInt8]> = []
+        for pattern in patterns {
+            var glob = FileGlob(pattern: pattern, limit: limit)
+            try glob.search()
+            guard !glob.found.isEmpty else {
+                throw CoterieError(
+                    .badInput, "no file matches \(pattern)",
+                    hint: "patterns start in the current directory, and ** also searches subdirectories")
+            }
+            paths += glob.found.subtracting(seen).sorted { $0.lexicographicallyPrecedes($1) }
+                .map { String(decoding: $0, as: UTF8.self) }
+            seen.formUnion(glob.found)
+            guard paths.count <= limit else { throw glob.tooMany }
+        }
+        return paths
+    }
+
+    private init(pattern: String, limit: Int) { (self.pattern, self.limit) = (pattern, limit) }
+
+    private var tooMany: CoterieError {
+        CoterieError(.tooLarge, "more than \(limit) files match \(pattern)", hint: "split them into several jobs")
+    }
+
+    private mutating func search() throws(CoterieError) {
+        // A name that the shell has already expanded may contain brackets or stars.
+        if let info = fileStatus(pattern, followingLinks: true) {
+            guard info.kind == S_IFDIR else { return try walk([], from: pattern) }
+            return try walk(["**", "*"], from: pattern.utf8.last == 47 ? pattern : pattern + "/")
+        }
+        for alternative in try alternatives() {
+            var parts: [String] = alternative.pathComponents()
+            var start: String = alternative.isAbsolutePath ? "/" : ""
+            if start.isEmpty, parts.first == "~", let home = getenv("HOME") {
+                start = String(cString: home) + "/"
+                parts.removeFirst()
+            }
+            try walk(PathPattern(parts).parts[...], from: start)
+        }
+    }
+
+    /// - Parameter prefix: a file if no parts are left, and otherwise a directory with its slash, or empty.
+    private mutating func walk(_ parts: ArraySlice<String>, from prefix: String) throws(CoterieError) {
+        guard let part = parts.first else {
+            guard fileStatus(prefix, followingLinks: true)?.kind == S_IFREG else { return }
+            found.insert(Array(prefix.utf8))
+            guard found.count <= limit else { throw tooMany }
+            return
+        }
+        let rest: ArraySlice<String> = parts.dropFirst()
+        let slash: String = rest.isEmpty ? "" : "/"
+        guard part.utf8.contains(where: { "*?[\\".utf8.contains($0) }) else {
+            return try walk(rest, from: prefix + part + slash)
+        }
+        guard let entries = DirectoryEntry.all(in: prefix + ".") else {
+            guard errno == ENOENT || errno == ENOTDIR || errno == ELOOP else { throw cannotRead(prefix + ".") }
+            return
+        }
+        if part == "**" { try walk(rest, from: prefix) }
+        guard part != "**" || rest.first != "**" else { return }
+        for entry in entries where fnmatch(part, entry.name, FNM_PERIOD) == 0 {
+            let path: String = prefix + entry.name
+            // A misnamed file matters only if it matches, and a misnamed directory if it would be searched.
+            guard entry.isUTF8 else {
+                if rest.isEmpty || entry.mayBeDirectory { throw DirectoryEntry.misnamed(path) }
+                continue
+            }
+            if part != "**" {
+                try walk(rest, from: path + slash)
+            } else if entry.mayBeDirectory, fileStatus(path)?.kind == S_IFDIR {
+                try walk(parts, from: path + "/")
+            }
+        }
+    }
+
+    /// The pattern with its braces expanded.
+    private func alternatives() throws(CoterieError) -> [String] {
+        var (open, done) = ([Array(pattern.utf8)], [String]())
+        while let text = open.popLast() {
+            if let marks = FileGlob.braces(in: text), let first = marks.first, let last = marks.last {
+                for (start, end) in zip(marks, marks.dropFirst()) {
+                    open.append(Array(text[..<first]) + text[start + 1..<end] + text[(last + 1)...])
+                }
+            } else {
+                done.append(String(decoding: text, as: UTF8.self))
+            }
+            guard open.count + done.count <= FileGlob.alternativeLimit else {
+                throw CoterieError(.tooLarge, "the braces in \(pattern) make too many patterns", hint: "use * instead")
+            }
+        }
+        return done
+    }
+
+    /// The offsets of the braces and commas of an innermost list.
+    private static func braces(in text: [UInt8]) -> [Int]? {
+        var marks: [Int] = []
+        var index = 0
+        while index < text.count {
+            switch Unicode.Scalar(text[index]) {
+            case "\\": index += 1
+            case "{": marks = [index]
+            case "," where !marks.isEmpty: marks.append(index)
+            case "}" where marks.count > 1: return marks + [index]
+            case "}": marks = []
+            default: break
+            }
+            index += 1
+        }
+        return nil
+    }
+}

@@ -1,0 +1,114 @@
+// Installs the files that shards have written into the directory of `--out`.
+import EventLoop
+import Glibc
+import Model
+import Transport
+
+/// A shard's archive is unpacked into a hidden directory and checked. Only then are its files renamed into place, so each appears
+/// whole, and a damaged or conflicting archive changes nothing. Files from before the job are replaced. No link is followed.
+///
+/// Calls block. Make them on any thread, one at a time, including those of the installations.
+package final class OutputFolder: @unchecked Sendable {
+    private struct Owner {
+        var shard: Int
+        var isDirectory: Bool
+    }
+
+    private let path: String
+    private let top: Int32
+    private let describe: @Sendable (Int) -> String
+    private var owners: [[UInt8]: Owner] = [:]
+
+    /// Creates the directory if it is missing.
+    /// - Parameter describe: names a shard in errors, for example with its input file.
+    package init(path: String, describe: @escaping @Sendable (Int) -> String = { "shard \($0)" }) throws(CoterieError) {
+        try makeDirectory(path, mode: 0o777)
+        guard access(path, W_OK) == 0, case let top = open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC), top >= 0 else {
+            throw CoterieError(.badInput, "cannot write into \(path): \(errnoText())")
+        }
+        (self.path, self.top, self.describe) = (path, top, describe)
+    }
+
+    deinit { close(top) }
+
+    /// Starts to receive a shard's archive. Installing a shard again only replaces its files.
+    package func begin(shard: Int) throws(CoterieError) -> Installation { try Installation(self, shard: shard) }
+
+    /// Releasing it before ``finish()`` discards what it has taken.
+    package final class Installation: @unchecked Sendable {
+        private let folder: OutputFolder
+        private let shard: Int
+        private let stagingName = ".coterie-" + hexadecimal(UInt64.random(in: 0 ... .max))
+        private let writer: TreeWriter
+
+        fileprivate init(_ folder: OutputFolder, shard: Int) throws(CoterieError) {
+            (self.folder, self.shard) = (folder, shard)
+            var info = stat()
+            guard mkdirat(folder.top, stagingName, 0o777) == 0,
+                case let staging = openDirectory([stagingName], below: folder.top), fstat(staging, &info) == 0
+            else { throw CoterieError(.failed, "cannot write into \(folder.path): \(errnoText())") }
+            // The new directory shows which permissions the user's umask allows.
+            writer = TreeWriter(into: staging, label: "the archive of \(folder.describe(shard))", modes: info.permissions)
+        }
+
+        deinit { discard() }
+
+        package func take(_ bytes: [UInt8]) throws(CoterieError) { try writer.take(bytes) }
+
+        /// Call it once, after the last bytes.
+        package func finish() throws(CoterieError) {
+            defer { discard() }
+            try writer.finish()
+            for item in writer.written { try folder.check(item, of: shard) }
+            for item in writer.written { try folder.move(item, of: shard, from: stagingName) }
+        }
+
+        private func discard() {
+            guard fileKind(of: stagingName, in: folder.top) != nil else { return }
+            for item in writer.written.reversed() {
+                let parent: Int32 = openDirectory([stagingName] + item.path.dropLast(), below: folder.top)
+                guard parent >= 0 else { continue }
+                unlinkat(parent, item.name, item.isDirectory ? AT_REMOVEDIR : 0)
+                close(parent)
+            }
+            unlinkat(folder.top, stagingName, AT_REMOVEDIR)
+        }
+    }
+
+    private func check(_ item: TreeWriter.Written, of shard: Int) throws(CoterieError) {
+        if let owner = owners[item.key], owner.shard != shard, !(owner.isDirectory && item.isDirectory) {
+            throw CoterieError(
+                .conflict, "\(describe(owner.shard)) and \(describe(shard)) both wrote \(shown(item))",
+                hint: "put the input's name or $COTERIE_SHARD into the file's name")
+        }
+        let parent: Int32 = openDirectory(item.path.dropLast(), below: top)
+        guard parent >= 0 else { return }
+        defer { close(parent) }
+        guard let kind = fileKind(of: item.name, in: parent), (kind == S_IFDIR) != item.isDirectory else { return }
+        let obstacle: String = kind == S_IFDIR ? "a directory" : kind == S_IFLNK ? "a link" : "a file"
+        throw CoterieError(
+            .conflict, "cannot install \(shown(item)) of \(describe(shard)): \(obstacle) has that name",
+            hint: "remove it, or choose another --out")
+    }
+
+    private func move(_ item: TreeWriter.Written, of shard: Int, from staging: String) throws(CoterieError) {
+        func failure() -> CoterieError {
+            let reason: String = errnoText()
+            return CoterieError(.failed, "cannot install \(shown(item)) of \(describe(shard)): \(reason)")
+        }
+        let target: Int32 = openDirectory(item.path.dropLast(), below: top)
+        guard target >= 0 else { throw failure() }
+        defer { close(target) }
+        if item.isDirectory {
+            guard mkdirat(target, item.name, item.mode) == 0 || errno == EEXIST else { throw failure() }
+        } else {
+            let source: Int32 = openDirectory([staging] + item.path.dropLast(), below: top)
+            guard source >= 0 else { throw failure() }
+            defer { close(source) }
+            guard renameat(source, item.name, target, item.name) == 0 else { throw failure() }
+        }
+        if owners[item.key] == nil { owners[item.key] = Owner(shard: shard, isDirectory: item.isDirectory) }
+    }
+
+    private func shown(_ item: TreeWriter.Written) -> String { ([path] + item.path).joined(separator: "/").debugDescription }
+}
