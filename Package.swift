@@ -98,6 +98,13 @@ let patterns = inFolder(
             ]),
     ])
 
+/// What users ask of a cluster, as typed operations for the command line and other programs.
+let operations = inFolder(
+    "Sources/Operations",
+    [
+        .target(name: "API", dependencies: ["Model", "Wire", "EventLoop", "Scheduling", "Client", "Manifests"])
+    ])
+
 /// The agent and the command line, and the console.
 let programs = inFolder(
     "Sources/Programs",
@@ -113,7 +120,7 @@ let programs = inFolder(
             dependencies: [
                 "CPlatform", "Model", "Wire", "Security", "EventLoop", "Transport", "Credentials", "Leases", "Queues",
                 "Scheduling", "Consensus", "Journal", "Protocol", "NodeCore", "Client", "Manifests",
-                "Images", "Pods", "JobFiles",
+                "Images", "Pods", "JobFiles", "API",
                 "PatternKit", "Sidecar", "Ambassador", "Adapter", "LeaderElection", "WorkQueue", "ScatterGather",
                 "Node", .product(name: "ArgumentParser", package: "swift-argument-parser"),
             ]),
@@ -234,6 +241,7 @@ let wholeTests: [Target] = [
             "coterie-unpack",
             "coterie-console",
             "coterie-fuzz", "invoices",
+            "Model", "EventLoop", "Client", "Manifests", "API",
         ]),
 ]
 
@@ -251,7 +259,7 @@ func inFolder(_ folder: String, _ targets: [Target]) -> [Target] {
     return targets
 }
 
-let sources = ground + services + cluster + pods + patterns + programs + proof
+let sources = ground + services + cluster + pods + patterns + operations + programs + proof
 
 /// SwiftPM refuses dependencies with unsafe flags, so the flags below apply only if this package is built for itself. SwiftPM
 /// keeps the sources of dependencies in a folder of this name.

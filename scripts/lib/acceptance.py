@@ -24,7 +24,7 @@ APT_INSTALL = "apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get inst
 TARBALL_PACKAGES = "xz-utils libuv1 libssl3 libyaml-0-2 libslirp0 libstdc++6 nftables uidmap"
 # A failing check may wait for a timeout, so a fault that all share would take hours to report.
 FAILURE_LIMIT = 6
-STATIC_LIBRARIES = ["glibc", "libarchive", "libuv1", "libyaml", "openssl"]
+STATIC_LIBRARIES = ["glibc", "libarchive", "libuv1", "libyaml", "libzstd", "openssl", "zlib"]
 
 
 def make_images(directory: Path, server_layers: list[str]) -> None:

@@ -70,7 +70,9 @@ final class ZstdDecompressor: Decompressor {
         var source = ZSTD_inBuffer(src: input.baseAddress, size: input.count, pos: 0)
         var target = ZSTD_outBuffer(dst: output.baseAddress, size: output.count, pos: 0)
         let status: Int = ZSTD_decompressStream(stream, &target, &source)
-        guard ZSTD_isError(status) == 0 else { throw CoterieError(.badInput, String(cString: ZSTD_getErrorName(status))) }
+        guard ZSTD_isError(status) == 0 else {
+            throw CoterieError(.badInput, String(cString: ZSTD_getErrorName(status)))
+        }
         isComplete = status == 0
         return (source.pos, target.pos)
     }

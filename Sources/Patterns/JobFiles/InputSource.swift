@@ -30,7 +30,9 @@ package final class InputSource: @unchecked Sendable {
     ///   - name: for error messages.
     ///   - begun: bytes that the caller has already read from the descriptor.
     package init(descriptor: Int32, name: String, begun: [UInt8] = [], decompress: Bool) {
-        (self.name, self.descriptor, ownsDescriptor, mustDetect, pending) = (name, descriptor, false, decompress, begun[...])
+        (self.name, self.descriptor, ownsDescriptor, mustDetect, pending) = (
+            name, descriptor, false, decompress, begun[...]
+        )
     }
 
     deinit { if ownsDescriptor { close(descriptor) } }

@@ -48,7 +48,8 @@ package final class OutputFolder: @unchecked Sendable {
                 case let staging = openDirectory([stagingName], below: folder.top), fstat(staging, &info) == 0
             else { throw CoterieError(.failed, "cannot write into \(folder.path): \(errnoText())") }
             // The new directory shows which permissions the user's umask allows.
-            writer = TreeWriter(into: staging, label: "the archive of \(folder.describe(shard))", modes: info.permissions)
+            writer = TreeWriter(
+                into: staging, label: "the archive of \(folder.describe(shard))", modes: info.permissions)
         }
 
         deinit { discard() }
@@ -110,5 +111,7 @@ package final class OutputFolder: @unchecked Sendable {
         if owners[item.key] == nil { owners[item.key] = Owner(shard: shard, isDirectory: item.isDirectory) }
     }
 
-    private func shown(_ item: TreeWriter.Written) -> String { ([path] + item.path).joined(separator: "/").debugDescription }
+    private func shown(_ item: TreeWriter.Written) -> String {
+        ([path] + item.path).joined(separator: "/").debugDescription
+    }
 }

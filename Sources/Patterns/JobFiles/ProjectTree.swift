@@ -181,7 +181,8 @@ package struct ProjectTree: Sendable {
                     try add(place, .link(to: target), mode: 0o777, from: .path(path))
                 } else {
                     let remedy: String = folder.skipsPrivateFiles ? "name it with --file" : "write a copy"
-                    leaveOut(shown, "the link leads out of the folder, to \(written.debugDescription) (\(remedy) instead)")
+                    leaveOut(
+                        shown, "the link leads out of the folder, to \(written.debugDescription) (\(remedy) instead)")
                 }
             default: leaveOut(shown, "it is a socket, a pipe or a device")
             }
@@ -202,7 +203,9 @@ package struct ProjectTree: Sendable {
         warnings.append("left out \(path.debugDescription): \(reason)")
     }
 
-    private mutating func add(_ place: ArraySlice<String>, _ kind: TarEntry.Kind, mode: UInt32, from source: TreeFile.Source)
+    private mutating func add(
+        _ place: ArraySlice<String>, _ kind: TarEntry.Kind, mode: UInt32, from source: TreeFile.Source
+    )
         throws(CoterieError)
     {
         let path: String = place.joined(separator: "/")
@@ -212,7 +215,8 @@ package struct ProjectTree: Sendable {
             guard case .link = old.entry.kind, case .path(let link) = old.source,
                 resolvedPath(link).map(TreeFile.Source.path) == source
             else {
-                throw CoterieError(.badInput, "two files of the name \(path)", hint: "rename one, or ship their folders")
+                throw CoterieError(
+                    .badInput, "two files of the name \(path)", hint: "rename one, or ship their folders")
             }
         }
         guard listed.count < ProjectTree.fileLimit else {

@@ -1,10 +1,11 @@
 // `coterie apply` and `coterie delete`: create or change what manifest files describe, and delete it.
+import API
 import ArgumentParser
 import Client
+import EventLoop
 import Glibc
 import Manifests
 import Model
-import Scheduling
 import Wire
 
 struct ApplyCommand: ParsableCommand {
@@ -30,24 +31,16 @@ struct ApplyCommand: ParsableCommand {
     @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
 
     func run() throws {
-        let files = try ManifestFiles(file)
-        let draft = try files.parse(mayLackObjects: true)
+        let request = try ApplyRequest(files: ManifestFiles.read(file))
+        let draft = request.draft
         for note in draft.notes { writeError("coterie: \(note)") }
         if dryRun {
-            let names = try ApplyCommand.order(draft.objects).flatMap { object -> [(String, String)] in
-                if case .scatterGather = object {
-                    return try Expansion.pods(of: [object]).map { ("pod", $0.spec.name) }
-                }
-                return [(object.kind.lowercased(), object.name)]
-            }
-            ApplyCommand.report(names.map { ($0, $1, "would be applied") })
+            ApplyCommand.report(try request.dryRun())
             return draft.noteMissing()
         }
         let awaited = wait ? draft.objects.compactMap { AwaitedObject(kind: $0.kind, name: $0.name) } : []
         try Invocation.withClientAndLoop { client, loop in
-            let objects = try await files.parse(draft, in: client).objects
-            var results: [(String, String, String)] = []
-            for object in ApplyCommand.order(objects) { results += try await ApplyCommand.apply(object, client) }
+            let results = try await ClusterAPI(client, loop).apply(request) { writeError("coterie: \($0)") }
             // There is one document, which is an error if the objects do not become ready.
             let isJSON = Invocation.options.json
             if !isJSON { ApplyCommand.report(results) }
@@ -58,99 +51,23 @@ struct ApplyCommand: ParsableCommand {
         }
     }
 
-    /// ConfigMaps and Secrets come last. The pods of the files have their values already; if the cluster got the values first, it would
-    /// replace the pods of a workload once for them, and a second time for its changed template.
-    private static func order(_ objects: [ManifestObject]) -> [ManifestObject] {
-        func isConfig(_ object: ManifestObject) -> Bool { if case .config = object { true } else { false } }
-        return objects.filter { !isConfig($0) } + objects.filter(isConfig)
-    }
-
-    private static func report(_ results: [(kind: String, name: String, what: String)]) {
-        let items = results.map { result -> JSONValue in
-            ["kind": .string(result.kind), "name": .string(result.name), "result": .string(result.what)]
+    private static func report(_ response: ApplyResponse) {
+        let items = response.items.map { item -> JSONValue in
+            [
+                "kind": .string(item.object.kind.lowercased()), "name": .string(item.object.name),
+                "result": .string(item.outcome.rawValue),
+            ]
         }
-        Invocation.show(["items": .array(items)]) { _ in results.map { "\($0.kind)/\($0.name) \($0.what)\n" }.joined() }
-    }
-
-    private static func apply(_ object: ManifestObject, _ client: ClusterClient) async throws -> [(
-        String, String, String
-    )] {
-        let specs = try Expansion.pods(of: [object]).map(\.spec)
-        let seconds = UInt64(max(0, time(nil)))
-        let result: SchedulingResult
-        switch object {
-        case .config(let config): return try await keep(object, .applyConfig(config, seconds: seconds), client)
-        case .volumeClaim(let spec): return try await keep(object, .applyClaim(spec, seconds: seconds), client)
-        case .service(let spec): return try await keep(object, .applyService(spec, seconds: seconds), client)
-        case .workload(let kind, let name, let workload):
-            let id = WorkloadID(kind: kind, name: name)
-            var seed = workload.seed(id, seconds: seconds)
-            try await seed.record(workload.variableSources, client)
-            return try await keep(object, .workload(.apply(seed)), client)
-        case .scatterGather(let spec):
-            let seed = GatherSeeds.seed(of: spec, id: spec.name)
-            result = try await schedule(.createGather(seed, pods: specs), client)
-        case .pod: result = try await schedule(.applyPods(specs, owner: nil), client)
+        Invocation.show(["items": .array(items)]) { _ in
+            response.items.map { "\($0.object) \($0.outcome.rawValue)\n" }.joined()
         }
-        let what =
-            switch result {
-            case .unchanged: "unchanged"
-            case .created, .done, .notFound, .refused: "created"
-            }
-        return specs.map { ("pod", $0.name, what) }
-    }
-
-    /// Applies an object that the cluster keeps.
-    private static func keep(
-        _ object: ManifestObject, _ command: SchedulingCommand, _ client: ClusterClient
-    ) async throws -> [(String, String, String)] {
-        let what =
-            switch try await schedule(command, client) {
-            case .created: "created"
-            case .unchanged: "unchanged"
-            case .done, .notFound, .refused: "configured"
-            }
-        return [(object.kind.lowercased(), object.name, what)]
     }
 }
 
-extension Workload {
-    /// The workload as the cluster keeps it.
-    fileprivate func seed(_ id: WorkloadID, seconds: UInt64) -> WorkloadSeed {
-        var seed = WorkloadSeed(id: id, replicas: replicas, template: template, seconds: seconds)
-        seed.setsReplicas = hasNumber
-        seed.rules = rules
-        seed.maxSurge = RollLimit(text: maxSurge) ?? seed.maxSurge
-        seed.maxUnavailable = RollLimit(text: maxUnavailable) ?? seed.maxUnavailable
-        seed.scaling = scaling
-        return seed
-    }
-}
-
-/// Builds the description of a scatter-gather job that the cluster stores for people.
-enum GatherSeeds {
-    static func seed(of spec: ScatterGatherSpec, id: String) -> GatherSeed {
-        let sharder =
-            switch spec.sharder {
-            case .lines(let count): "lines \(count)"
-            case .shards(let count): "shards \(count)"
-            case .bytes(let count): "bytes \(count)"
-            case .index(let count): "index \(count)"
-            case .arguments: "args"
-            }
-        var options = ["retries": "\(spec.retries)", "hedge": spec.hedge.description]
-        if let deadline = spec.deadline { options["deadline"] = deadline.description }
-        if let timeout = spec.shardTimeout { options["shard-timeout"] = timeout.description }
-        if spec.unordered { options["unordered"] = "true" }
-        return GatherSeed(
-            id: id, client: hostName(), leaf: clipped(spec.leaf), merge: spec.merge.map(clipped), sharder: sharder,
-            parallel: spec.parallel,
-            minSuccess: spec.minSuccess, options: options)
-    }
-
-    private static func clipped(_ text: String) -> String {
-        text.utf8.count <= SchedulingLimits.gatherTextBytes
-            ? text : String(decoding: text.utf8.prefix(1_024), as: UTF8.self) + "…"
+extension ClusterAPI {
+    /// The API as this process calls it.
+    init(_ client: ClusterClient, _ loop: EventLoop) {
+        self.init(client: client, loop: loop, caller: hostName()) { UInt64(max(0, time(nil))) }
     }
 }
 
@@ -166,7 +83,7 @@ struct DeleteCommand: ParsableCommand {
     @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
 
     func run() throws {
-        var targets: [(kind: String, name: String)] = []
+        let request: DeleteRequest
         if file.isEmpty {
             guard !target.isEmpty else {
                 throw CoterieError(
@@ -176,32 +93,21 @@ struct DeleteCommand: ParsableCommand {
                 ["Pod", "Gather", KindName.service, KindName.volumeClaim] + KindName.configs + KindName.patterns
             let isPaired = target.count == 1 || target[0].contains("/")
             let objects = isPaired ? target.map { [$0] } : target.dropFirst().map { [target[0], $0] }
-            targets = try objects.map { try KindName.object($0, among: kinds, for: "delete") }
+            let targets = try objects.map { try KindName.object($0, among: kinds, for: "delete") }
+            request = DeleteRequest(
+                objects: targets.map { ObjectName(kind: $0.kind, name: $0.name) },
+                claimTimeout: Invocation.options.timeout)
         } else {
             guard target.isEmpty else { throw CoterieError(.badInput, "delete: either -f FILE or KIND and NAME") }
-            targets = try ManifestFiles.parse(file, mayLackObjects: true).objects.map { ($0.kind, $0.name) }
+            request = try DeleteRequest(files: ManifestFiles.read(file), claimTimeout: Invocation.options.timeout)
         }
-        // The pods end first, because they use the claims.
-        func isClaim(_ target: (kind: String, name: String)) -> Bool { target.kind == KindName.volumeClaim }
-        let all = targets.filter { !isClaim($0) } + targets.filter(isClaim)
         try Invocation.withClientAndLoop { client, loop in
-            var done: [JSONValue] = []
-            for (kind, name) in all {
-                switch kind {
-                case "Pod": _ = try await schedule(.deletePods([name]), client)
-                case _ where KindName.configs.contains(kind): try await ConfigRows.delete(kind, name, client)
-                case KindName.service: _ = try await schedule(.deleteService(name), client)
-                case KindName.volumeClaim: try await VolumeClaimRows.delete(name, client, loop)
-                case "Gather", "ScatterGather":
-                    // Cancel the job and then delete its record, so that the name is free again.
-                    _ = try await schedule(.cancelGather(id: name), client)
-                    _ = try await schedule(.forgetGather(id: name), client)
-                default: _ = try await schedule(.deleteOwned(.pattern(kind: kind, name: name)), client)
-                }
-                done.append(["kind": .string(kind), "name": .string(name)])
-                if !Invocation.options.json { writeOut("\(kind.lowercased())/\(name) deleted\n") }
+            let isJSON = Invocation.options.json
+            let response = try await ClusterAPI(client, loop).delete(request) {
+                if !isJSON { writeOut("\($0) deleted\n") }
             }
-            if Invocation.options.json { Invocation.print(["deleted": .array(done)]) }
+            let done: [JSONValue] = response.deleted.map { ["kind": .string($0.kind), "name": .string($0.name)] }
+            if isJSON { Invocation.print(["deleted": .array(done)]) }
         }
     }
 }

@@ -2,7 +2,6 @@
 import Client
 import Manifests
 import Model
-import Scheduling
 import Wire
 
 enum ConfigRows {
@@ -36,28 +35,6 @@ enum ConfigRows {
         table.add("used by", users(object))
         table.add("age", age(object))
         return table.text()
-    }
-
-    static func delete(_ kind: String, _ name: String, _ client: ClusterClient) async throws {
-        guard let kind = ConfigReference.Kind(rawValue: kind) else { return }
-        _ = try await schedule(.deleteConfig(ConfigReference(kind, name)), client)
-    }
-
-    /// An object of the cluster, so that pods can get its values: those of a Secret are sealed. Nil if there is none of this name.
-    static func object(_ reference: ConfigReference, _ client: ClusterClient) async throws -> ConfigObject? {
-        let document: JSONValue
-        do { document = try await client.query(path(reference.kind.rawValue, reference.name) + "/data") } catch {
-            if error.code == .notFound { return nil }
-            throw error
-        }
-        var object = ConfigObject(reference, [:])
-        for (key, value) in (document["data"]?.objectValue ?? []).map({ ($0.key, $0.value) }) {
-            guard let bytes = value.stringValue.flatMap({ Base64.decode($0) }) else {
-                throw CoterieError(.failed, "the node's answer about \(reference) can not be read")
-            }
-            object.data[key] = bytes
-        }
-        return object
     }
 }
 

@@ -112,7 +112,8 @@ private struct Copy: Sendable {
         guard descriptor >= 0 else {
             throw CoterieError(.failed, "cp: cannot write into \(directory): \(errnoText())")
         }
-        let tree = TreeWriter(into: descriptor, names: source.name == "." ? nil : (source.name, name), onLeftOut: reportLeftOut)
+        let tree = TreeWriter(
+            into: descriptor, names: source.name == "." ? nil : (source.name, name), onLeftOut: reportLeftOut)
         let command = RemoteCommand(client: client, loop: loop)
         command.onOutput = { bytes throws(CoterieError) in try tree.take(bytes) }
         let code = try await run(["tar", "-c", "-f", "-", "-C", source.directory, "./" + source.name], command)

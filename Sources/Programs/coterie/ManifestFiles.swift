@@ -1,4 +1,5 @@
 // Reads the manifest files given to a command, and parses the names of kinds.
+import API
 import Client
 import Glibc
 import Manifests
@@ -6,38 +7,18 @@ import Model
 import Transport
 import Wire
 
-struct ManifestFiles: Sendable {
-    private let files: [(name: String, text: [UInt8])]
-
+enum ManifestFiles {
     /// Reads files; `-` means standard input.
-    init(_ paths: [String]) throws {
-        files = try paths.map { path in
-            (
+    static func read(_ paths: [String]) throws -> [ManifestFile] {
+        try paths.map { path in
+            ManifestFile(
                 name: path == "-" ? "stdin" : path,
-                text: try readFile(path == "-" ? "/dev/stdin" : path, limit: Limits.manifestBytes)
-            )
+                text: try readFile(path == "-" ? "/dev/stdin" : path, limit: Limits.manifestBytes))
         }
     }
 
-    /// Parses files into one set of objects. Reports the errors of all files together. The pods of each file can use the
-    /// ConfigMaps and Secrets of all files.
     static func parse(_ paths: [String], mayLackObjects: Bool = false) throws -> ManifestSet {
-        try ManifestFiles(paths).parse(mayLackObjects: mayLackObjects)
-    }
-
-    func parse(mayLackObjects: Bool = false) throws -> ManifestSet {
-        try ManifestParser.parse(files, mayLackObjects: mayLackObjects)
-    }
-
-    /// The objects of the files, whose pods can also use the ConfigMaps and Secrets of the cluster. `draft` is what the files hold
-    /// without them.
-    func parse(_ draft: ManifestSet, in client: ClusterClient) async throws -> ManifestSet {
-        guard !draft.absent.isEmpty else { return draft }
-        var objects: [ConfigObject] = []
-        for reference in draft.absent {
-            if let object = try await ConfigRows.object(reference, client) { objects.append(object) }
-        }
-        return try ManifestParser.parse(files, cluster: objects)
+        try read(paths).parse(mayLackObjects: mayLackObjects)
     }
 }
 

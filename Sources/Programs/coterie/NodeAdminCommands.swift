@@ -1,5 +1,6 @@
 // Commands that change the membership: leaving and removing nodes, choosing the leader, cordoning and draining nodes.
 // Also creates keys.
+import API
 import ArgumentParser
 import Client
 import EventLoop
@@ -107,11 +108,7 @@ private func memberID(_ name: String, _ client: ClusterClient) async throws(Cote
 
 /// Sends a command to the scheduler. Throws if it is refused.
 func schedule(_ command: SchedulingCommand, _ client: ClusterClient) async throws(CoterieError) -> SchedulingResult {
-    guard case .scheduling(let result) = try await client.command(.scheduling(command)) else {
-        throw CoterieError(.failed, "an answer of the wrong kind")
-    }
-    if let error = result.error { throw error }
-    return result
+    try await client.schedule(command)
 }
 
 struct CordonCommand: ParsableCommand {

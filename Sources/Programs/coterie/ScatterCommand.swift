@@ -1,5 +1,6 @@
 // `coterie scatter`: runs a scatter-gather job that is described by flags instead of a manifest. The input comes from
 // this process, and the result returns to it.
+import API
 import ArgumentParser
 import Client
 import ScatterGather
@@ -73,7 +74,7 @@ struct ScatterCommand: ParsableCommand {
         _ spec: ScatterGatherSpec, detach: Bool, isComplete: Bool = false
     ) -> GatherClientOptions.Creation {
         let (root, leaves) = Expansion.gather(spec, id: spec.name)
-        var seed = GatherSeeds.seed(of: spec, id: spec.name)
+        var seed = GatherSeeds.seed(of: spec, id: spec.name, caller: hostName())
         if detach { seed.options["detach"] = "true" }
         return GatherClientOptions.Creation(seed: seed, pods: [root] + leaves, isComplete: isComplete)
     }

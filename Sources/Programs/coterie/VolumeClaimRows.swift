@@ -1,9 +1,7 @@
 // PersistentVolumeClaims on the command line.
 import Client
-import EventLoop
 import Manifests
 import Model
-import Scheduling
 import Wire
 
 enum VolumeClaimRows {
@@ -46,20 +44,6 @@ enum VolumeClaimRows {
         table.add("used by", users(claim))
         table.add("age", age(claim))
         return table.text()
-    }
-
-    /// Deletes a claim with its data. Waits for pods that use the claim and are already ending.
-    static func delete(_ name: String, _ client: ClusterClient, _ loop: EventLoop) async throws {
-        let end = loop.now + Invocation.options.timeout
-        while true {
-            do {
-                _ = try await schedule(.deleteClaim(name), client)
-                return
-            } catch {
-                guard error.code == .busy, loop.now < end else { throw error }
-                await loop.sleep(.milliseconds(100))
-            }
-        }
     }
 }
 

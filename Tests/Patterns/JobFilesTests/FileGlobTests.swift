@@ -19,7 +19,8 @@ import Testing
     func matchesWhatBashMatches(pattern: String) throws {
         let box = try photos()
         let expected: String = try box.sh(
-            "shopt -s globstar; for f in \"$PWD\"/\(pattern); do if [ -f \"$f\" ]; then echo \"$f\"; fi; done | sort -u")
+            "shopt -s globstar; for f in \"$PWD\"/\(pattern); do if [ -f \"$f\" ]; then echo \"$f\"; fi; done | sort -u"
+        )
         #expect(try FileGlob.expand([box.path + "/" + pattern]).map { $0 + "\n" }.joined() == expected)
     }
 

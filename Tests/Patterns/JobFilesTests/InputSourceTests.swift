@@ -18,7 +18,8 @@ private func readAll(_ source: InputSource, limit: Int = 70_000) throws(CoterieE
         "zstd -c a; zstd </dev/null; zstd -19 -c b", "printf 'P*M\\x18\\2\\0\\0\\0hi'; zstd -c a b",
     ])
     func inputArrivesAsTheToolsWroteIt(command: String) throws {
-        let box = try Sandbox("{ seq 50000; head -c 400000 /dev/urandom; } >a; head -c 900000 /dev/zero >b; (\(command)) >in")
+        let box = try Sandbox(
+            "{ seq 50000; head -c 400000 /dev/urandom; } >a; head -c 900000 /dev/zero >b; (\(command)) >in")
         let source = try InputSource(path: box.path + "/in", decompress: true)
         let isPlain: Bool = try readAll(source) == box.bytes("a") + box.bytes("b")
         let isUntouched: Bool = try readAll(InputSource(path: box.path + "/in", decompress: false)) == box.bytes("in")

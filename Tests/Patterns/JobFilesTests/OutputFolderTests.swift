@@ -23,7 +23,8 @@ extension OutputFolder {
     private static let listing = "find . -mindepth 1 -printf '%P %y %s\\n' | sed 's/ d .*/ d/' | sort"
 
     @Test func shardsShareDirectoriesAndMayComeTwice() throws {
-        let box = try Sandbox("mkdir -p leaf/{d,.git} out; echo old >out/a; echo new >leaf/a; echo '*' >leaf/.gitignore")
+        let box = try Sandbox(
+            "mkdir -p leaf/{d,.git} out; echo old >out/a; echo new >leaf/a; echo '*' >leaf/.gitignore")
         let folder = try OutputFolder(path: box.path + "/out")
         for _ in 0..<2 {
             try folder.install(0, ProjectTree(output: box.path + "/leaf").files)
@@ -63,11 +64,13 @@ extension OutputFolder {
     }
 
     @Test func nothingIsWrittenOutside() throws {
-        let box = try Sandbox("mkdir out beside; echo kept >beside/f; ln -s ../beside out/dir; ln -s ../beside/f out/file")
+        let box = try Sandbox(
+            "mkdir out beside; echo kept >beside/f; ln -s ../beside out/dir; ln -s ../beside/f out/file")
         let folder = try OutputFolder(path: box.path + "/out")
         let before: String = try box.sh(Self.listing)
         let archives: [[TreeFile]] = [
-            [file("../f")], [file(box.path + "/beside/f")], [file("a/../../../f")], [file("dir/f")], [file("dir/new/f")],
+            [file("../f")], [file(box.path + "/beside/f")], [file("a/../../../f")], [file("dir/f")],
+            [file("dir/new/f")],
             [entry("up", .link(to: "../beside"))], [entry("here", .link(to: ".")), file("here/f")],
             [entry("hard", .hardLink(to: "../../beside/f"))], [file(String(repeating: "a/", count: 1_000) + "f")],
         ]

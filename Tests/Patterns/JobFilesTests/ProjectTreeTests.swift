@@ -17,7 +17,7 @@ extension ProjectTree {
 
     @Test func ignoresWhatGitIgnores() throws {
         let box = try Sandbox(
-            #"""
+            ##"""
             git init -q; mkdir -p src/{build,gen/keep,doc} build doc/{a/b,c} logs venv
             touch {.,src,src/gen,src/gen/keep,doc/a/b,logs,build,src/build,venv}/{a.py,a.pyc,x.log,keep.log,top,local}
             touch '#hash' '!bang' 'space ' space 'br[a]' src/doc/n.pdf doc/{n,a/b/n}.pdf doc/build é.txt
@@ -25,7 +25,7 @@ extension ProjectTree {
                 'logs/**' '!logs/top' '\#hash' '\!bang' 'space\ ' 'br\[a]  ' '' / '!' >.gitignore
             printf '\xef\xbb\xbfgen/*\r\n!gen/keep\r\n!x.log' >src/.gitignore
             echo '*' >venv/.gitignore; echo local >>.git/info/exclude; ln -s src doc/c/build
-            """#)
+            """##)
         try expectSameAsGit(box)
         try expectSameAsGit(box, in: "src")
         try expectSameAsGit(box, in: "doc")

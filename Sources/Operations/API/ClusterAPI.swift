@@ -1,0 +1,57 @@
+// The operations that take more than one request to a node. They print nothing and read no global state, so the command line
+// and a server can share them.
+import Client
+import EventLoop
+import Model
+import Scheduling
+
+/// Confined to its client's event loop, like the client.
+///
+///     let api = ClusterAPI(client: client, loop: loop, caller: "laptop") { UInt64(time(nil)) }
+///     let response = try await api.apply(ApplyRequest(files: [ManifestFile(name: "shop.yaml", text: bytes)])) { _ in }
+///
+/// Operations throw `CoterieError`, or `ManifestFailure` for mistakes in manifests.
+public struct ClusterAPI {
+    let client: ClusterClient
+    let loop: EventLoop
+    let caller: String
+    let unixSeconds: () -> UInt64
+
+    /// - Parameters:
+    ///   - caller: who asks, as shown with the jobs that it starts.
+    ///   - unixSeconds: the clock for the creation times of objects.
+    public init(client: ClusterClient, loop: EventLoop, caller: String, unixSeconds: @escaping () -> UInt64) {
+        self.client = client
+        self.loop = loop
+        self.caller = caller
+        self.unixSeconds = unixSeconds
+    }
+}
+
+/// An object of a cluster or a manifest.
+public struct ObjectName: Hashable, Sendable, CustomStringConvertible {
+    /// As in a manifest, such as `ConfigMap`.
+    public var kind: String
+    public var name: String
+
+    public init(kind: String, name: String) {
+        self.kind = kind
+        self.name = name
+    }
+
+    public var description: String { "\(kind.lowercased())/\(name)" }
+}
+
+extension ClusterClient {
+    /// Sends a command to the scheduler. Throws if it is refused.
+    @discardableResult
+    nonisolated(nonsending) public func schedule(_ command: SchedulingCommand) async throws(CoterieError)
+        -> SchedulingResult
+    {
+        guard case .scheduling(let result) = try await self.command(.scheduling(command)) else {
+            throw CoterieError(.failed, "an answer of the wrong kind")
+        }
+        if let error = result.error { throw error }
+        return result
+    }
+}

@@ -1,0 +1,90 @@
+// Deletes objects with their pods.
+import Client
+import EventLoop
+import Manifests
+import Model
+import Scheduling
+
+public struct DeleteRequest: Hashable, Sendable {
+    public var objects: [ObjectName]
+    /// How long to wait for the pods that use a volume claim and are already ending.
+    public var claimTimeout: TimeSpan
+
+    public init(objects: [ObjectName], claimTimeout: TimeSpan) {
+        self.objects = objects
+        self.claimTimeout = claimTimeout
+    }
+
+    /// Deletes what manifests describe.
+    public init(files: [ManifestFile], claimTimeout: TimeSpan) throws(ManifestFailure) {
+        let objects: [ManifestObject] = try files.parse(mayLackObjects: true).objects
+        self.init(objects: objects.map { ObjectName(kind: $0.kind, name: $0.name) }, claimTimeout: claimTimeout)
+    }
+}
+
+public struct DeleteResponse: Hashable, Sendable {
+    /// In the order in which they were deleted.
+    public var deleted: [ObjectName]
+}
+
+private enum Deletion {
+    case command(SchedulingCommand)
+    case claim
+    case scatterGather
+
+    init(_ object: ObjectName) throws(CoterieError) {
+        switch object.kind {
+        case "Pod": self = .command(.deletePods([object.name]))
+        case "Service": self = .command(.deleteService(object.name))
+        case "PersistentVolumeClaim": self = .claim
+        case "Gather", "ScatterGather": self = .scatterGather
+        case let kind where PatternKind.all.contains { $0.name == kind }:
+            self = .command(.deleteOwned(.pattern(kind: kind, name: object.name)))
+        default:
+            guard let kind = ConfigReference.Kind(rawValue: object.kind) else {
+                throw CoterieError(
+                    .badInput, "unknown kind \(object.kind)", hint: "write it as in a manifest, such as Deployment")
+            }
+            self = .command(.deleteConfig(ConfigReference(kind, object.name)))
+        }
+    }
+
+    var isClaim: Bool { if case .claim = self { true } else { false } }
+}
+
+extension ClusterAPI {
+    /// Checks all kinds before it deletes anything, and stops at the first object that cannot be deleted.
+    /// - Parameter onDeleted: gets each object at once, so that a caller knows what is gone if a later one fails.
+    nonisolated(nonsending) public func delete(_ request: DeleteRequest, onDeleted: (ObjectName) -> Void)
+        async throws(CoterieError) -> DeleteResponse
+    {
+        var steps: [(object: ObjectName, deletion: Deletion)] = []
+        for object in request.objects { steps.append((object, try Deletion(object))) }
+        // The pods end first, because they use the claims.
+        steps = steps.filter { !$0.deletion.isClaim } + steps.filter(\.deletion.isClaim)
+        for (object, deletion) in steps {
+            switch deletion {
+            case .command(let command): try await client.schedule(command)
+            case .claim: try await deleteClaim(object.name, within: request.claimTimeout)
+            case .scatterGather: try await deleteScatterGather(object.name)
+            }
+            onDeleted(object)
+        }
+        return DeleteResponse(deleted: steps.map(\.object))
+    }
+
+    nonisolated(nonsending) private func deleteClaim(_ name: String, within timeout: TimeSpan)
+        async throws(CoterieError)
+    {
+        let end: MonotonicTime = loop.now + timeout
+        while true {
+            do {
+                try await client.schedule(.deleteClaim(name))
+                return
+            } catch {
+                guard error.code == .busy, loop.now < end else { throw error }
+                await loop.sleep(.milliseconds(100))
+            }
+        }
+    }
+}

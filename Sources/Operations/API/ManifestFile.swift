@@ -1,0 +1,26 @@
+// Manifests as callers hand them in.
+import Manifests
+import Model
+
+public struct ManifestFile: Hashable, Sendable {
+    /// For error messages.
+    public var name: String
+    /// YAML or JSON.
+    public var text: [UInt8]
+
+    public init(name: String, text: [UInt8]) {
+        self.name = name
+        self.text = text
+    }
+}
+
+extension [ManifestFile] {
+    /// Parses the files into one set of objects, and reports the errors of all of them together. The pods of each file can use
+    /// the ConfigMaps and Secrets of all files, and those in `cluster`.
+    /// - Parameter mayLackObjects: a missing ConfigMap or Secret is no error, but the pods that need it are incomplete.
+    public func parse(cluster: [ConfigObject]? = nil, mayLackObjects: Bool = false) throws(ManifestFailure)
+        -> ManifestSet
+    {
+        try ManifestParser.parse(map { ($0.name, $0.text) }, cluster: cluster, mayLackObjects: mayLackObjects)
+    }
+}
