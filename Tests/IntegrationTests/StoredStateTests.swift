@@ -35,7 +35,9 @@ extension Integration {
                 try await node.run("queue reserve paused", code: 4)
                 #expect(try await node.run("queue put mail --key order-17", input: "grüße").lines == ["5"])
                 try await node.run("queue put mail", input: String(repeating: "x", count: 101), code: 2)
-                #expect(try await node.run("queue put mail", input: "new").lines == ["8"])
+                // A restore skips the ids that the lost history may have issued.
+                let next = source == "saved.snap" ? 8 + 1 << 32 : 8
+                #expect(try await node.run("queue put mail", input: "new").lines == ["\(next)"])
                 // A restore frees all leases, and makes a new node.
                 let isSameNode = source == "crashed"
                 #expect(try await node.json("election show billing")["holder"]?.isNull == !isSameNode)

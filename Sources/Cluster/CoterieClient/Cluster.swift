@@ -114,6 +114,10 @@ public actor Cluster {
         do { return try await client.query(path) } catch { throw Cluster.thrown(error) }
     }
 
+    func outcome(ofJob id: UInt64, wait: TimeSpan) async throws -> JSONValue {
+        do { return try await client.outcome(ofJob: id, wait: wait) } catch { throw Cluster.thrown(error) }
+    }
+
     func queue(_ command: QueueCommand, wait: TimeSpan? = nil) async throws -> QueueResult {
         guard case .queue(let result) = try await send(.queue(command), wait) else { throw CoterieError.wrongAnswer }
         if case .refused(let code, let message) = result { throw CoterieError(code, message) }

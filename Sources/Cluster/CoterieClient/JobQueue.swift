@@ -52,6 +52,25 @@ public struct JobQueue: Sendable {
         try await put(bodies.map { newJob($0, priority, delay, timeToRun, nil) })
     }
 
+    /// Adds a job as `put` does, and keeps its outcome for an hour after its end, for ``outcome(of:wait:)``.
+    public func submit(
+        _ body: some Sequence<UInt8>, priority: UInt32 = 1_024, delay: Duration = .zero,
+        timeToRun: Duration = .seconds(60), key: String? = nil
+    ) async throws -> UInt64 {
+        try Task.checkCancellation()
+        guard
+            case .inserted(let jobs) = try await cluster.queue(
+                .putAwaited(newJob(body, priority, delay, timeToRun, key))),
+            let id = jobs.first?.id
+        else { throw CoterieError.wrongAnswer }
+        return id
+    }
+
+    /// How a job from ``submit(_:priority:delay:timeToRun:key:)`` has ended; nil if it has not within `wait`.
+    public func outcome(of id: UInt64, wait: Duration = .zero) async throws -> QueueJobOutcome? {
+        try QueueJobOutcome(try await cluster.outcome(ofJob: id, wait: TimeSpan(wait)))
+    }
+
     private func newJob(
         _ body: some Sequence<UInt8>, _ priority: UInt32, _ delay: Duration, _ timeToRun: Duration, _ key: String?
     ) -> NewJob {
@@ -106,6 +125,20 @@ public struct JobQueue: Sendable {
             return try QueueStatistics(try await cluster.query("queues/" + percentEncoded(name)))
         } catch let error as CoterieError where error.code == .notFound { return QueueStatistics() }
     }
+
+    /// Up to `limit` jobs in this state, in the order in which they are served or kicked. At most 10,000.
+    public func list(_ state: WaitingJob.State, limit: Int = 100) async throws -> [QueueJobSummary] {
+        try await cluster.query("queues/\(percentEncoded(name))/jobs/\(state.rawValue)/\(limit)").list("jobs")
+            .map(QueueJobSummary.init)
+    }
+
+    /// The settings that ``set(_:)`` changes.
+    public func settings() async throws -> QueueSettings {
+        try QueueSettings(try await cluster.query("queues/\(percentEncoded(name))/settings").member("settings"))
+    }
+
+    /// Deletes a job in any state. Its worker finds out when it renews the reservation.
+    public func cancel(_ id: UInt64) async throws { try await cluster.finish(.cancel(id: id), id) }
 
     /// Makes up to `count` buried jobs ready again, or delayed ones if none is buried.
     /// - Returns: how many.
@@ -190,6 +223,21 @@ public struct Job: Sendable, Identifiable {
     /// The work is done.
     public func delete() async throws { try await cluster.finish(.delete(id: id, lease: lease), id) }
 
+    /// The work is done. A producer that has submitted the job gets the result, of at most 1 MiB.
+    public func complete(result: some Sequence<UInt8>) async throws {
+        let result = Array(result)
+        guard result.count <= QueueLimits.resultBytes else {
+            throw CoterieError(.tooLarge, "the result of job \(id) is larger than \(QueueLimits.resultBytes) bytes")
+        }
+        try await cluster.finish(.complete(id: id, lease: lease, result: result), id)
+    }
+
+    /// Buries the job, with a reason that operators and its producer can read.
+    public func bury(reason: String) async throws {
+        let failure = JobFailure(exitCode: nil, reason: reason)
+        try await cluster.finish(.fail(id: id, lease: lease, failure, delayMilliseconds: nil), id)
+    }
+
     /// Gives the job back, so that another worker can try. A queue with the setting `max-attempts` buries a job that was
     /// tried as often.
     public func release(delay: Duration = .zero, priority: UInt32? = nil) async throws {
@@ -258,7 +306,7 @@ extension Cluster {
             throw CoterieError(
                 .conflict, "job \(id) is not reserved under this lease",
                 hint: "its time to run has passed: touch it in time, or put it with a longer one")
-        case .inserted, .reserved, .kicked, .purged, .refused: throw CoterieError.wrongAnswer
+        case .inserted, .reserved, .kicked, .purged, .refused, .pipeline: throw CoterieError.wrongAnswer
         }
     }
 }

@@ -31,33 +31,8 @@ extension NodeCore {
         case ("version", 1): return .success(versionDocument)
         case ("raft", 1): return .success(raftDocument)
         case ("rtt", 3): return rtt(parts[1], parts[2])
-        case ("queues", 1):
-            return .success(
-                state.queues.listDocument(waiting: router.leading.parked.countsByTube, now: presentLogTime))
-        case ("queues", 2):
-            return state.queues.statsDocument(tube: parts[1], now: state.milliseconds).map { .success($0) }
-                ?? missing("tube", parts[1])
-        case ("queues", 4) where parts[2] == "peek":
-            guard let kind = JobState(name: parts[3]) else {
-                return .failure(CoterieError(.badInput, "no job can be \(parts[3])"))
-            }
-            return state.queues.peek(tube: parts[1], state: kind, now: state.milliseconds).map { .success($0.document) }
-                ?? .failure(CoterieError(.notFound, "no job is \(parts[3]) in \(parts[1])"))
-        case ("queues", 3) where parts[2] == "peek":
-            return state.queues.peekDocument(tube: parts[1]).map { .success($0) }
-                ?? .failure(CoterieError(.notFound, "no job is ready, delayed or buried in \(parts[1])"))
-        case ("queue-stats", 1): return .success(state.queues.statsDocument())
-        case ("jobs", 2):
-            guard let id = UInt64(parts[1]), let job = state.queues.peekDocument(job: id) else {
-                return missing("job", parts[1])
-            }
-            return .success(job)
-        case ("jobs", 3) where parts[2] == "stats":
-            guard let id = UInt64(parts[1]), let job = state.queues.statsDocument(job: id, now: state.milliseconds)
-            else {
-                return missing("job", parts[1])
-            }
-            return .success(job)
+        case ("queues", _), ("queue-stats", 1), ("jobs", _):
+            if let answer = queueDocument(parts) { return answer }
         case ("elections", 1): return .success(state.leases.listDocument(now: state.milliseconds))
         case ("elections", 2):
             return .success(state.leases.document(LeaseMachine.electionPrefix + parts[1], now: state.milliseconds))
@@ -107,12 +82,6 @@ extension NodeCore {
         default: break
         }
         return .failure(CoterieError(.badInput, "unknown path \(path)"))
-    }
-
-    /// An estimate of the log time: the time of the last entry, plus what has passed since while there was a leader.
-    private var presentLogTime: UInt64 {
-        guard let since = leaderSince, appliedAt > .zero else { return state.milliseconds }
-        return state.milliseconds + UInt64(clamping: (now - max(since, appliedAt)).milliseconds)
     }
 
     /// The short name of a pod's template: equal templates have equal names, in every cluster and version.
@@ -387,6 +356,6 @@ extension NodeCore {
         // After `localReadReady` this node knows all jobs that there are.
         case .unknownJob: return .notFound
         }
-        return state.queues.answer(query, node: node, now: state.milliseconds)
+        return state.queues.answer(query, node: node, now: queueTime)
     }
 }

@@ -1,12 +1,15 @@
 // Log time: the milliseconds that a leader stamps on each entry. Log time passes only while there is a leader, so no
 // lease burns while nobody could renew it.
 import Model
+import Queues
 
 struct LogClock: Sendable {
     /// Log time when this node became ready to lead, and the clock's time at that moment.
     private var start: (milliseconds: UInt64, at: MonotonicTime)?
     /// The index that was applied when this leader last proposed a tick.
     private var lastTickAt: UInt64 = .max
+
+    var isRunning: Bool { start != nil }
 
     /// This node has begun or ended to lead.
     mutating func reset() { start = nil }
@@ -27,11 +30,15 @@ struct LogClock: Sendable {
         return start.at + .milliseconds(Int64(clamping: due - min(due, start.milliseconds)))
     }
 
-    /// Whether the leader must write a tick now. True once.
-    mutating func ticks(_ state: ReplicatedState, now: MonotonicTime) -> Bool {
-        guard let due = state.nextDeadline, time(state, now: now) >= due, lastTickAt != state.appliedIndex else {
-            return false
-        }
+    /// Whether the leader must write a tick now: something is due, or deadlines in real time need a new stamp. True once.
+    mutating func ticks(_ state: ReplicatedState, _ real: RealClock, now: MonotonicTime) -> Bool {
+        guard let due = state.nextDeadline, lastTickAt != state.appliedIndex else { return false }
+        let time = time(state, now: now)
+        guard
+            time >= due
+                || state.queues.isAtLevel2 && state.queues.nextDeadline != nil
+                    && real.disagrees(with: state.queues, logTime: time, now: now)
+        else { return false }
         lastTickAt = state.appliedIndex
         return true
     }

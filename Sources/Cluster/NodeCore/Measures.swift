@@ -19,8 +19,6 @@ struct LogMeasures: Sendable {
     private var leaderlessSince: MonotonicTime?
     /// The entries that this leader has proposed and that are not committed yet, oldest first.
     private var proposals: [(index: UInt64, at: MonotonicTime)] = []
-    /// When the last entry was applied: since then, log time has gone on unseen.
-    private(set) var appliedAt = MonotonicTime.zero
 
     mutating func proposed(_ index: UInt64, now: MonotonicTime) { proposals.append((index, now)) }
 
@@ -30,8 +28,6 @@ struct LogMeasures: Sendable {
         for proposal in proposals[..<count] { commits.add(now - proposal.at) }
         proposals.removeFirst(count)
     }
-
-    mutating func applied(now: MonotonicTime) { appliedAt = now }
 
     mutating func beginsToLead() { electionsWon += 1 }
 
@@ -51,9 +47,6 @@ struct LogMeasures: Sendable {
 extension NodeCore {
     /// The figures of this node and of the replicated state, for the driver's document `metrics`. `now` is the current time.
     public mutating func measures(now: MonotonicTime) -> [JSONValue.Member] {
-        // Log time stands still in the state while nothing happens.
-        let sinceApplied = max(.zero, now - measures.appliedAt).milliseconds
-        let logTime = state.milliseconds + UInt64(clamping: raft?.leader == nil ? 0 : sinceApplied)
         let commands = router.owned.measures
         let gossip = membership.counters
         let queues = state.queues.totals
@@ -86,15 +79,15 @@ extension NodeCore {
                     "kicks": JSONValue(queues.kicks), "reservations": JSONValue(reservations.reservations),
                     "waitSeconds": reservations.waits.document,
                 ]),
-            .init("tubes", tubesDocument(logTime)),
+            .init("tubes", tubesDocument(queueTime)),
             .init("patternPods", patternPods), .init("gathers", gatherCounts), .init("shards", shardCounts),
             .init("featureLevel", JSONValue(state.level)),
         ]
     }
 
     /// The busiest tubes, and last the sum of the others, which has no name.
-    private mutating func tubesDocument(_ logTime: UInt64) -> JSONValue {
-        let (named, others) = namedTubes.figures(of: state.queues, now: logTime)
+    private mutating func tubesDocument(_ time: UInt64) -> JSONValue {
+        let (named, others) = namedTubes.figures(of: state.queues, now: time)
         return .array(
             (named.map { (JSONValue.string($0), $1) } + [(.null, others)]).map { name, tube in
                 [

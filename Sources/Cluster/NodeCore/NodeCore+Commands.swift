@@ -97,21 +97,28 @@ extension NodeCore {
         let around = surroundings
         router.route(state, around)
         performRouted()
-        guard case .here(let isReady) = around.leader else { return }
-        if isReady, router.leading.gathered.isEmpty, logClock.ticks(state, now: now) { router.addTick() }
+        guard case .here = around.leader else { return }
+        let isCurrent = isCurrentLeader
+        if isCurrent, router.leading.gathered.isEmpty, logClock.ticks(state, realClock, now: now) { router.addTick() }
         guard nextProposal <= now else { return }
         let time =
-            isReady
+            isCurrent
             ? state.queues.time(upTo: logClock.time(state, now: now), ending: NodeCore.endingAtOnce)
             : state.milliseconds
         for commands in router.takeEntries(now: now) { propose(commands, time) }
         performRouted()
     }
 
+    /// Whether this leader has applied all entries of earlier leaders, so that its clocks can go on from theirs.
+    private var isCurrentLeader: Bool {
+        raft?.isReady ?? false && (logClock.isRunning || state.appliedIndex >= raft?.commitIndex ?? 0)
+    }
+
     /// The latest time at which the gathered commands are proposed. During a leadership transfer, commands gather for
     /// the next leader or, if the transfer fails, for this node's log.
     var nextProposal: MonotonicTime {
         guard !router.leading.gathered.isEmpty, let raft, raft.transferTarget == nil else { return .distantFuture }
+        if realClock.reliesOnWall(state.queues), !isCurrentLeader { return .distantFuture }
         let isOneUncommitted = raft.lastIndex > raft.commitIndex
         return max(
             now, router.leading.gathered.nextEntryAt(isOneUncommitted: isOneUncommitted, pause: options.entryPause))
@@ -119,7 +126,8 @@ extension NodeCore {
 
     /// Writes one log entry.
     mutating func propose(_ commands: [ClientCommand], _ time: UInt64) {
-        let payload = LogPayload(milliseconds: time, commands: commands).encoded
+        let stamp = state.level >= 2 ? realClock.stamp(state.queues, isCurrent: isCurrentLeader, now: now) : nil
+        let payload = LogPayload(milliseconds: time, stamp: stamp, commands: commands).encoded
         guard case .failure(let refusal)? = raft?.propose([payload], now: now) else {
             if let raft { measures.proposed(raft.lastIndex, now: now) }
             if traces.isOn, let raft { traces.proposed(commands, raft.lastIndex, now: now) }

@@ -115,7 +115,6 @@ extension NodeCore {
         }
         guard let payload = readable(entry) else { return }
         state.begin(entry)
-        measures.applied(now: now)
         snapshots.appliedBytes += entry.payload.count
         changes.note(payload)
         appliedAt = now
@@ -126,6 +125,7 @@ extension NodeCore {
         } else {
             _ = state.apply(payload, index: entry.index, withReplies: false)
         }
+        realClock.applied(state.queues, isLeader: raft?.isLeader ?? false, now: now)
         if state.level > level { effects.append(.log(.info, "the cluster runs feature level \(state.level)")) }
         wakeWaiters()
     }

@@ -8,6 +8,10 @@ struct SnapshotWork: Sendable {
     var appliedBytes = 0
     /// Approximate size of the state in the last snapshot.
     var stateBytes = 0
+    /// The most memory that the jobs have taken since it was last returned to the system.
+    fileprivate var peakBytes = 0
+    /// The snapshot under way frees much memory, once the log is cut.
+    fileprivate var isShrinking = false
     fileprivate var isMaking = false
     fileprivate var retryAt = MonotonicTime.zero
     /// A snapshot received from the leader, kept until Raft asks to restore it.
@@ -24,6 +28,8 @@ extension NodeCore {
     mutating func snapshotStored(_ metadata: SnapshotMetadata) {
         snapshots.isMaking = false
         raft?.snapshotStored(metadata)
+        if snapshots.isShrinking { effects.append(.trimMemory) }
+        snapshots.isShrinking = false
     }
 
     mutating func installed(_ metadata: SnapshotMetadata, _ bytes: [UInt8]) {
@@ -47,23 +53,41 @@ extension NodeCore {
         state = installed.state
         snapshots.stateBytes = state.queues.memoryBytes
         state.appliedIndex = metadata.index
+        realClock.applied(state.queues, isLeader: false, now: now)
         // The entries that this node applied before are not in the restored state.
         termLeaders = TermLeaders()
         changes.topics.formUnion(ChangeTopic.allCases)
         changes.pods = true
     }
 
+    /// Jobs must have freed at least this much memory before it is worth a snapshot.
+    private static let shrinkBytes = 16 << 20
+
     mutating func maybeMakeSnapshot() {
-        guard !snapshots.isMaking, now >= snapshots.retryAt, let raft, storageFailure == nil,
-            state.appliedIndex > raft.snapshot.index
-        else { return }
+        let bytes = state.queues.memoryBytes
+        snapshots.peakBytes = max(snapshots.peakBytes, bytes)
+        guard !snapshots.isMaking, now >= snapshots.retryAt, let raft, storageFailure == nil else { return }
+        // The log keeps the bodies of deleted jobs in memory until a snapshot replaces it.
+        let hasShrunk =
+            snapshots.peakBytes - bytes >= NodeCore.shrinkBytes && bytes <= snapshots.peakBytes / 8
+            && !state.queues.hasPurged
+        guard state.appliedIndex > raft.snapshot.index else {
+            if hasShrunk {
+                snapshots.peakBytes = bytes
+                effects.append(.trimMemory)
+            }
+            return
+        }
         // A snapshot contains the whole state. If the log may grow until it is as large as the state, each byte of a
         // growing state is written about three times, however large the state is: once in the log, twice in snapshots.
         let factor = max(1, snapshots.stateBytes / max(1, options.snapshotBytes))
         let entries = Int(clamping: state.appliedIndex - raft.snapshot.index)
-        guard entries / factor >= options.snapshotEntries || snapshots.appliedBytes / factor >= options.snapshotBytes,
+        guard
+            hasShrunk || entries / factor >= options.snapshotEntries
+                || snapshots.appliedBytes / factor >= options.snapshotBytes,
             let metadata = raft.snapshotMetadata(at: state.appliedIndex)
         else { return }
+        if hasShrunk { (snapshots.peakBytes, snapshots.isShrinking) = (bytes, true) }
         snapshots.isMaking = true
         snapshots.appliedBytes = 0
         snapshots.stateBytes = state.queues.memoryBytes

@@ -43,6 +43,7 @@ public struct NodeCore: Sendable {
     var podReports = PodReportQueue()
     var held = HeldRequests()
     var logClock = LogClock()
+    var realClock: RealClock
 
     /// The history of the cluster that this node belongs to. Sent as the group id of every Raft message.
     public internal(set) var lineage: Lineage
@@ -118,6 +119,7 @@ public struct NodeCore: Sendable {
         }
         state.appliedIndex = max(state.appliedIndex, recovery.log.snapshot.index)
         snapshots.stateBytes = state.queues.memoryBytes
+        realClock = RealClock(state.queues, now: now)
         if recovery.hasNeverBelonged {
             bootstrap = Bootstrap(
                 id: options.id, expect: options.expect, kept: recovery.promise, startCounter: options.startCounter)
@@ -168,6 +170,7 @@ public struct NodeCore: Sendable {
             if raft == nil, let adopted = adopting { lineage = adopted }
             adopting = nil
         case .minute(let minute): self.minute = minute
+        case .wallClock(let milliseconds): realClock.setWall(milliseconds, now: now)
         case .diskFull(let isFull): diskFullSince = isFull ? diskFullSince ?? now : nil
         case .storageFailed(let why):
             storageFailure = why

@@ -44,6 +44,8 @@ public enum NodeInput: Sendable {
     case storageFailed(String)
     /// People's clocks have reached this minute, counted from 1970. For CronJobs only.
     case minute(UInt64)
+    /// The wall clock, in milliseconds since 1970. Tells how long the cluster was down: see `RealClock`.
+    case wallClock(UInt64)
     /// The disk ran out of space, or has space again.
     case diskFull(Bool)
     case snapshotStored(SnapshotMetadata)
@@ -94,6 +96,8 @@ public enum NodeEffect: Sendable {
     /// The node is fenced: end the queue port and all connections, and refuse new ones of other nodes with this error.
     case withdraw(CoterieError)
     indirect case makeSnapshot(SnapshotMetadata, StateImage)
+    /// Much memory has become free: return it to the system.
+    case trimMemory
     case sendSnapshot(SnapshotSend)
     case storeSnapshotChunk(InstallSnapshot)
     case respond(RequestID, ClientResponse)

@@ -198,7 +198,8 @@ struct Reconciler: Sendable {
 
     private mutating func tendWorkloads(_ view: View) -> [WorkloadCommand] {
         let surroundings = WorkloadSurroundings(
-            nodes: { view.nodes }, minute: view.minute, jobs: { view.queues.openJobs(in: $0) })
+            nodes: { view.nodes }, minute: view.minute, jobs: { view.queues.openJobs(in: $0) },
+            isBusy: { $0.holders.contains(where: view.queues.holdsJobs) })
         return workloads.commands(view.scheduling, surroundings, now: view.now)
     }
 

@@ -11,25 +11,32 @@ import Wire
 
 /// The payload of a log entry of kind `command`: the leader's log time, and commands in order.
 struct LogPayload: Sendable {
-    static let version: UInt8 = 1
+    /// Version 2 has a stamp of real time, and is written from feature level 2 on.
+    private enum Version: UInt8 { case plain = 1, stamped = 2 }
     static let commandLimit = 65_536
 
     /// Log time: milliseconds that pass only while there is a leader.
     var milliseconds: UInt64
+    var stamp: RealTimeStamp?
     var commands: [ClientCommand]
     /// The buffer that the payload was decoded from. Bodies of its jobs are slices of this buffer.
     private(set) var bytes: [UInt8]?
 
     var encoded: [UInt8] {
         var writer = ByteWriter(capacity: commands.reduce(32) { $0 + $1.command.weight })
-        writer.u8(LogPayload.version)
+        writer.u8((stamp == nil ? Version.plain : .stamped).rawValue)
         writer.varint(milliseconds)
+        if let stamp {
+            writer.varint(stamp.real)
+            writer.varint(stamp.wall)
+        }
         writer.count(commands.count)
         for command in commands { command.encode(into: &writer) }
         return writer.bytes
     }
 
-    init(milliseconds: UInt64, commands: [ClientCommand]) {
+    init(milliseconds: UInt64, stamp: RealTimeStamp? = nil, commands: [ClientCommand]) {
+        self.stamp = stamp
         self.milliseconds = milliseconds
         self.commands = commands
     }
@@ -37,8 +44,11 @@ struct LogPayload: Sendable {
     init(decoding bytes: [UInt8]) throws(WireError) {
         self.bytes = bytes
         var reader = ByteReader(bytes)
-        guard try reader.u8() == LogPayload.version else { throw .invalid(at: 0, what: "log payload version") }
+        guard let version = Version(rawValue: try reader.u8()) else {
+            throw .invalid(at: 0, what: "log payload version")
+        }
         milliseconds = try reader.varint()
+        if version == .stamped { stamp = RealTimeStamp(real: try reader.varint(), wall: try reader.varint()) }
         let count = try reader.count(max: LogPayload.commandLimit, itemBytes: 20)
         commands = []
         commands.reserveCapacity(count)
@@ -92,6 +102,7 @@ struct ReplicatedState: Sendable {
     /// Applies the commands of an entry in order. Set `withReplies` to false if no client waits for the results: the
     /// method then returns an empty array and saves the work.
     mutating func apply(_ payload: LogPayload, index: UInt64, withReplies: Bool = true) -> [Applied] {
+        queues.expire(now: payload.milliseconds, stamp: payload.stamp)
         advance(to: payload.milliseconds)
         var applied: [Applied] = []
         if withReplies { applied.reserveCapacity(payload.commands.count) }
@@ -106,12 +117,11 @@ struct ReplicatedState: Sendable {
         return applied
     }
 
-    /// Advances log time and expires everything that is due.
+    /// Advances log time and expires what is due outside the queues.
     private mutating func advance(to milliseconds: UInt64) {
         guard milliseconds > self.milliseconds else { return }
         let isNewSecond = milliseconds / 1_000 != self.milliseconds / 1_000
         self.milliseconds = milliseconds
-        queues.expire(now: milliseconds)
         leases.expire(now: milliseconds)
         scheduling.expire(now: milliseconds)
         credentials.expire(now: milliseconds)
@@ -146,6 +156,7 @@ struct ReplicatedState: Sendable {
             // The operator's order may have come between the leader's decision and this entry.
             if !isLevelHeld, self.level == 0, level >= 2 { lastMigratedUID = scheduling.migrateLegacyPods() }
             if !isLevelHeld { self.level = max(self.level, level) }
+            if self.level >= 2 { queues.raiseToLevel2(index: index) }
             return (.done, false)
         case .level(.hold(let isHeld)):
             isLevelHeld = isHeld
@@ -248,6 +259,7 @@ struct ReplicatedState: Sendable {
         milliseconds = try reader.u64()
         sessions = try SessionTable(decoding: &reader)
         queues = try QueueMachine(decoding: &reader)
+        if level >= 2 { queues.raiseToLevel2(index: appliedIndex << 12 | 4_095) }
         leases = try LeaseMachine(decoding: &reader)
         scheduling = try SchedulingMachine(decoding: &reader)
         // Snapshots of earlier builds end before it.

@@ -61,7 +61,7 @@ extension NodeCore {
 
     private mutating func judge(_ request: AccessRequest, by authority: Authority, from: AuditSource) -> Verdict {
         let verdict = AccessTable.verdict(on: request, by: authority, state)
-        if let fact = AuditFact(request, by: authority, verdict) { effects.append(.audit(fact, from)) }
+        for fact in AuditFact.all(request, by: authority, verdict) { effects.append(.audit(fact, from)) }
         return verdict
     }
 
@@ -87,14 +87,22 @@ extension NodeCore {
     /// Each connection of the queue protocol watches the tube `default` until it says otherwise. A client that may not
     /// use that tube means the others.
     private func withoutDefaultTube(_ command: ClientCommand, _ authority: Authority) -> ClientCommand {
-        guard case .queue(.reserve(let tubes, let holder, let count)) = command.command, tubes.count > 1,
+        guard case .queue(let queue) = command.command else { return command }
+        var command = command
+        command.command = .queue(withoutDefaultTube(queue, authority))
+        return command
+    }
+
+    private func withoutDefaultTube(_ command: QueueCommand, _ authority: Authority) -> QueueCommand {
+        if case .pipeline(let commands) = command {
+            return .pipeline(commands.map { withoutDefaultTube($0, authority) })
+        }
+        guard case .reserve(let tubes, let holder, let count) = command, tubes.count > 1,
             tubes.contains("default"),
             case .refused = AccessTable.verdict(
                 on: .command(.queue(.reserve(tubes: ["default"], holder: holder, count: count))), by: authority, state)
         else { return command }
-        var command = command
-        command.command = .queue(.reserve(tubes: tubes.filter { $0 != "default" }, holder: holder, count: count))
-        return command
+        return .reserve(tubes: tubes.filter { $0 != "default" }, holder: holder, count: count)
     }
 
     private mutating func carryOut(_ request: ClientRequest, _ id: RequestID) {

@@ -36,7 +36,7 @@ extension NodeCore {
     }
 
     /// Where the holders of jobs are, as far as their numbers tell: connections name their agent, and containers their pod.
-    private func workers(of holders: Set<UInt64>) -> [UInt64: (node: String?, pod: String?)] {
+    func workers(of holders: Set<UInt64>) -> [UInt64: (node: String?, pod: String?)] {
         guard !holders.isEmpty else { return [:] }
         var workers: [UInt64: (node: String?, pod: String?)] = [:]
         var nodes: [ConnectionHolders: String] = [:]

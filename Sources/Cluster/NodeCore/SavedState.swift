@@ -97,6 +97,7 @@ public struct SavedState: Sendable {
         var state = state
         if let keys, keys.revision > state.credentials.keys.revision { state.credentials.restore(keys) }
         state.leases.releaseAll()
+        state.queues.skipLostHistory()
         state.appliedIndex = index
         return state.encoded
     }

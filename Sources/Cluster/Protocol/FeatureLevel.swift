@@ -1,5 +1,6 @@
 // Feature levels: which commands and formats the log of a cluster may contain. During an upgrade two releases run side by side,
 // and the log keeps to what both can apply. See docs/internals/raft.md, "Feature levels".
+import Queues
 import Scheduling
 import Wire
 
@@ -35,6 +36,7 @@ extension StateCommand {
         case .scheduling(.createGather(_, let pods)):
             pods.contains(where: \.needsFeatureLevel) ? 1 : 0
         case .lease(.revoke): 2
+        case .queue(let command) where command.needsLevel2: 2
         case .queue, .lease, .scheduling, .tick, .endSession: 0
         }
     }

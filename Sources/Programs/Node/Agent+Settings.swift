@@ -32,9 +32,15 @@ extension Agent {
         return settings
     }
 
-    /// Tells the core when people's clocks reach another minute.
-    func tellMinute() {
-        let now = UInt64(max(0, time(nil))) / 60
+    /// Tells the core the wall clock, and when it reaches another minute.
+    func tellTime() {
+        var clock = timespec()
+        clock_gettime(CLOCK_REALTIME, &clock)
+        // A clock that shows a year before 2020 has not been set yet.
+        if clock.tv_sec >= 1_577_836_800 {
+            input(.wallClock(UInt64(clock.tv_sec) * 1_000 + UInt64(clock.tv_nsec / 1_000_000)))
+        }
+        let now = UInt64(max(0, clock.tv_sec)) / 60
         guard now != minute else { return }
         minute = now
         input(.minute(now))

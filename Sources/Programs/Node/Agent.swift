@@ -264,6 +264,7 @@ public final class Agent {
 
     /// Starts to listen, gossip and serve clients.
     public func start() {
+        tellTime()
         socket.start()
         if !options.join.isEmpty { input(.join(options.join)) }
         pods.start()
@@ -272,7 +273,7 @@ public final class Agent {
             self?.keepStreams()
             self?.followAccess()
             self?.audit.tick()
-            self?.tellMinute()
+            self?.tellTime()
         }
         if let consoleSettings {
             let console = ConsoleProcess(
@@ -356,6 +357,7 @@ public final class Agent {
         guard !stopped else { return }
         applyTimer.stop()
         for effect in core.takeEffects() { perform(effect) }
+        if !queueServer.usesPipelines { queueServer.usesPipelines = core.takesQueuePipelines }
         let next = core.nextDeadline
         if next != armedFor {
             armedFor = next
@@ -389,6 +391,7 @@ public final class Agent {
             queueServer.close()
             clients.withdraw(why)
         case .makeSnapshot(let metadata, let image): storage.makeSnapshot(metadata, image)
+        case .trimMemory: loop.blocking(trimHeap) { _ in }
         case .sendSnapshot(let send):
             storage.readSnapshot(send) { [weak self] chunk in
                 guard let self else { return }

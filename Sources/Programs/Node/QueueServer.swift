@@ -63,6 +63,8 @@ final class QueueServer {
     }
     var tubeUse: [String: TubeUse] { figures.tubes }
 
+    /// See ``BeanstalkSession/usesPipelines``.
+    var usesPipelines = false
     var onInput: ((NodeInput) -> Void)?
     /// A connection of another user of this machine was refused.
     var onRefused: (() -> Void)?
@@ -342,6 +344,7 @@ final class QueueConnection {
         guard isOpen, endedAt == nil, let server else { return }
         session.tick(now: server.now)
         session.isDraining = server.refusesPuts
+        session.usesPipelines = server.usesPipelines
         body(&session)
         guard !isRunning else { return }
         isRunning = true

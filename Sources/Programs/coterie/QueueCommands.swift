@@ -21,7 +21,7 @@ struct QueueGroup: ParsableCommand {
             QueuePut.self, QueueReserve.self, QueueDelete.self, QueueRelease.self, QueueBury.self, QueueTouch.self,
             QueueKick.self, QueueGiveBack.self,
             QueuePeek.self, QueuePause.self, QueuePurge.self, QueueStats.self, QueueList.self, QueueSet.self,
-            QueueImport.self,
+            QueueJobs.self, QueueCancel.self, QueueResultCommand.self, QueueSettings.self, QueueImport.self,
         ])
 }
 
@@ -53,7 +53,7 @@ func milliseconds(_ span: TimeSpan, _ flag: String) throws(CoterieError) -> UInt
 }
 
 /// Prints the result of a command on one job, or throws the reason why it failed.
-private func finish(_ result: QueueResult, id: UInt64, done: String) throws(CoterieError) {
+func finish(_ result: QueueResult, id: UInt64, done: String) throws(CoterieError) {
     switch result {
     case .done: Invocation.show(["id": JSONValue(id), "state": .string(done)]) { _ in "\(done) \(id)\n" }
     case .buried:
@@ -66,7 +66,8 @@ private func finish(_ result: QueueResult, id: UInt64, done: String) throws(Cote
         throw CoterieError(
             .conflict, "job \(id) is not reserved under this lease",
             hint: "the lease has ended, or the token is that of another reservation")
-    case .inserted, .reserved, .kicked, .purged, .refused: throw CoterieError(.failed, "an answer of the wrong kind")
+    case .inserted, .reserved, .kicked, .purged, .refused, .pipeline:
+        throw CoterieError(.failed, "an answer of the wrong kind")
     }
 }
 
@@ -121,7 +122,7 @@ private func isZero(_ value: JSONValue) -> Bool {
 }
 
 /// Writes a job's body: byte for byte into a pipe or file, and as text to a terminal.
-private func writeBody(_ body: [UInt8]) {
+func writeBody(_ body: [UInt8]) {
     guard isTerminal(1) else { return writeOut(body) }
     writeOut(String(decoding: body, as: UTF8.self) + (body.last == 10 ? "" : "\n"))
 }
@@ -134,7 +135,9 @@ func bodyMember(_ body: [UInt8]) -> JSONValue.Member {
 struct QueueDelete: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "delete", abstract: "Delete a job: it is done.",
-        discussion: "A job that is not reserved needs no lease.\n\ncoterie queue delete 12 --lease 34")
+        discussion:
+            "A job that is not reserved needs no lease. To stop a running job, use `queue cancel`.\n\ncoterie queue delete 12 --lease 34"
+    )
     @Argument(help: "The job's id.") var id: UInt64
     @Option(help: "The token of its reservation.") var lease: UInt64?
     @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
@@ -268,13 +271,14 @@ struct QueuePeek: ParsableCommand {
             + "coterie queue peek 12\ncoterie queue peek jobs --state buried"
     )
     @Argument(help: "A job's id or a tube.") var target: String = "default"
-    @Option(help: "Of a tube: ready, delayed or buried (default: the first of these that has one).") var state: String?
+    @Option(help: "Of a tube: ready, delayed, buried or reserved (default: ready, else delayed, else buried).")
+    var state: String?
     @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
 
     func run() throws {
         let target = target
         if let state, !["ready", "delayed", "buried", "reserved"].contains(state) {
-            throw CoterieError(.badInput, "--state \(state): unknown state", hint: "ready, delayed or buried")
+            throw CoterieError(.badInput, "--state \(state): unknown state", hint: "ready, reserved, delayed or buried")
         }
         let state = state
         try Invocation.withClient { client in
@@ -286,6 +290,7 @@ struct QueuePeek: ParsableCommand {
             guard !Invocation.options.json else { return Invocation.print(job) }
             writeError(
                 "job \(job.cell("id")) of \(job.cell("tube")), \(job.cell("state")), priority \(job.cell("priority"))")
+            if let failure = job["failure"] { writeError("last failure: " + failureText(failure)) }
             if let text = job["body"]?.stringValue {
                 writeBody(Array(text.utf8))
             } else if let body = job["bodyBase64"]?.stringValue.flatMap({ Base64.decode($0) }) {

@@ -19,6 +19,7 @@ struct QueuePut: ParsableCommand {
             echo 'resize 17.jpg' | coterie queue put images
             coterie queue put images --lines jobs.txt
             coterie queue put mail --priority 10 --delay 5m --ttr 2m --dedupe-key order-17 message.txt
+            echo 17.jpg | coterie queue put images --wait 1m
             """)
 
     @Argument(help: "The tube.") var tube: String
@@ -30,6 +31,10 @@ struct QueuePut: ParsableCommand {
     @Option(help: "While a job with this key exists in the tube, it is not put again.") var dedupeKey: String?
     @Option(help: "The same as --dedupe-key. For a credential, use --key-file.") var key: String?
     @Flag(help: "Each line is a job.") var lines = false
+    @Flag(help: "Keep the job's outcome for an hour, for `queue result`.") var keepResult = false
+    @Option(
+        help: "Wait this long for the job to end, and print its result instead of its id.", transform: parseDuration)
+    var wait: TimeSpan?
     @OptionGroup(title: GlobalFlags.title) var global: GlobalFlagsButKey
 
     func run() throws {
@@ -38,8 +43,11 @@ struct QueuePut: ParsableCommand {
         let template = NewJob(
             tube: tube, priority: priority, delayMilliseconds: try milliseconds(delay, "--delay"),
             ttrMilliseconds: try milliseconds(ttr, "--ttr"), body: [], key: key)
+        let (byLine, wait, isAwaited) = (lines, wait, keepResult || wait != nil)
+        if byLine, isAwaited {
+            throw CoterieError(.badInput, "--wait and --keep-result are for one job: they do not go with --lines")
+        }
         let input = try InputFile(file)
-        let byLine = lines
         try Invocation.withClientAndLoop { client, loop in
             if byLine {
                 let lines = LinesPut(input, template, client, loop)
@@ -48,7 +56,11 @@ struct QueuePut: ParsableCommand {
             var job = template
             job.body = try await input.readAll(loop, limit: QueueLimits.bodyBytes)[...]
             let printer = IDPrinter()
-            let inserted = try await put([job], client)
+            let inserted = try await put(isAwaited ? .putAwaited(job) : .put([job]), client)
+            if let wait, let id = inserted.first?.id {
+                if !Invocation.options.json { writeError("job \(id) of \(job.tube)") }
+                return try await showResult(of: id, wait: wait, client)
+            }
             printer.show(inserted.map(\.id))
             if let existing = inserted.first, existing.isDuplicate {
                 printer.isDuplicate = true
@@ -84,8 +96,8 @@ struct QueuePut: ParsableCommand {
 }
 
 /// Puts a batch of jobs and returns their ids in the same order.
-private func put(_ jobs: [NewJob], _ client: ClusterClient) async throws(CoterieError) -> [InsertedJob] {
-    guard case .inserted(let inserted) = try await askQueue(.put(jobs), client) else {
+private func put(_ command: QueueCommand, _ client: ClusterClient) async throws(CoterieError) -> [InsertedJob] {
+    guard case .inserted(let inserted) = try await askQueue(command, client) else {
         throw CoterieError(.failed, "an answer of the wrong kind")
     }
     return inserted
@@ -181,7 +193,7 @@ private final class LinesPut {
         isPutting = true
         let ids: [UInt64]
         do throws(CoterieError) {
-            ids = try await put(batch, client).map(\.id)
+            ids = try await put(.put(batch), client).map(\.id)
         } catch {
             isPutting = false
             guard error.code == .tooLarge else { throw error }

@@ -156,7 +156,7 @@ extension World {
             host.pods?.assigned(records, now: host.localTime(now))
             try checkPods()
         case .changed(let topics): if !topics.isDisjoint(with: [.members, .leader]) { keepStreams(of: host) }
-        case .event, .audit: break
+        case .event, .audit, .trimMemory: break
         case .log(let level, let text):
             note(8, UInt64(i), text: "log \(i) \(level.rawValue) \(text)")
             // Nodes log errors only for things that cannot happen between healthy nodes. The exception is a failing

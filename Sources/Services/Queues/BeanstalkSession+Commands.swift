@@ -180,7 +180,13 @@ extension BeanstalkSession {
     }
 
     mutating func finish(_ work: Work, with result: QueueResult) {
+        switch result {
+        case .inserted, .done: isPipelineStalled = false
+        case .reserved(let jobs) where !jobs.isEmpty: isPipelineStalled = false
+        default: break
+        }
         switch work {
+        case .pipeline(let commands): finishPipeline(commands, with: result)
         case .put(let jobs):
             if case .refused = result, jobs.count > 1 {
                 // The log refuses a batch as a whole, but the client sent separate puts: each deserves its own answer.
@@ -245,7 +251,7 @@ extension BeanstalkSession {
         case .notFound, .leaseExpired: send(BeanstalkReply.line("NOT_FOUND"))
         case .refused(.tooLarge, _): send(BeanstalkReply.line("JOB_TOO_BIG"))
         case .refused(.busy, _): send(BeanstalkReply.line("OUT_OF_MEMORY"))
-        case .refused, .inserted, .reserved, .kicked, .purged: send(BeanstalkReply.line("INTERNAL_ERROR"))
+        case .refused, .inserted, .reserved, .kicked, .purged, .pipeline: send(BeanstalkReply.line("INTERNAL_ERROR"))
         }
     }
 
@@ -264,7 +270,7 @@ extension BeanstalkSession {
         isEnding = true
         input = []
         position = 0
-        lookahead = nil
+        lookahead = []
         pending = nil
         actions.append(.close)
     }

@@ -5,7 +5,8 @@
 //     client         ◀── .send   ◀──        complete         ◀────── outcome ──────────────┘
 //
 // A connection runs one command at a time and answers in order. Pipelined commands wait in a bounded buffer.
-// Consecutive puts in that buffer become one batch, because each alone would cost a round of the log. In this protocol
+// Consecutive commands on jobs in that buffer become one command of the log (`BeanstalkSession+Pipeline.swift`), because
+// each alone would cost a round of the log. In this protocol
 // a reservation belongs to the connection, so the session keeps the lease tokens of its jobs.
 //
 // The driver calls ``tick(now:)`` before it passes in bytes or outcomes, and at ``nextDeadline``. After each call it
@@ -60,9 +61,6 @@ public struct BeanstalkSession: Sendable {
     public static let waitForever = TimeSpan(nanoseconds: .max)
     /// While a command is under way, the session stops reading when it has buffered this much pipelined input.
     static let inputBytes = 65_536
-    /// Maximum number of jobs and bytes that pipelined puts may add to one batch.
-    static let batchJobs = 256
-    static let batchBytes = 262_144
     /// beanstalkd's safety margin: a waiting reserve is interrupted this long before a lease ends.
     static let margin = TimeSpan.seconds(1)
     /// How long the session remembers a job after the expected end of its lease. After a change of leader, leases last
@@ -75,6 +73,8 @@ public struct BeanstalkSession: Sendable {
     public var jobSizeOfTube: (@Sendable (String) -> Int)?
     /// Answer every put with DRAINING.
     public var isDraining = false
+    /// Whether the cluster knows ``QueueCommand/pipeline(_:)``. Without it only consecutive puts share a command.
+    public var usesPipelines = false
     /// Answer every reserve with TIMED_OUT at once: see ``endReserves()``.
     public private(set) var hasEndedReserves = false
     /// Start no further command: see ``stop()``.
@@ -93,7 +93,10 @@ public struct BeanstalkSession: Sendable {
     var input: [UInt8] = []
     var position = 0
     var reading = Reading.line
-    var lookahead: Unit?
+    /// Units that were parsed and not started, in order.
+    var lookahead: ArraySlice<Unit> = []
+    /// A pipeline has stopped early. Commands go alone until one succeeds, or each failure would cost two rounds.
+    var isPipelineStalled = false
     var pending: (id: UInt64, work: Work)?
     var nextID: UInt64 = 1
     var actions: [Action] = []
@@ -124,6 +127,8 @@ public struct BeanstalkSession: Sendable {
         case put([NewJob])
         /// The jobs of a refused batch, now proposed one at a time. The first is under way.
         case putSingly([NewJob])
+        /// The commands for the first units of ``lookahead``.
+        case pipeline([QueueCommand])
         case reserve(ifNone: String, isCancelled: Bool)
         case reserveJob
         case delete(UInt64, byLease: Bool)
@@ -216,7 +221,7 @@ public struct BeanstalkSession: Sendable {
 
     /// Whether everything received has been answered, with no partial command left in the buffer.
     public var isAtRest: Bool {
-        guard pending == nil, lookahead == nil, position == input.count, case .line = reading else { return false }
+        guard pending == nil, lookahead.isEmpty, position == input.count, case .line = reading else { return false }
         return true
     }
 
@@ -240,6 +245,7 @@ public struct BeanstalkSession: Sendable {
     var isReserving: Bool {
         switch pending?.work {
         case .reserve, .reserveJob: true
+        case .pipeline(let commands): commands.contains { if case .reserve = $0 { true } else { false } }
         case .put, .putSingly, .delete, .release, .bury, .touch, .kick, .findBuried, .kickJob, .pause, .query, nil:
             false
         }
@@ -257,11 +263,11 @@ public struct BeanstalkSession: Sendable {
     /// Starts commands until one is under way or no complete command is left in the input.
     private mutating func run() {
         while pending == nil, !isOutputBlocked, !isClosed, !hasStopped {
-            guard let unit = lookahead ?? parse() else {
+            if usesPipelines, !isPipelineStalled, proposePipeline() { break }
+            guard let unit = lookahead.popFirst() ?? parse() else {
                 if isEnding { close() }
                 break
             }
-            lookahead = nil
             switch unit {
             case .refusal(let text): send(BeanstalkReply.line(text))
             case .put(let job): gather(from: job)
@@ -271,23 +277,8 @@ public struct BeanstalkSession: Sendable {
         compact()
     }
 
-    /// Proposes this put together with the puts that directly follow it in the input.
-    private mutating func gather(from first: NewJob) {
-        var jobs = [first]
-        var bytes = first.body.count
-        while jobs.count < BeanstalkSession.batchJobs, bytes < BeanstalkSession.batchBytes, let unit = parse() {
-            guard case .put(let job) = unit else {
-                lookahead = unit
-                break
-            }
-            jobs.append(job)
-            bytes += job.body.count
-        }
-        propose(.put(jobs), .put(jobs))
-    }
-
     /// Removes the next complete unit from the input, or returns nil.
-    private mutating func parse() -> Unit? {
+    mutating func parse() -> Unit? {
         while true {
             let available = input.count - position
             switch reading {
@@ -370,6 +361,7 @@ public struct BeanstalkSession: Sendable {
 
     /// Discards consumed input. An idle connection keeps no buffer.
     private mutating func compact() {
+        if lookahead.isEmpty { lookahead = [] }
         if position == input.count {
             input = []
             position = 0

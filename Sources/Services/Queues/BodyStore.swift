@@ -23,6 +23,8 @@ struct BodyStore: Sendable {
     /// Bodies of up to `gatheredLimit` bytes that come without a payload share blocks of this size.
     private static let gatheredBytes = 64 << 10
     private static let gatheredLimit = 8 << 10
+    /// Packing visits every id in a block's range, and ids have gaps: a restore skips billions.
+    private static let gatheredIDs: UInt64 = 1 << 18
 
     private struct Block: Sendable {
         var bytes: [UInt8]
@@ -72,7 +74,9 @@ struct BodyStore: Sendable {
             return (note(body.count, at: 0, in: insert(Block(bytes: Array(body), ids: id...id)), id: id), nil)
         }
         let block: UInt32
-        if let gathering, blocks[Int(gathering)].bytes.count + body.count <= BodyStore.gatheredBytes {
+        if let gathering, blocks[Int(gathering)].bytes.count + body.count <= BodyStore.gatheredBytes,
+            id &- blocks[Int(gathering)].ids.lowerBound < BodyStore.gatheredIDs
+        {
             block = gathering
         } else {
             var bytes: [UInt8] = []

@@ -23,14 +23,18 @@ public enum JobState: UInt8, Sendable, CaseIterable {
 }
 
 struct Job: Sendable {
-    var body = BodyStore.Place.empty
+    /// A job that has lost this many workers is a suspect.
+    static let lossesOfSuspect = 2
+
     var id: UInt64 = 0
-    /// Log time of the put.
+    /// Real time of the put.
     var created: UInt64 = 0
-    /// Log time at which the lease or delay ends. For a buried job: its burial number, which orders buried jobs.
+    /// Log time at which the lease ends, or real time at which the delay ends. For a buried job: its burial number,
+    /// which orders buried jobs.
     var deadline: UInt64 = 0
     var delay: UInt64 = 0
     var ttr: UInt64 = 0
+    var body = BodyStore.Place.empty
     var priority: UInt32 = 0
     /// Index into the machine's tube table.
     var tube: UInt32 = 0
@@ -39,12 +43,22 @@ struct Job: Sendable {
     var releases: UInt32 = 0
     var buries: UInt32 = 0
     var kicks: UInt32 = 0
+    /// Reservations that do not count toward `max-attempts`.
+    var forgiven: UInt32 = 0
     /// Position in the heap of the job's tube and state.
     var heapIndex: UInt32 = 0
-    /// Position in the machine's heap of timers.
+    /// Position in the machine's heap of leases or of delays.
     var timerIndex: UInt32 = 0
     var state: JobState = .ready
     var hasKey = false
+    /// Whether to keep its ``JobOutcome``.
+    var isAwaited = false
+
+    var attempts: UInt32 { reserves &- forgiven }
+
+    /// How many reservations ended with the loss of their holder. Valid between reservations.
+    var losses: Int { Int(reserves) - Int(timeouts) - Int(releases) - Int(buries) }
+    var isSuspect: Bool { losses >= Job.lossesOfSuspect }
 }
 
 /// Jobs by slot and by id. Slots are reused. Growth adds a page and never copies existing jobs.
@@ -53,7 +67,12 @@ struct JobStore: Sendable {
     private static let pageBits: UInt32 = 8
     private static let pageMask: UInt32 = (1 << pageBits) - 1
 
+    /// With more free slots than this, a page without jobs gives up its memory.
+    private static let spareSlots = 4_096
+
     private var pages: [[Job]] = []
+    /// Number of jobs in each page.
+    private var used: [Int] = []
     private var free: [Slot] = []
     private var index = JobIndex()
     private(set) var bodies = BodyStore()
@@ -83,9 +102,13 @@ struct JobStore: Sendable {
             slot = end
             end += 1
             if slot & JobStore.pageMask == 0 {
-                pages.append(Array(repeating: Job(), count: 1 << Int(JobStore.pageBits)))
+                pages.append([])
+                used.append(0)
             }
         }
+        let page = Int(slot >> JobStore.pageBits)
+        if pages[page].isEmpty { pages[page] = Array(repeating: Job(), count: 1 << Int(JobStore.pageBits)) }
+        used[page] += 1
         let (place, packing) = bodies.add(body, of: payload, id: job.id)
         self[slot] = job
         self[slot].body = place
@@ -99,6 +122,9 @@ struct JobStore: Sendable {
         index.remove(job.id)
         self[slot].body = .empty
         free.append(slot)
+        let page = Int(slot >> JobStore.pageBits)
+        used[page] -= 1
+        if used[page] == 0, free.count > JobStore.spareSlots { pages[page] = [] }
         // Empty: release all pages.
         if index.count == 0 {
             self = JobStore()
@@ -228,7 +254,7 @@ enum ByDeadline: HeapOrder {
     }
 }
 
-/// Order of all reserved and delayed jobs: (deadline, id).
+/// Order of all reserved jobs, and of all delayed ones: (deadline, id).
 enum ByTimer: HeapOrder {
     static func precedes(_ a: JobStore.Slot, _ b: JobStore.Slot, in jobs: borrowing JobStore) -> Bool {
         ByDeadline.precedes(a, b, in: jobs)

@@ -2,7 +2,7 @@
 import Model
 import Wire
 
-/// A job to be put. Times are in milliseconds of log time.
+/// A job to be put. Times are in milliseconds.
 public struct NewJob: Sendable, Hashable {
     public var tube: String
     /// Smaller values come first. Below 1,024 a job counts as urgent.
@@ -60,6 +60,32 @@ public enum QueueCommand: Sendable, Hashable {
     case setTube(name: String, settings: [String: String])
     /// Returns all jobs that this holder has reserved, because the holder is gone.
     case releaseHolder(UInt64)
+
+    // Feature level 2.
+
+    /// The pipelined commands of one connection: puts, reserves, deletes, releases, burials and touches. Executes them
+    /// in order, and stops before the first that would fail or find no job, or after a reserve that got fewer jobs
+    /// than it asked for.
+    case pipeline([QueueCommand])
+    /// Puts a job whose ``JobOutcome`` is kept after the job is gone.
+    case putAwaited(NewJob)
+    /// Deletes a reserved job as done, with a result for its producer.
+    case complete(id: UInt64, lease: UInt64, result: [UInt8])
+    /// Releases a job after this delay, or buries it if the delay is nil, and records why.
+    case fail(id: UInt64, lease: UInt64, JobFailure, delayMilliseconds: UInt64?)
+    /// Releases a job without counting the reservation as an attempt: the worker is to blame, not the job.
+    case giveBack(id: UInt64, lease: UInt64, delayMilliseconds: UInt64)
+    /// Deletes a job in any state. Its worker finds out at the next touch.
+    case cancel(id: UInt64)
+
+    public var needsLevel2: Bool {
+        switch self {
+        case .pipeline, .putAwaited, .complete, .fail, .giveBack, .cancel: true
+        case .put, .reserve, .reserveJob, .delete, .release, .bury, .touch, .kick, .kickJob, .pause, .purge, .setTube,
+            .releaseHolder:
+            false
+        }
+    }
 }
 
 /// Limits that are checked before memory is allocated.
@@ -77,6 +103,15 @@ public enum QueueLimits {
     public static let milliseconds: UInt64 = 4_294_967_295_000
     public static let tubes = 100_000
     public static let settings = 16
+    /// Maximum number of commands in one pipeline.
+    public static let pipeline = 256
+    /// Maximum size of a job's result.
+    public static let resultBytes = 1 << 20
+    /// How much of a failed command's standard error is kept, and of the reason.
+    public static let standardErrorBytes = 2_048
+    public static let reasonBytes = 256
+    /// All tokens of feature level 2 are below this, so that every JSON reader keeps them exact.
+    public static let tokenBound: UInt64 = 1 << 53
 
     /// beanstalkd's rule for tube names: 1 to 200 characters of `A-Z a-z 0-9 - + / ; . $ _ ( )`, not beginning with a
     /// hyphen.
@@ -185,10 +220,42 @@ extension QueueCommand {
         case .releaseHolder(let holder):
             writer.u8(13)
             writer.varint(holder)
+        case .pipeline(let commands):
+            writer.u8(QueueCommand.pipelineKind)
+            writer.count(commands.count)
+            for command in commands { command.encode(into: &writer) }
+        case .putAwaited(let job):
+            writer.u8(15)
+            job.encode(into: &writer)
+        case .complete(let id, let lease, let result):
+            writer.u8(16)
+            writer.varint(id)
+            writer.varint(lease)
+            writer.slice(result)
+        case .fail(let id, let lease, let failure, let delay):
+            writer.u8(17)
+            writer.varint(id)
+            writer.varint(lease)
+            failure.encode(into: &writer)
+            writer.optional(delay) { $0.varint($1) }
+        case .giveBack(let id, let lease, let delay):
+            writer.u8(18)
+            writer.varint(id)
+            writer.varint(lease)
+            writer.varint(delay)
+        case .cancel(let id):
+            writer.u8(19)
+            writer.varint(id)
         }
     }
 
+    private static let pipelineKind: UInt8 = 14
+
     public init(decoding reader: inout ByteReader) throws(WireError) {
+        try self.init(decoding: &reader, isInPipeline: false)
+    }
+
+    private init(decoding reader: inout ByteReader, isInPipeline: Bool) throws(WireError) {
         let at = reader.position
         switch try reader.u8() {
         case 1:
@@ -230,6 +297,25 @@ extension QueueCommand {
             }
             self = .setTube(name: name, settings: settings)
         case 13: self = .releaseHolder(try reader.varint())
+        case QueueCommand.pipelineKind where !isInPipeline:
+            let count = try reader.count(max: QueueLimits.pipeline, itemBytes: 2)
+            var commands: [QueueCommand] = []
+            commands.reserveCapacity(count)
+            for _ in 0..<count { commands.append(try QueueCommand(decoding: &reader, isInPipeline: true)) }
+            self = .pipeline(commands)
+        case 15: self = .putAwaited(try NewJob(decoding: &reader))
+        case 16:
+            self = .complete(
+                id: try reader.varint(), lease: try reader.varint(),
+                result: try reader.array(max: QueueLimits.resultBytes))
+        case 17:
+            self = .fail(
+                id: try reader.varint(), lease: try reader.varint(), try JobFailure(decoding: &reader),
+                delayMilliseconds: try reader.optional { (r: inout ByteReader) throws(WireError) in try r.varint() })
+        case 18:
+            self = .giveBack(
+                id: try reader.varint(), lease: try reader.varint(), delayMilliseconds: try reader.varint())
+        case 19: self = .cancel(id: try reader.varint())
         default: throw .invalid(at: at, what: "queue command")
         }
     }

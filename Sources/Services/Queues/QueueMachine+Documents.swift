@@ -1,5 +1,5 @@
 // Read access to the queues: single jobs, lists of tubes, and beanstalkd's statistics, as JSON documents with ordered
-// members.
+// members. `now` is real time throughout.
 import Model
 import Wire
 
@@ -104,23 +104,15 @@ extension QueueMachine {
 
     public func job(_ id: UInt64, now: UInt64 = 0) -> JobView? { slot(of: id).map { view($0, now: now) } }
 
-    /// The tube of a job; nil if there is no such job.
+    /// The tube of a job; nil if there is neither such a job nor its outcome.
     public func tube(ofJob id: UInt64) -> String? {
-        store.slot(of: id).flatMap { tubeTable[Int(store[$0].tube)]?.name }
+        store.slot(of: id).flatMap { tubeTable[Int(store[$0].tube)]?.name } ?? outcomes[id]?.tube
     }
 
-    /// The next job of the tube in this state: the most urgent ready job, the delayed job that is due first, or the job
-    /// that was buried first. Nil for `reserved`.
+    /// The next job of the tube in this state: the most urgent ready job, the delayed job that is due first, the job
+    /// that was buried first, or the reserved job with the lowest id.
     public func peek(tube: String, state: JobState, now: UInt64 = 0) -> JobView? {
-        guard let index = tubeIndex[tube] else { return nil }
-        let slot: JobStore.Slot? =
-            switch state {
-            case .ready: tubeTable[index]?.ready.first
-            case .delayed: tubeTable[index]?.delayed.first
-            case .buried: tubeTable[index]?.buried.first
-            case .reserved: nil
-            }
-        return slot.map { view($0, now: now) }
+        first(1, in: tube, state: state).first.map { view($0, now: now) }
     }
 
     private func exists(_ tube: String) -> Bool { tubeIndex[tube].map { tubeTable[$0]?.vanished == 0 } ?? false }
@@ -135,20 +127,28 @@ extension QueueMachine {
 
     private func view(_ slot: JobStore.Slot, now: UInt64) -> JobView {
         let job = store[slot]
-        let now = max(now, logTime)
-        let isTimed = job.state == .reserved || job.state == .delayed
         return JobView(
             id: job.id, tube: tubeTable[Int(job.tube)]?.name ?? "", state: job.state, priority: job.priority,
             ageMilliseconds: age(of: slot, now: now), delayMilliseconds: job.delay,
             ttrMilliseconds: job.ttr,
-            leftMilliseconds: isTimed && job.deadline > now ? job.deadline - now : 0, reserves: job.reserves,
+            leftMilliseconds: timeLeft(of: slot, now: now), reserves: job.reserves,
             timeouts: job.timeouts, releases: job.releases,
             buries: job.buries,
             kicks: job.kicks, holder: leases[slot]?.holder, key: keyOfJob[slot], body: Array(store.body(of: slot)))
     }
 
-    private func age(of slot: JobStore.Slot, now: UInt64) -> UInt64 {
-        let (created, now) = (store[slot].created, max(now, logTime))
+    /// Time until the job's lease or delay ends; 0 in other states.
+    func timeLeft(of slot: JobStore.Slot, now: UInt64) -> UInt64 {
+        let (deadline, now) = (store[slot].deadline, max(now, realTime))
+        switch store[slot].state {
+        case .delayed: return deadline - min(deadline, now)
+        case .reserved: return deadline - min(deadline, logTime + (now - realTime))
+        case .ready, .buried: return 0
+        }
+    }
+
+    func age(of slot: JobStore.Slot, now: UInt64) -> UInt64 {
+        let (created, now) = (store[slot].created, max(now, realTime))
         return now > created ? now - created : 0
     }
 
@@ -164,6 +164,7 @@ extension QueueMachine {
     /// times: no command may depend on it.
     public var memoryBytes: Int {
         bodyBytes + store.count * QueueMachine.jobBytes + (keyOfJob.count + windows.count) * QueueMachine.keyBytes
+            + failures.bytes + outcomes.bytes
     }
 
     // MARK: JSON documents
@@ -187,14 +188,22 @@ extension QueueMachine {
         return ["tubes": .array(tubes)]
     }
 
-    /// The job as `queue peek --json` prints it: the members of a reserved job without the lease, plus its state.
-    public func peekDocument(job id: UInt64) -> JSONValue? { job(id).map(\.document) }
-
-    /// The next job of the tube: ready if there is one, else delayed, else buried.
-    public func peekDocument(tube: String) -> JSONValue? {
-        (peek(tube: tube, state: .ready) ?? peek(tube: tube, state: .delayed) ?? peek(tube: tube, state: .buried)).map(
-            \.document)
+    /// The job as `queue peek --json` prints it: the members of a reserved job without the lease, plus its state, and
+    /// its last failure if it has one.
+    public func peekDocument(job id: UInt64) -> JSONValue? {
+        guard let document = job(id)?.document else { return nil }
+        guard let failure = failures[id], let members = document.objectValue else { return document }
+        return .object(members + [.init("failure", failure.document(withOutput: true))])
     }
+
+    /// The next job of the tube in this state. Without one: ready if there is one, else delayed, else buried.
+    public func peekDocument(tube: String, state: JobState? = nil) -> JSONValue? {
+        let states = state.map { [$0] } ?? [.ready, .delayed, .buried]
+        return states.flatMap { first(1, in: tube, state: $0) }.first.flatMap { peekDocument(job: store[$0].id) }
+    }
+
+    /// Whether the tube exists, or was emptied so recently that its counters are kept.
+    public func remembers(tube: String) -> Bool { tubeIndex[tube] != nil }
 
     public func statsDocument(job id: UInt64, now: UInt64 = 0) -> JSONValue? { job(id, now: now).map(\.statsDocument) }
 
@@ -203,7 +212,7 @@ extension QueueMachine {
         let found = tubeIndex[name].flatMap { tubeTable[$0] }
         guard (found.map { $0.vanished == 0 } ?? false) || use != nil || name == "default" else { return nil }
         let tube = found ?? Tube(name: name)
-        let now = max(now, logTime)
+        let now = max(now, realTime)
         return [
             "name": .string(name),
             "current-jobs-urgent": JSONValue(tube.urgent),

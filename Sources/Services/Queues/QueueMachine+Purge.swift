@@ -68,6 +68,7 @@ extension QueueMachine {
         totals.delayed -= UInt64(jobs.delayed.count)
         totals.buried -= UInt64(jobs.buried.count)
         tubeTable[tube]?.removeWaiting()
+        for id in failures.ids.filter({ slot(of: $0) == nil }) { failures.remove(id) }
     }
 
     /// The waiting job with the latest put of all that have a key, if this key will stay taken. It is deleted at once:
@@ -85,7 +86,7 @@ extension QueueMachine {
                 last = slot
             }
         }
-        guard let last, store[last].created + value.settings.dedupeMilliseconds > logTime else { return nil }
+        guard let last, store[last].created + value.settings.dedupeMilliseconds > realTime else { return nil }
         return last
     }
 
@@ -119,7 +120,7 @@ extension QueueMachine {
         let job = store[slot]
         let window = purged.first { $0.tube == tube && $0.contains(slot, job) }?.dedupeMilliseconds ?? 0
         let until = job.created + window
-        return until > logTime ? Tube.TakenKey(id: job.id, until: until) : nil
+        return until > realTime ? Tube.TakenKey(id: job.id, until: until) : nil
     }
 
     /// The keys of a tube that are taken although their job is gone, sorted.
@@ -149,8 +150,8 @@ extension QueueMachine {
 
     private mutating func free(_ slot: JobStore.Slot, dedupeMilliseconds: UInt64) {
         let job = store[slot]
-        if job.state == .delayed, timers.has(slot, at: Int(job.timerIndex)) {
-            timers.remove(at: Int(job.timerIndex), in: &store)
+        if job.state == .delayed, delays.has(slot, at: Int(job.timerIndex)) {
+            delays.remove(at: Int(job.timerIndex), in: &store)
         }
         if job.hasKey, let key = keyOfJob.removeValue(forKey: slot) {
             let tube = Int(job.tube)

@@ -4,22 +4,28 @@
 //     tubes, by name: name · settings · pause · counters · vanish number · keys whose job is gone
 //     jobs, by id: fields · [key] · [lease] · body
 //
+// Version 2, written from feature level 2 on, adds real time, wall time, the last token, failures and outcomes after the
+// totals, and forgiven attempts and the awaited flag to each job.
+//
 // Equal states encode to equal bytes, whatever history led to them. The snapshot holds no slots, heap positions or hash
 // tables: decoding rebuilds them.
 import Model
 import Wire
 
 extension QueueMachine {
-    private static let version: UInt8 = 1
-
     public func encode(into writer: inout ByteWriter) { encode(into: &writer) { _ in } }
 
     /// `afterEach` runs after each job with the writer, and may drain the bytes written so far. So a large snapshot
     /// never lies in memory as a whole.
     public func encode<E>(into writer: inout ByteWriter, afterEach: (inout ByteWriter) throws(E) -> Void) throws(E) {
-        writer.u8(QueueMachine.version)
+        writer.u8(isAtLevel2 ? 2 : 1)
         for value in [logTime, nextID, burialNumber, vanishNumber] { writer.varint(value) }
         for value in totals.cumulative { writer.varint(value) }
+        if isAtLevel2 {
+            for value in [realTime, wallTime, lastToken] { writer.varint(value) }
+            failures.encode(into: &writer)
+            outcomes.encode(into: &writer)
+        }
         let tubes = tubeIndex.sorted { $0.key < $1.key }
         var number = [UInt32](repeating: 0, count: tubeTable.count)
         writer.count(tubes.count)
@@ -53,6 +59,10 @@ extension QueueMachine {
             for value in [job.reserves, job.timeouts, job.releases, job.buries, job.kicks] {
                 writer.varint(UInt64(value))
             }
+            if isAtLevel2 {
+                writer.varint(UInt64(job.forgiven))
+                writer.bool(job.isAwaited)
+            }
             writer.optional(keyOfJob[slot]) { $0.string($1) }
             if let lease = leases[slot] {
                 writer.varint(lease.token)
@@ -67,7 +77,9 @@ extension QueueMachine {
     public init(decoding reader: inout ByteReader) throws(WireError) {
         self.init()
         let at = reader.position
-        guard try reader.u8() == QueueMachine.version else { throw .invalid(at: at, what: "version of the queues") }
+        let version = try reader.u8()
+        guard version == 1 || version == 2 else { throw .invalid(at: at, what: "version of the queues") }
+        isAtLevel2 = version == 2
         logTime = try reader.counter()
         nextID = try reader.counter()
         burialNumber = try reader.counter()
@@ -75,10 +87,24 @@ extension QueueMachine {
         var cumulative: [UInt64] = []
         for _ in totals.cumulative { cumulative.append(try reader.counter()) }
         totals.cumulative = cumulative
+        realTime = logTime
+        if isAtLevel2 {
+            realTime = try reader.counter()
+            wallTime = try reader.counter()
+            lastToken = try reader.counter()
+            failures = try JobNotes(decoding: &reader)
+            outcomes = try JobNotes(decoding: &reader)
+        }
+        guard max(logTime, realTime, wallTime) <= QueueMachine.latestTime else {
+            throw .invalid(at: at, what: "time of the queues")
+        }
         for _ in 0..<(try reader.count(max: QueueLimits.tubes, itemBytes: 14)) { try decodeTube(&reader) }
         var lastID: UInt64 = 0
         for _ in 0..<(try reader.count(max: Int(UInt32.max) - 1, itemBytes: 19)) {
             lastID = try decodeJob(&reader, after: lastID)
+        }
+        guard failures.ids.allSatisfy({ store.slot(of: $0) != nil }) else {
+            throw .invalid(at: reader.position, what: "failure of a job")
         }
         let gone = tubeTable.indices.filter { (tubeTable[$0]?.vanished ?? 0) != 0 }
         for tube in gone {
@@ -140,6 +166,10 @@ extension QueueMachine {
         job.releases = try reader.count32()
         job.buries = try reader.count32()
         job.kicks = try reader.count32()
+        if isAtLevel2 {
+            job.forgiven = try reader.count32()
+            job.isAwaited = try reader.bool()
+        }
         let key = try reader.optional { (r: inout ByteReader) throws(WireError) in try r.string(max: Limits.nameBytes) }
         job.hasKey = key != nil
         let lease = state == .reserved ? Lease(token: try reader.varint(), holder: try reader.varint()) : nil
@@ -163,7 +193,7 @@ extension QueueMachine {
         case .ready: enterReady(slot)
         case .delayed:
             tubeTable[tube]?.delayed.insert(slot, in: &store)
-            timers.insert(slot, in: &store)
+            delays.insert(slot, in: &store)
             totals.delayed += 1
         case .buried:
             tubeTable[tube]?.buried.insert(slot, in: &store)

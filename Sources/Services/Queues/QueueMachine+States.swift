@@ -1,5 +1,18 @@
-// Transitions between the states of a job, expiry by log time, and the life of tubes.
+// Transitions between the states of a job, expiry, and the life of tubes.
 import Model
+
+/// What a leader stamps on an entry beside log time, from feature level 2 on.
+public struct RealTimeStamp: Sendable, Hashable {
+    /// See ``QueueMachine/realTime``.
+    public var real: UInt64
+    /// See ``QueueMachine/wallTime``.
+    public var wall: UInt64
+
+    public init(real: UInt64, wall: UInt64) {
+        self.real = real
+        self.wall = wall
+    }
+}
 
 extension QueueMachine {
     enum Held {
@@ -52,7 +65,10 @@ extension QueueMachine {
     }
 
     private mutating func stopTimer(_ slot: JobStore.Slot) {
-        let removed = timers.remove(at: Int(store[slot].timerIndex), in: &store)
+        let position = Int(store[slot].timerIndex)
+        let removed =
+            store[slot].state == .reserved
+            ? timers.remove(at: position, in: &store) : delays.remove(at: position, in: &store)
         precondition(removed == slot, "a timer is where its position says")
     }
 
@@ -71,9 +87,9 @@ extension QueueMachine {
 
     mutating func enterDelayed(_ slot: JobStore.Slot, for delay: UInt64) {
         store[slot].state = .delayed
-        store[slot].deadline = logTime + delay
+        store[slot].deadline = realTime + delay
         tubeTable[Int(store[slot].tube)]?.delayed.insert(slot, in: &store)
-        timers.insert(slot, in: &store)
+        delays.insert(slot, in: &store)
         totals.delayed += 1
     }
 
@@ -90,7 +106,7 @@ extension QueueMachine {
         let tube = Int(store[slot].tube)
         store[slot].state = .reserved
         store[slot].deadline = logTime + store[slot].ttr
-        if measures.isOn { measures.reserved(store[slot], now: logTime) }
+        if measures.isOn { measures.reserved(store[slot], now: realTime) }
         store[slot].reserves &+= 1
         timers.insert(slot, in: &store)
         tubeTable[tube]?.reserved += 1
@@ -109,23 +125,30 @@ extension QueueMachine {
 
     /// Puts a job back whose reservation ended without a delete or bury: ready, delayed (by `delay` or the tube's
     /// backoff), or buried if it has used up its attempts. Returns false if the job was buried.
-    mutating func giveBack(_ slot: JobStore.Slot, delay: UInt64, isFailure: Bool) -> Bool {
+    mutating func retry(_ slot: JobStore.Slot, delay: UInt64, isFailure: Bool) -> Bool {
         let settings = tubeTable[Int(store[slot].tube)]?.settings ?? TubeSettings()
-        if settings.maxAttempts > 0, store[slot].reserves >= settings.maxAttempts {
+        if settings.maxAttempts > 0, store[slot].attempts >= settings.maxAttempts {
             enterBuried(slot)
             return false
         }
-        let failures = UInt64(store[slot].timeouts) + UInt64(store[slot].releases)
+        let failures =
+            isAtLevel2
+            ? UInt64(max(store[slot].attempts, 1)) : UInt64(store[slot].timeouts) + UInt64(store[slot].releases)
         let wait = delay > 0 ? delay : (isFailure ? settings.backoff(failures: failures) : 0)
         if wait > 0 { enterDelayed(slot, for: wait) } else { enterReady(slot) }
         return true
     }
 
     /// Deletes a job. Its key stays taken until the tube's dedupe window ends. Callers then call ``vanishIfUnused(_:)``
-    /// for the tube.
-    mutating func remove(_ slot: JobStore.Slot) {
+    /// for the tube. `result` is nil unless a worker has done the job.
+    mutating func remove(_ slot: JobStore.Slot, result: [UInt8]? = nil) {
         leave(slot)
         let tube = Int(store[slot].tube)
+        failures.remove(store[slot].id)
+        if store[slot].isAwaited {
+            let outcome = JobOutcome(tube: tubeTable[tube]?.name ?? "", isDone: result != nil, result: result ?? [])
+            outcomes.set(outcome, for: store[slot].id, at: realTime)
+        }
         tubeTable[tube]?.bytes -= UInt64(store[slot].body.count)
         if store[slot].hasKey, let key = keyOfJob.removeValue(forKey: slot) {
             let window = tubeTable[tube]?.settings.dedupeMilliseconds ?? 0
@@ -137,7 +160,7 @@ extension QueueMachine {
     /// Frees the key of a job that is deleted, now or when the dedupe window ends.
     mutating func freeKey(_ key: String, of job: Job, in tube: Int, dedupeMilliseconds: UInt64) {
         let until = job.created + dedupeMilliseconds
-        guard until > logTime else {
+        guard until > realTime else {
             tubeTable[tube]?.keys[key] = nil
             return
         }
@@ -146,35 +169,35 @@ extension QueueMachine {
         windows.insert(WindowEnd(until: until, id: job.id, tube: tube, key: key))
     }
 
-    // MARK: Log time
+    // MARK: Time
 
-    /// Advances log time to `now`. Ends the leases, delays, pauses and dedupe windows that are due, each kind in the
-    /// order of its deadlines.
-    public mutating func expire(now: UInt64) {
+    /// How many delays end with one entry at feature level 2. After downtime millions may be due, and the node stands
+    /// still while it applies an entry. The leader writes further entries at once.
+    static let delaysAtOnce = 1_000
+
+    /// Advances log time to `now`, and real time to the stamp or else by as much. Ends the leases, delays, pauses and
+    /// dedupe windows that are due, each kind in the order of its deadlines.
+    public mutating func expire(now: UInt64, stamp: RealTimeStamp? = nil) {
+        let before = (log: logTime, real: realTime)
         logTime = max(logTime, min(now, QueueMachine.latestTime))
-        while let slot = timers.first, store[slot].deadline <= logTime {
-            if isPurged(slot) {
-                timers.remove(at: 0, in: &store)
-                continue
-            }
-            let isTimeout = store[slot].state == .reserved
-            leave(slot)
-            if isTimeout {
-                record?.explain(store[slot].id, .timedOut)
-                store[slot].timeouts &+= 1
-                totals.timeouts += 1
-                _ = giveBack(slot, delay: 0, isFailure: true)
-            } else {
-                enterReady(slot)
-            }
+        let stamp = isAtLevel2 ? stamp : nil
+        realTime = max(realTime, min(stamp?.real ?? realTime + (logTime - before.log), QueueMachine.latestTime))
+        if let stamp, stamp.wall > 0, stamp.real == realTime {
+            wallTime = min(stamp.wall, QueueMachine.latestTime)
+        } else if wallTime > 0 {
+            wallTime = min(wallTime + (realTime - before.real), QueueMachine.latestTime)
         }
-        while let end = pauses.first, end.until <= logTime {
+        guard logTime > before.log || realTime > before.real else { return }
+        endLeases()
+        endDelays()
+        outcomes.removeAll(before: realTime - min(realTime, JobOutcome.keptMilliseconds))
+        while let end = pauses.first, end.until <= realTime {
             guard let tube = tubeIndex[end.name] else { preconditionFailure("a paused tube exists") }
             setPause(of: tube, name: end.name, until: 0, milliseconds: 0)
             noteReadied(tube)
             vanishIfUnused(tube)
         }
-        while let end = windows.first, end.until <= logTime {
+        while let end = windows.first, end.until <= realTime {
             _ = windows.removeFirst()
             tubeTable[end.tube]?.keys[end.key] = nil
             tubeTable[end.tube]?.windows -= 1
@@ -182,14 +205,44 @@ extension QueueMachine {
         }
     }
 
+    private mutating func endLeases() {
+        while let slot = timers.first, store[slot].deadline <= logTime {
+            leave(slot)
+            record?.explain(store[slot].id, .timedOut)
+            store[slot].timeouts &+= 1
+            totals.timeouts += 1
+            if isAtLevel2 {
+                let failure = JobFailure(exitCode: nil, reason: "its reservation expired")
+                failures.set(failure, for: store[slot].id, at: realTime)
+            }
+            _ = retry(slot, delay: 0, isFailure: true)
+        }
+    }
+
+    private mutating func endDelays() {
+        var left = isAtLevel2 ? QueueMachine.delaysAtOnce : .max
+        while left > 0, let slot = delays.first, store[slot].deadline <= realTime {
+            if isPurged(slot) {
+                delays.remove(at: 0, in: &store)
+                continue
+            }
+            leave(slot)
+            enterReady(slot)
+            left -= 1
+        }
+    }
+
     /// The latest log time up to `time` at which at most `limit` leases and delays have ended. The leader lets log time
     /// advance no further with one entry: after a pause, for instance of a suspended machine, a great many may be due.
     /// Those that end in the same millisecond end together.
     public func time(upTo time: UInt64, ending limit: Int) -> UInt64 {
+        // At feature level 2, delays have a limit of their own.
+        let heaps = isAtLevel2 ? [timers] : [timers, delays]
         func isWithin(_ end: UInt64) -> Bool {
-            timers.count(upTo: limit + 1) { store[$0].deadline <= end } <= limit
+            heaps.reduce(0) { $0 + $1.count(upTo: limit + 1) { store[$0].deadline <= end } } <= limit
         }
-        guard let first = timers.first.map({ store[$0].deadline }), first < time, !isWithin(time) else { return time }
+        let first = heaps.compactMap(\.first).map { store[$0].deadline }.min()
+        guard let first, first < time, !isWithin(time) else { return time }
         var (low, high) = (first, time)
         while low < high {
             let middle = low + (high - low + 1) / 2
@@ -198,9 +251,12 @@ extension QueueMachine {
         return low
     }
 
-    /// The earliest log time at which ``expire(now:)`` would change something.
+    /// The earliest log time at which ``expire(now:stamp:)`` would change something, if real time keeps pace with it.
     public var nextDeadline: UInt64? {
-        [timers.first.map { store[$0].deadline }, pauses.first?.until, windows.first?.until].compactMap { $0 }.min()
+        let lease = timers.first.map { store[$0].deadline }
+        let real = min(
+            delays.first.map { store[$0].deadline } ?? .max, pauses.first?.until ?? .max, windows.first?.until ?? .max)
+        return real == .max ? lease : min(lease ?? .max, logTime + (real - min(real, realTime)))
     }
 
     mutating func setPause(of tube: Int, name: String, until: UInt64, milliseconds: UInt64) {

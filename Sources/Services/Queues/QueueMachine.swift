@@ -16,8 +16,9 @@
 // Source: beanstalkd 1.12 and its protocol.txt. The differences are additions: a lease token holds a reservation
 // instead of a connection, a tube can limit attempts and sizes, and a put can carry a deduplication key.
 //
-// Time is log time: milliseconds that the leader stamps on each entry. Every replica therefore expires the same jobs at
-// the same entry. `apply` never fails: the result of an invalid command is a refusal.
+// The leader stamps two times on each entry, so every replica expires the same jobs at the same entry. Leases use log
+// time, which stands still without a leader. Delays, pauses, ages and dedupe windows use real time, which does not. Below
+// feature level 2 the two are equal. `apply` never fails: the result of an invalid command is a refusal.
 import Model
 import Wire
 
@@ -43,8 +44,12 @@ public struct QueueMachine: Sendable {
     var tubeIndex: [String: Int] = [:]
     /// Cache of the tube that the last put used, because the next put often names the same tube. The tube exists.
     var recentTube: (name: String, index: Int)?
-    /// Reserved and delayed jobs, ordered by the end of their lease or delay.
+    /// Reserved jobs, ordered by the end of their lease.
     var timers = Heap<ByTimer>()
+    /// Delayed jobs, ordered by the end of their delay.
+    var delays = Heap<ByTimer>()
+    var failures = JobNotes<JobFailure>()
+    var outcomes = JobNotes<JobOutcome>()
     /// Paused tubes, ordered by the end of their pause.
     var pauses: [PauseEnd] = []
     /// Dedupe windows that outlive their job, ordered by their end.
@@ -67,6 +72,14 @@ public struct QueueMachine: Sendable {
     public internal(set) var nextID: UInt64 = 1
     /// Log time of the last entry. Never decreases.
     public internal(set) var logTime: UInt64 = 0
+    /// Real time of the last entry: log time plus all the time that log time has missed. Never decreases.
+    public internal(set) var realTime: UInt64 = 0
+    /// The leader's wall clock at ``realTime``, in milliseconds since 1970; 0 if unknown.
+    public internal(set) var wallTime: UInt64 = 0
+    /// Whether the rules of feature level 2 apply.
+    public internal(set) var isAtLevel2 = false
+    /// The last lease token of feature level 2.
+    var lastToken: UInt64 = 0
     public internal(set) var totals = Totals()
     /// Not part of the replicated state.
     public var measures = ReservationMeasures()
@@ -114,8 +127,8 @@ public struct QueueMachine: Sendable {
     public init() {}
 
     /// Applies one command of a committed entry. `index` is a number that rises with every command of the log (the node
-    /// combines the entry's index and the command's position in it); lease tokens are made from it. `now` is the
-    /// entry's log time in milliseconds. Everything due by `now` expires first, so the result does not depend on when a
+    /// combines the entry's index and the command's position in it). Below feature level 2, lease tokens are made
+    /// from it. `now` is the entry's log time in milliseconds. Everything due by `now` expires first, so the result does not depend on when a
     /// timer ran.
     ///
     /// `payload` is the buffer that the command was decoded from, if the caller keeps it in memory anyway. Job bodies
@@ -124,12 +137,17 @@ public struct QueueMachine: Sendable {
         -> QueueResult
     {
         expire(now: now)
+        guard isAtLevel2 || !command.needsLevel2 else { return .refused(.conflict, "this needs feature level 2") }
+        return execute(command, index: index, payload)
+    }
+
+    mutating func execute(_ command: QueueCommand, index: UInt64, _ payload: [UInt8]?) -> QueueResult {
         switch command {
         case .put(let jobs): return put(jobs, payload)
         case .reserve(let tubes, let holder, let count):
             return reserve(tubes: tubes, holder: holder, count: count, index: index)
         case .reserveJob(let id, let holder): return reserveJob(id, holder: holder, index: index)
-        case .delete(let id, let lease): return delete(id, lease: lease)
+        case .delete(let id, let lease): return delete(id, lease: lease, result: [])
         case .release(let id, let lease, let priority, let delay):
             return release(id, lease: lease, priority: priority, delay: min(delay, QueueLimits.milliseconds))
         case .bury(let id, let lease, let priority): return bury(id, lease: lease, priority: priority)
@@ -141,6 +159,13 @@ public struct QueueMachine: Sendable {
         case .purge(let tube): return purge(tube)
         case .setTube(let name, let settings): return setTube(name, settings)
         case .releaseHolder(let holder): return releaseHolder(holder)
+        case .pipeline(let commands): return pipeline(commands, index: index, payload)
+        case .putAwaited(let job): return putAwaited(job, payload)
+        case .complete(let id, let lease, let result): return delete(id, lease: lease, result: result)
+        case .fail(let id, let lease, let failure, let delay): return fail(id, lease: lease, failure, delay: delay)
+        case .giveBack(let id, let lease, let delay):
+            return giveBack(id, lease: lease, delay: min(delay, QueueLimits.milliseconds))
+        case .cancel(let id): return cancel(id)
         }
     }
 
@@ -167,7 +192,7 @@ public struct QueueMachine: Sendable {
             nextID += 1
             var record = Job()
             record.id = id
-            record.created = logTime
+            record.created = realTime
             record.priority = job.priority
             record.delay = min(job.delayMilliseconds, QueueLimits.milliseconds)
             record.ttr = job.ttrMilliseconds == 0 ? 1_000 : min(job.ttrMilliseconds, QueueLimits.milliseconds)
@@ -187,8 +212,17 @@ public struct QueueMachine: Sendable {
         return .inserted(inserted)
     }
 
+    private mutating func putAwaited(_ job: NewJob, _ payload: [UInt8]?) -> QueueResult {
+        let result = put([job], payload)
+        // Also for a duplicate: its producer waits for the earlier job.
+        if case .inserted(let jobs) = result, let slot = jobs.first.flatMap({ self.slot(of: $0.id) }) {
+            store[slot].isAwaited = true
+        }
+        return result
+    }
+
     /// The reason to refuse this batch, or nil. Checks the whole batch before anything changes.
-    private func refusal(of jobs: [NewJob]) -> QueueResult? {
+    func refusal(of jobs: [NewJob]) -> QueueResult? {
         guard jobs.count <= QueueLimits.batch else {
             return .refused(.tooLarge, "a put has at most \(QueueLimits.batch) jobs")
         }
@@ -261,8 +295,13 @@ public struct QueueMachine: Sendable {
             guard let slot = best else { break }
             bytes += Int(store[slot].body.count)
             if !jobs.isEmpty, bytes > QueueLimits.reserveBytes { break }
+            // A suspect is handed out alone, so that its worker can run it apart.
+            let isAlone = isAtLevel2 && store[slot].isSuspect
+            if isAlone, !jobs.isEmpty { break }
             leave(slot)
-            jobs.append(enterReserved(slot, holder: holder, token: index << 16 | UInt64(jobs.count)))
+            let token = takeToken(index: index, position: jobs.count)
+            jobs.append(enterReserved(slot, holder: holder, token: token))
+            if isAlone { break }
         }
         return .reserved(jobs)
     }
@@ -270,18 +309,55 @@ public struct QueueMachine: Sendable {
     private mutating func reserveJob(_ id: UInt64, holder: UInt64, index: UInt64) -> QueueResult {
         guard let slot = slot(of: id), store[slot].state != .reserved else { return .notFound }
         leave(slot)
-        return .reserved([enterReserved(slot, holder: holder, token: index << 16)])
+        let token = takeToken(index: index, position: 0)
+        return .reserved([enterReserved(slot, holder: holder, token: token)])
     }
 
-    private mutating func delete(_ id: UInt64, lease: UInt64?) -> QueueResult {
+    private mutating func delete(_ id: UInt64, lease: UInt64?, result: [UInt8]) -> QueueResult {
         totals.deletes += 1
         guard let slot = slot(of: id) else { return .notFound }
         guard leases[slot]?.token == lease else { return .leaseExpired }
         let tube = Int(store[slot].tube)
         tubeTable[tube]?.deletes += 1
-        remove(slot)
+        remove(slot, result: lease == nil ? nil : result)
         vanishIfUnused(tube)
         return .done
+    }
+
+    private mutating func cancel(_ id: UInt64) -> QueueResult {
+        totals.deletes += 1
+        guard let slot = slot(of: id) else { return .notFound }
+        let (tube, isReserved) = (Int(store[slot].tube), store[slot].state == .reserved)
+        tubeTable[tube]?.deletes += 1
+        remove(slot)
+        if isReserved { record?.explain(id, .lost) }
+        vanishIfUnused(tube)
+        return .done
+    }
+
+    private mutating func fail(_ id: UInt64, lease: UInt64, _ failure: JobFailure, delay: UInt64?) -> QueueResult {
+        guard let priority = slot(of: id).map({ store[$0].priority }) else { return .notFound }
+        let result =
+            if let delay {
+                release(id, lease: lease, priority: priority, delay: min(delay, QueueLimits.milliseconds))
+            } else { bury(id, lease: lease, priority: priority) }
+        if result != .leaseExpired { failures.set(failure, for: id, at: realTime) }
+        return result
+    }
+
+    private mutating func giveBack(_ id: UInt64, lease: UInt64, delay: UInt64) -> QueueResult {
+        totals.releases += 1
+        switch reserved(id, under: lease) {
+        case .failure(let result): return result
+        case .slot(let slot):
+            leave(slot)
+            record?.explain(id, .released)
+            store[slot].releases &+= 1
+            store[slot].forgiven &+= 1
+            store[slot].delay = delay
+            if delay > 0 { enterDelayed(slot, for: delay) } else { enterReady(slot) }
+            return .done
+        }
     }
 
     private mutating func release(_ id: UInt64, lease: UInt64, priority: UInt32, delay: UInt64) -> QueueResult {
@@ -294,7 +370,8 @@ public struct QueueMachine: Sendable {
             store[slot].releases &+= 1
             store[slot].priority = priority
             store[slot].delay = delay
-            return giveBack(slot, delay: delay, isFailure: true) ? .done : .buried
+            failures.remove(id)
+            return retry(slot, delay: delay, isFailure: true) ? .done : .buried
         }
     }
 
@@ -306,6 +383,7 @@ public struct QueueMachine: Sendable {
             leave(slot)
             record?.explain(id, .buried)
             store[slot].priority = priority
+            failures.remove(id)
             enterBuried(slot)
             return .done
         }
@@ -346,6 +424,7 @@ public struct QueueMachine: Sendable {
     }
 
     private mutating func kick(_ slot: JobStore.Slot) {
+        if isAtLevel2, store[slot].state == .buried { store[slot].forgiven = store[slot].reserves }
         leave(slot)
         store[slot].kicks &+= 1
         enterReady(slot)
@@ -364,7 +443,7 @@ public struct QueueMachine: Sendable {
         let tube = makeTube(name)
         tubeTable[tube]?.pauses += 1
         let length = min(milliseconds, QueueLimits.milliseconds)
-        setPause(of: tube, name: name, until: length == 0 ? 0 : logTime + length, milliseconds: length)
+        setPause(of: tube, name: name, until: length == 0 ? 0 : realTime + length, milliseconds: length)
         if length == 0 { noteReadied(tube) }
         vanishIfUnused(tube)
         return .done
@@ -386,11 +465,18 @@ public struct QueueMachine: Sendable {
     }
 
     private mutating func releaseHolder(_ holder: UInt64) -> QueueResult {
-        for id in (holders[holder] ?? []).sorted() {
+        let ids = (holders[holder] ?? []).sorted()
+        for id in ids {
             guard let slot = slot(of: id) else { continue }
             leave(slot)
             record?.explain(id, .lost)
-            _ = giveBack(slot, delay: 0, isFailure: false)
+            if isAtLevel2 {
+                // Any one of several jobs may have killed the holder. None is blamed until it has become a suspect and
+                // had the chance to run apart. The counters already include this loss.
+                if ids.count > 1, store[slot].losses <= Job.lossesOfSuspect { store[slot].forgiven &+= 1 }
+                failures.set(JobFailure(exitCode: nil, reason: "its worker was lost"), for: id, at: realTime)
+            }
+            _ = retry(slot, delay: 0, isFailure: isAtLevel2)
         }
         return .done
     }

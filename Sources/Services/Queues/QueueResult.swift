@@ -48,6 +48,11 @@ public struct ReservedJob: Sendable, Hashable {
         self.kicks = kicks
         self.body = body
     }
+
+    /// The job has lost its worker repeatedly, and may be the cause. A worker should run nothing else beside it.
+    public var isSuspect: Bool {
+        Int(reserves) - 1 - Int(timeouts) - Int(releases) - Int(buries) >= Job.lossesOfSuspect
+    }
 }
 
 public enum QueueResult: Sendable, Hashable {
@@ -67,6 +72,8 @@ public enum QueueResult: Sendable, Hashable {
     case leaseExpired
     /// Nothing changed: the command was malformed, or exceeded a limit or a setting of the tube.
     case refused(CoterieError.Code, String)
+    /// The results of those commands of a pipeline that were executed.
+    case pipeline([QueueResult])
 }
 
 // MARK: - Codec
@@ -125,10 +132,18 @@ extension QueueResult {
             writer.u8(9)
             writer.string(code.rawValue)
             writer.string(message)
+        case .pipeline(let results):
+            writer.u8(10)
+            writer.count(results.count)
+            for result in results { result.encode(into: &writer) }
         }
     }
 
     public init(decoding reader: inout ByteReader) throws(WireError) {
+        try self.init(decoding: &reader, isInPipeline: false)
+    }
+
+    private init(decoding reader: inout ByteReader, isInPipeline: Bool) throws(WireError) {
         let at = reader.position
         switch try reader.u8() {
         case 1:
@@ -153,6 +168,12 @@ extension QueueResult {
             let name = try reader.string(max: 64)
             guard let code = CoterieError.Code(rawValue: name) else { throw .invalid(at: at, what: "error code") }
             self = .refused(code, try reader.string(max: 4_096))
+        case 10 where !isInPipeline:
+            var results: [QueueResult] = []
+            for _ in 0..<(try reader.count(max: QueueLimits.pipeline)) {
+                results.append(try QueueResult(decoding: &reader, isInPipeline: true))
+            }
+            self = .pipeline(results)
         default: throw .invalid(at: at, what: "queue result")
         }
     }

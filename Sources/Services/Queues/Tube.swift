@@ -14,7 +14,7 @@ struct Tube: Sendable {
     var urgent = 0
     /// Total size of all job bodies.
     var bytes: UInt64 = 0
-    /// Log time at which the pause ends; 0 if the tube is not paused.
+    /// Real time at which the pause ends; 0 if the tube is not paused.
     var pausedUntil: UInt64 = 0
     var pauseMilliseconds: UInt64 = 0
     var totalJobs: UInt64 = 0
@@ -35,7 +35,7 @@ struct Tube: Sendable {
 
     struct TakenKey: Sendable, Hashable {
         var id: UInt64
-        /// Log time at which the dedupe window ends, for a job that is gone; nil while the job exists.
+        /// Real time at which the dedupe window ends, for a job that is gone; nil while the job exists.
         var until: UInt64?
     }
 

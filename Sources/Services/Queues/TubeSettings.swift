@@ -4,8 +4,8 @@ import Wire
 
 /// Settings of one tube. Values are validated when they are set, so that `apply` never meets an invalid one.
 public struct TubeSettings: Sendable, Hashable {
-    /// `max-attempts`: once a job was reserved this often, it is buried instead of becoming ready again (after a
-    /// release, the end of its lease, or the loss of its holder). 0: no limit.
+    /// `max-attempts`: after this many attempts a job is buried instead of becoming ready again (after a release, the end
+    /// of its lease, or the loss of its holder). 0: no limit.
     public var maxAttempts: UInt32 = 0
     /// `max-jobs`: maximum number of jobs in the tube. 0: no limit.
     public var maxJobs: UInt64 = 0

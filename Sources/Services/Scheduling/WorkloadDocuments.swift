@@ -36,9 +36,13 @@ extension SchedulingMachine {
         let seed = record.seed
         let isLegacy = workload(record.id) == nil
         // Without the pods of a surge, so that all are up to date only when those that stay are.
-        let updated = pods.count {
+        var updated = pods.count {
             !$0.deleting && record.matches($0)
                 && (seed.rules == .everyNode || (record.number(of: $0.name) ?? .max) < record.replicas)
+        }
+        // A busy worker stays in place of one with a lower number.
+        if record.id.kind == "WorkQueue", pods.allSatisfy(record.matches) {
+            updated = min(pods.count { !$0.deleting }, record.replicas)
         }
         let waiting = pods.filter { !$0.isReady && !$0.status.phase.isDone(in: record) }
             .prefix(SchedulingLimits.reasons).map { "\($0.name): \($0.obstacles.joined(separator: "; "))" }

@@ -9,13 +9,17 @@ public struct WorkloadSurroundings {
     public var minute: UInt64?
     /// How many jobs in a tube are ready or reserved.
     public var jobs: (String) -> Int
+    /// Whether a pod of a WorkQueue has reserved a job.
+    public var isBusy: (PodRecord) -> Bool
 
     public init(
-        nodes: @escaping () -> [NodeView] = { [] }, minute: UInt64? = nil, jobs: @escaping (String) -> Int = { _ in 0 }
+        nodes: @escaping () -> [NodeView] = { [] }, minute: UInt64? = nil, jobs: @escaping (String) -> Int = { _ in 0 },
+        isBusy: @escaping (PodRecord) -> Bool = { _ in false }
     ) {
         self.nodes = nodes
         self.minute = minute
         self.jobs = jobs
+        self.isBusy = isBusy
     }
 }
 
@@ -32,7 +36,11 @@ public struct WorkloadKeeper: Sendable {
     static let repetition = TimeSpan.seconds(1)
     /// A WorkQueue loses workers only when fewer have been enough for this long.
     static let calmTime = TimeSpan.seconds(60)
+    /// A worker that has had a job within this time is only between jobs.
+    static let idleTime = TimeSpan.seconds(10)
 
+    /// When the workers with these uids last had a job, if within ``idleTime``.
+    private var busyAt: [UInt64: MonotonicTime] = [:]
     /// Since when the pods with these uids have been ready. Nil before the first turn.
     private var readySince: [UInt64: MonotonicTime]?
     /// Ended pods with these names are not replaced before these times.
@@ -60,6 +68,11 @@ public struct WorkloadKeeper: Sendable {
         let since = note(workloads.flatMap { pods[$0.id.owner] ?? [] }, now: now)
         pausedUntil = pausedUntil.filter { $0.value > now }
         let paused = Set(pausedUntil.keys)
+        busyAt = busyAt.filter { now - $0.value < WorkloadKeeper.idleTime }
+        for workload in workloads where workload.id.kind == "WorkQueue" {
+            for pod in pods[workload.id.owner] ?? [] where surroundings.isBusy(pod) { busyAt[pod.uid] = now }
+        }
+        let busyAt = busyAt
         proposed = proposed.filter { now - $0.value.at < WorkloadKeeper.repetition }
         let nodes = workloads.contains { $0.seed.rules == .everyNode } ? surroundings.nodes() : []
         let isNewMinute = surroundings.minute != minute
@@ -69,7 +82,8 @@ public struct WorkloadKeeper: Sendable {
             let sight = WorkloadSight(
                 pods: pods[workload.id.owner] ?? [], nodes: nodes, isTaken: { scheduling.pod(named: $0) != nil },
                 isSteady: { since[$0.uid].map { now - $0 >= WorkloadKeeper.steadyTime } ?? false },
-                mayReplace: { !paused.contains($0.name) })
+                mayReplace: { !paused.contains($0.name) },
+                work: { busyAt[$0.uid].map { $0 == now ? .busy : .betweenJobs } ?? .idle })
             let command: WorkloadCommand
             if let number = number(for: workload, sight, surroundings, now: now), number != workload.replicas {
                 command = .adjust(workload.id, replicas: number, step: workload.step)

@@ -7,6 +7,8 @@
 // - No step leaves fewer ready pods than promised (`replicas - maxUnavailable`), so a template whose pods never become
 //   ready stops the roll-out while the old pods go on serving.
 // - Pods with higher numbers than wanted are deleted, the highest first, once enough others are ready.
+// - Idle workers of a WorkQueue go before busy ones. A busy worker with too high a number stands in for an idle one with a
+//   wanted number, until it has been idle for a while.
 //
 // WorkloadPlan+Kinds.swift has the rules of the other kinds.
 import Model
@@ -23,6 +25,10 @@ struct WorkloadSight {
     var isSteady: (PodRecord) -> Bool
     /// Whether an ended pod may be replaced now.
     var mayReplace: (PodRecord) -> Bool
+    var work: (PodRecord) -> Work = { _ in .idle }
+
+    /// Whether a pod of a WorkQueue has a job. Other pods count as idle.
+    enum Work: Int { case idle, betweenJobs, busy }
 }
 
 /// Pure functions. ``WorkloadKeeper`` calls them.
@@ -34,15 +40,18 @@ struct WorkloadPlan {
         var isReady: Bool
         /// The pod was made from the template in force.
         var isCurrent: Bool
+        var work: WorkloadSight.Work
 
-        /// Pods that are not ready go first, then those with high numbers.
-        var order: (Int, Int, String) { (isReady ? 1 : 0, -number, name) }
+        /// Pods that are not ready go first, then idle ones, then those with high numbers.
+        var order: (Int, Int, Int, String) { (isReady ? 1 : 0, work.rawValue, -number, name) }
     }
 
     private let workload: WorkloadRecord
     /// The pods that have neither ended nor been asked to end.
     private var pods: [Pod] = []
     private var step: WorkloadStep
+    /// The names of workers with too high numbers that stay, and the wanted numbers that stay vacant for them.
+    private var standIns: [String: Int] = [:]
 
     /// The next step; nil if all is as wanted, or if the workload has to wait.
     static func next(_ workload: WorkloadRecord, _ sight: WorkloadSight) -> WorkloadStep? {
@@ -68,9 +77,10 @@ struct WorkloadPlan {
             plan.pods.append(
                 Pod(
                     name: pod.name, number: workload.number(of: pod.name) ?? .max, isReady: sight.isSteady(pod),
-                    isCurrent: workload.matches(pod)))
+                    isCurrent: workload.matches(pod), work: sight.work(pod)))
         }
         plan.pods.sort { $0.order < $1.order }
+        if plan.pods.allSatisfy(\.isCurrent) { plan.keepBusyWorkers() }
         plan.dismissOutdated()
         let rolling = plan.pods.count { !$0.isCurrent && $0.number < workload.replicas }
         plan.dismissSurplus(allowed: rolling > 0 ? workload.surge : 0)
@@ -100,9 +110,27 @@ struct WorkloadPlan {
         }
     }
 
+    /// Finds a wanted number for each surplus worker that has work: a vacant one, or else that of a worker without a job.
+    private mutating func keepBusyWorkers() {
+        let surplus = pods.filter { $0.number >= workload.replicas && $0.isReady && $0.work != .idle }
+        guard !surplus.isEmpty else { return }
+        let present = Set(pods.map(\.number))
+        var vacant = (0..<workload.replicas).filter { !present.contains($0) }
+        for pod in surplus.reversed() {
+            if let number = vacant.popLast() {
+                standIns[pod.name] = number
+            } else if pod.work == .busy,
+                let idle = pods.first(where: { $0.number < workload.replicas && $0.isReady && $0.work != .busy }),
+                dismiss(idle)
+            {
+                standIns[pod.name] = idle.number
+            }
+        }
+    }
+
     /// Deletes pods with higher numbers than wanted, apart from the allowed surge.
     private mutating func dismissSurplus(allowed: Int) {
-        let surplus = pods.filter { $0.isCurrent && $0.number >= workload.replicas }
+        let surplus = pods.filter { $0.isCurrent && $0.number >= workload.replicas && standIns[$0.name] == nil }
         var count = surplus.count - allowed
         for pod in surplus where count > 0 {
             if dismiss(pod) { count -= 1 }
@@ -111,7 +139,8 @@ struct WorkloadPlan {
 
     /// Creates the wanted pods that are missing, then those of the surge.
     private mutating func create(surge: Int, _ isTaken: (String) -> Bool) {
-        step.creates = (0..<workload.replicas).filter { !isTaken(workload.podName($0)) }
+        let vacant = Set(standIns.values)
+        step.creates = (0..<workload.replicas).filter { !isTaken(workload.podName($0)) && !vacant.contains($0) }
         let present = pods.count { $0.isCurrent && $0.number >= workload.replicas }
         let room = workload.replicas + workload.surge - pods.count - step.creates.count
         var missing = min(surge - present, room)

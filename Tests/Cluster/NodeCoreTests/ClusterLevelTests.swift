@@ -96,7 +96,7 @@ import Wire
         var trio = try Trio()
         trio.down = [2]
         let last = try #require(trio.disks[2].log.entries.last)
-        let payload = [LogPayload.version + 1, 0, 0]
+        let payload: [UInt8] = [200, 0, 0]
         trio.disks[2].log.entries.append(
             LogEntry(index: last.index + 1, term: last.term, kind: .command, payload: payload))
         trio.disks[2].log.hardState.commit = last.index + 1

@@ -252,6 +252,8 @@ struct NaiveQueue {
                 _ = giveBack(at, delay: 0, isFailure: false)
             }
             return .done
+        // These are the rules below feature level 2.
+        case .pipeline, .putAwaited, .complete, .fail, .giveBack, .cancel: return .refused(.failed, "")
         }
     }
 }

@@ -19,6 +19,7 @@ struct SessionWorld {
     var closed: Set<String> = []
     var waiters: [Waiter] = []
     var counts = BeanstalkCounts()
+    var usesPipelines = false
     var index: UInt64 = 0
     var now = MonotonicTime(nanoseconds: 1_000_000_000_000)
     /// The commands that sessions proposed, in order.
@@ -30,6 +31,7 @@ struct SessionWorld {
         guard sessions[name] == nil else { return }
         names.append(name)
         sessions[name] = BeanstalkSession(holder: UInt64(names.count))
+        sessions[name]?.usesPipelines = usesPipelines
     }
 
     mutating func send(_ name: String, _ bytes: [UInt8]) {

@@ -280,6 +280,50 @@ import Testing
         #expect(web.workload?.generation == 1, "no client has changed it")
     }
 
+    @Test func scalingDownRemovesIdleWorkersFirst() {
+        var web = fixture("WorkQueue", .rolling)
+        web.apply(3)
+        web.settle()
+        let uid = web.pods[2].uid
+        web.busy = ["web-2"]
+        web.apply(1)
+        web.settle()
+        #expect(web.pods.map(\.uid) == [uid])
+        web.busy = []
+        web.settle(10)
+        #expect(web.pods.map(\.uid) == [uid], "a pause between jobs changes nothing")
+        web.settle()
+        #expect(web.outline == ["0 v1"] && web.lowest == 1)
+    }
+
+    @Test func scalingDownEndsBusyWorkersIfItMust() {
+        var web = fixture("WorkQueue", .rolling)
+        web.apply(4)
+        web.settle()
+        web.busy = ["web-0", "web-2", "web-3"]
+        web.apply(2)
+        web.settle()
+        #expect(web.outline == ["0 v1", "2 v1"])
+        web.apply(2, image: "v2")
+        web.busy = []
+        web.settle()
+        #expect(web.outline == ["0 v2", "1 v2"])
+    }
+
+    @Test func aRolloutReplacesBusyWorkersLast() {
+        var web = fixture("WorkQueue", .rolling)
+        web.apply(3)
+        web.settle()
+        web.busy = ["web-2"]
+        web.apply(3, image: "v2")
+        for _ in 0..<80 where web.outline.contains("0 v1") || web.outline.contains("1 v1") {
+            #expect(web.outline.contains("2 v1"))
+            web.turn()
+        }
+        web.settle()
+        #expect(web.outline == ["0 v2", "1 v2", "2 v2"])
+    }
+
     // MARK: - Earlier templates
 
     @Test func aWorkloadReturnsToAnyEarlierTemplate() throws {

@@ -16,6 +16,8 @@ struct WorkloadFixture {
     var minute: UInt64 = 0
     /// The number of jobs in every tube.
     var jobs = 0
+    /// The pods that have reserved a job.
+    var busy: Set<String> = []
     var now = MonotonicTime(nanoseconds: 1_000_000_000_000)
     /// The lowest number of ready pods since the last call of ``settle(_:)``.
     private(set) var lowest = 0
@@ -38,10 +40,10 @@ struct WorkloadFixture {
 
     /// What the leader proposes now.
     mutating func plan() -> [WorkloadCommand] {
-        let (nodes, jobs) = (nodes, jobs)
+        let (nodes, jobs, busy) = (nodes, jobs, busy)
         let surroundings = WorkloadSurroundings(
             nodes: { nodes.map { NodeView(id: SchedulingFixture.node($0), name: "n\($0)") } }, minute: minute,
-            jobs: { _ in jobs })
+            jobs: { _ in jobs }, isBusy: { busy.contains($0.name) })
         return keeper.commands(world.machine, surroundings, now: now)
     }
     var ready: Int { pods.count(where: \.isReady) }

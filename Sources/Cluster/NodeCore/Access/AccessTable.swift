@@ -192,9 +192,12 @@ public enum AccessTable {
         // Tells a pod about its own containers.
         case "own-pod": return .claims([])
         case "members": return .claims([.members])
-        case "queues" where path.count > 1: return .claims([.queue(path[1], path.count == 2 ? .stats : .read)])
+        case "queues" where path.count > 1:
+            let hasNoBodies = path.count == 2 || path[2] == "settings" || path[2] == "jobs"
+            return .claims([.queue(path[1], hasNoBodies ? .stats : .read)])
         case "queues", "queue-stats": return .claims([.queue("*", .stats)])
-        case "jobs" where path.count > 1: return job(UInt64(path[1]), path.count == 2 ? .read : .stats, facts)
+        case "jobs" where path.count > 1:
+            return job(UInt64(path[1]), path.count == 3 && path[2] == "stats" ? .stats : .read, facts)
         case "elections": return .claims([.election(path.count > 1 ? path[1] : "*", .observe)])
         case "gathers" where path.count > 1, "attempts" where path.count > 1:
             return .claims([.gather(path[1], reports: false)])
@@ -240,8 +243,18 @@ public enum AccessTable {
             return queues(tubes, .put)
         case .reserve(let tubes, _, _): return queues(tubes, .work)
         case .reserveJob(let id, _), .delete(let id, _), .release(let id, _, _, _), .bury(let id, _, _),
-            .touch(let id, _), .kickJob(let id):
+            .touch(let id, _), .kickJob(let id), .complete(let id, _, _), .fail(let id, _, _, _),
+            .giveBack(let id, _, _):
             return job(id, .work, facts)
+        case .cancel(let id): return job(id, .manage, facts)
+        case .putAwaited(let job): return queues([job.tube], .put)
+        case .pipeline(let commands):
+            var all: [Claim] = []
+            for command in commands {
+                guard case .claims(let claims) = need(of: command, facts) else { return .unknownJob }
+                for claim in claims where !all.contains(claim) { all.append(claim) }
+            }
+            return all.isEmpty ? queues([], .work) : .claims(all)
         case .kick(let tube, _): return .claims([.queue(tube, .work)])
         case .pause(let tube, _, _), .purge(let tube), .setTube(let tube, _): return .claims([.queue(tube, .manage)])
         // Whoever knows the random number of a holder is the holder. Those of connections and containers can be guessed:

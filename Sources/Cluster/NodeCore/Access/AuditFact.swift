@@ -54,6 +54,19 @@ public struct AuditFact: Hashable, Sendable {
         if object.utf8.count > Limits.nameBytes { object = String(object.prefix(Limits.nameBytes)) }
     }
 
+    /// The facts of a request. A pipeline has one for each kind of command in it.
+    static func all(_ request: AccessRequest, by authority: Authority, _ verdict: Verdict) -> [AuditFact] {
+        guard case .command(.queue(.pipeline(let commands))) = request, verdict == .allowed else {
+            return AuditFact(request, by: authority, verdict).map { [$0] } ?? []
+        }
+        var facts: [AuditFact] = []
+        for command in commands {
+            guard let fact = AuditFact(.command(.queue(command)), by: authority, verdict) else { continue }
+            if !facts.contains(fact) { facts.append(fact) }
+        }
+        return facts
+    }
+
     /// The verb of a command, such as `queue.put`.
     static func action(of command: StateCommand) -> String { words(command).0 }
 
@@ -92,6 +105,12 @@ public struct AuditFact: Hashable, Sendable {
         case .purge(let tube): ("queue.purge", tube, true)
         case .setTube(let tube, _): ("queue.set", tube, true)
         case .releaseHolder: ("queue.release", "", false)
+        case .pipeline: ("queue.pipeline", "", true)
+        case .putAwaited(let job): ("queue.put", job.tube, true)
+        case .complete: ("queue.delete", "", true)
+        case .fail(_, _, _, let delay): (delay == nil ? "queue.bury" : "queue.release", "", true)
+        case .giveBack: ("queue.release", "", true)
+        case .cancel: ("queue.cancel", "", true)
         }
     }
 

@@ -46,15 +46,36 @@ extension StateCommand {
     var waitedLease: String? { if case .lease(.acquire(let key, _, _, _)) = self { key } else { nil } }
 
     /// Approximate size of the job bodies that this command adds to the state; 0 if there are none.
-    var addedBytes: Int { if case .queue(.put) = self { weight } else { 0 } }
+    var addedBytes: Int { if case .queue(let command) = self, command.addsJobs { weight } else { 0 } }
 
     /// Approximate size in a log entry, in bytes.
     var weight: Int {
         switch self {
-        case .queue(.put(let jobs)): jobs.reduce(64) { $0 + $1.body.count + $1.tube.utf8.count + 32 }
+        case .queue(let command): command.weight
         case .scheduling: 4_096
         case .credential: 4_096
-        case .queue, .lease, .level, .tick, .endSession: 128
+        case .lease, .level, .tick, .endSession: 128
+        }
+    }
+}
+
+extension QueueCommand {
+    fileprivate var addsJobs: Bool {
+        switch self {
+        case .put, .putAwaited: true
+        case .pipeline(let commands): commands.contains(where: \.addsJobs)
+        default: false
+        }
+    }
+
+    fileprivate var weight: Int {
+        switch self {
+        case .put(let jobs): jobs.reduce(64) { $0 + $1.body.count + $1.tube.utf8.count + 32 }
+        case .putAwaited(let job): QueueCommand.put([job]).weight
+        case .pipeline(let commands): commands.reduce(64) { $0 + $1.weight }
+        case .complete(_, _, let result): 128 + result.count
+        case .fail(_, _, let failure, _): 512 + failure.standardError.utf8.count
+        default: 128
         }
     }
 }

@@ -18,6 +18,7 @@
 // the gathered commands to the log.
 import Model
 import Protocol
+import Queues
 import Wire
 
 /// All commands and reads under way at this node.
@@ -56,6 +57,8 @@ struct CommandRouter: Sendable {
     private(set) var leading: LeaderCommands
     private(set) var reads = LinearizableReads()
     private var lastID: UInt64
+    /// The cluster's feature level at the last routing.
+    private var level = 0
     /// Since when no leader is known; nil while there is one.
     private var leaderlessSince: MonotonicTime? = .zero
     /// Instructions to the node, in order. The node empties the list with ``removeEffects()``.
@@ -138,6 +141,7 @@ struct CommandRouter: Sendable {
     /// Gives the unsent commands to the leader, and sends again what is overdue. If this node leads, the commands
     /// gather for the log.
     mutating func route(_ state: ReplicatedState, _ around: Surroundings) {
+        level = state.level
         sweep(state, around)
         switch around.leader {
         case .unknown: refuseNewCommands(around)
@@ -290,9 +294,11 @@ struct CommandRouter: Sendable {
     private mutating func giveBack(_ result: StateResult, now: MonotonicTime) {
         guard case .queue(.reserved(let jobs)) = result else { return }
         for job in jobs {
-            submit(
-                .queue(.release(id: job.id, lease: job.lease, priority: job.priority, delayMilliseconds: 0)),
-                origin: .own, now: now)
+            let command: QueueCommand =
+                level >= 2
+                ? .giveBack(id: job.id, lease: job.lease, delayMilliseconds: 0)
+                : .release(id: job.id, lease: job.lease, priority: job.priority, delayMilliseconds: 0)
+            submit(.queue(command), origin: .own, now: now)
         }
     }
 

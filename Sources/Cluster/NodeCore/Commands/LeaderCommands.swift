@@ -127,6 +127,7 @@ struct LeaderCommands: Sendable {
         gathered.add(command)
         // Add the reserves that wait for these jobs to the same log entry, so that delivery costs no second round.
         if case .queue(.put(let jobs)) = command.command { grant(jobs) }
+        if case .queue(.putAwaited(let job)) = command.command { grant([job]) }
         return nil
     }
 

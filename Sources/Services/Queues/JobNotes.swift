@@ -1,0 +1,135 @@
+// What the queues remember about attempts at jobs: the last failure of a job that exists, and the outcome of an awaited
+// job that is gone. Both are replicated, and bounded by dropping the oldest.
+import Model
+import Wire
+
+protocol JobNote: Sendable {
+    /// The size of the variable parts.
+    var bytes: Int { get }
+    func encode(into writer: inout ByteWriter)
+    init(decoding reader: inout ByteReader) throws(WireError)
+}
+
+/// Why an attempt at a job failed.
+public struct JobFailure: JobNote, Hashable {
+    /// As a shell reports it; nil if no process ended.
+    public let exitCode: UInt8?
+    public let reason: String
+    /// The end of the command's standard error.
+    public let standardError: String
+
+    /// Keeps the ends of texts that exceed ``QueueLimits``.
+    public init(exitCode: UInt8?, reason: String, standardError: [UInt8] = []) {
+        self.exitCode = exitCode
+        self.reason = reason.ending(bytes: QueueLimits.reasonBytes)
+        self.standardError = String(ending: standardError, limit: QueueLimits.standardErrorBytes)
+    }
+
+    var bytes: Int { reason.utf8.count + standardError.utf8.count }
+
+    func encode(into writer: inout ByteWriter) {
+        writer.optional(exitCode) { $0.u8($1) }
+        writer.string(reason)
+        writer.string(standardError)
+    }
+
+    init(decoding reader: inout ByteReader) throws(WireError) {
+        exitCode = try reader.optional { (r: inout ByteReader) throws(WireError) in try r.u8() }
+        reason = try reader.string(max: QueueLimits.reasonBytes)
+        standardError = try reader.string(max: QueueLimits.standardErrorBytes)
+    }
+}
+
+/// How an awaited job ended.
+struct JobOutcome: JobNote, Hashable {
+    static let keptMilliseconds: UInt64 = 3_600_000
+
+    /// Kept for permissions, which are granted by tube.
+    var tube: String
+    /// Its worker deleted it. Otherwise somebody cancelled, deleted or purged it.
+    var isDone: Bool
+    var result: [UInt8]
+
+    var bytes: Int { tube.utf8.count + result.count }
+
+    func encode(into writer: inout ByteWriter) {
+        writer.string(tube)
+        writer.bool(isDone)
+        writer.slice(result)
+    }
+}
+
+extension JobOutcome {
+    init(decoding reader: inout ByteReader) throws(WireError) {
+        tube = try reader.string(max: Limits.nameBytes)
+        isDone = try reader.bool()
+        result = try reader.array(max: QueueLimits.resultBytes)
+    }
+}
+
+/// At most one note for each job.
+struct JobNotes<Note: JobNote>: Sendable {
+    static var limit: Int { 32 << 20 }
+    /// The memory of a note beside its variable parts.
+    private static var overhead: Int { 256 }
+
+    private struct Stamp: Sendable, Comparable {
+        var time: UInt64
+        var id: UInt64
+        static func < (a: Self, b: Self) -> Bool { (a.time, a.id) < (b.time, b.id) }
+    }
+
+    private var notes: [UInt64: (time: UInt64, note: Note)] = [:]
+    /// Oldest first. A stamp is stale if its note was replaced or removed.
+    private var stamps = MinimumHeap<Stamp>()
+    private(set) var bytes = 0
+
+    init() {}
+
+    var ids: some Sequence<UInt64> { notes.keys }
+
+    subscript(id: UInt64) -> Note? { notes[id]?.note }
+
+    mutating func set(_ note: Note, for id: UInt64, at time: UInt64) {
+        remove(id)
+        notes[id] = (time, note)
+        bytes += note.bytes + JobNotes.overhead
+        stamps.insert(Stamp(time: time, id: id))
+        while bytes > JobNotes.limit { removeOldest() }
+        if stamps.count > 2 * notes.count + 64 {
+            stamps = MinimumHeap()
+            for (id, entry) in notes { stamps.insert(Stamp(time: entry.time, id: id)) }
+        }
+    }
+
+    mutating func remove(_ id: UInt64) {
+        guard !notes.isEmpty, let gone = notes.removeValue(forKey: id) else { return }
+        bytes -= gone.note.bytes + JobNotes.overhead
+        if notes.isEmpty { self = JobNotes() }
+    }
+
+    mutating func removeAll(before time: UInt64) {
+        while let stamp = stamps.first, stamp.time < time { removeOldest() }
+    }
+
+    private mutating func removeOldest() {
+        guard let stamp = stamps.removeFirst() else { preconditionFailure("every note has a stamp") }
+        if notes[stamp.id]?.time == stamp.time { remove(stamp.id) }
+    }
+
+    func encode(into writer: inout ByteWriter) {
+        writer.count(notes.count)
+        for (id, entry) in notes.sorted(by: { $0.key < $1.key }) {
+            writer.varint(id)
+            writer.varint(entry.time)
+            entry.note.encode(into: &writer)
+        }
+    }
+
+    init(decoding reader: inout ByteReader) throws(WireError) {
+        for _ in 0..<(try reader.count(max: JobNotes.limit / JobNotes.overhead, itemBytes: 5)) {
+            let (id, time) = (try reader.varint(), try reader.counter())
+            set(try Note(decoding: &reader), for: id, at: time)
+        }
+    }
+}

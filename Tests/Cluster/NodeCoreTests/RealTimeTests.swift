@@ -1,0 +1,113 @@
+// Delays and ages follow real time through idle periods, elections, downtime and jumps of the wall clock.
+import Model
+import Protocol
+import Queues
+import Testing
+
+@testable import NodeCore
+
+@Suite struct RealTimeTests {
+    private static let year: Int64 = 365 * 86_400_000
+
+    /// Sets the wall clocks of the nodes, wrong by so many milliseconds.
+    private func setClocks(_ trio: inout Trio, error: Int64 = 0) {
+        let wall = 1_800_000_000_000 + (trio.now - .zero).milliseconds + error
+        for node in 0..<3 { trio.cores[node].handle(.wallClock(UInt64(wall)), now: trio.now) }
+    }
+
+    /// A cluster with job 1, which is due in six seconds, and job 2, which is reserved for as long.
+    private func trio(clockError: Int64 = 0) throws -> (Trio, due: MonotonicTime) {
+        var trio = try Trio()
+        setClocks(&trio, error: clockError)
+        let due = trio.now + .seconds(6)
+        let jobs = [
+            NewJob(tube: "t", delayMilliseconds: 6_000, body: []), NewJob(tube: "t", ttrMilliseconds: 6_000, body: []),
+        ]
+        _ = trio.ask(.put(jobs), 1, at: 0)
+        _ = trio.ask(.reserveJob(id: 2, holder: 0), 2, at: 0)
+        trio.settle()
+        return (trio, due)
+    }
+
+    private func expectReady(at due: MonotonicTime, _ trio: inout Trio) throws {
+        try #require(trio.now < due - .milliseconds(100))
+        trio.run(due - .milliseconds(100) - trio.now)
+        let leader = try #require(trio.leader)
+        #expect(trio.cores[leader].state.queues.job(1)?.state == .delayed)
+        trio.run(.milliseconds(200))
+        #expect(trio.cores[leader].state.queues.job(1)?.state == .ready)
+        #expect(trio.cores[leader].state.queues.job(2)?.state == .reserved, "leases keep log time")
+    }
+
+    private func restartAll(_ trio: inout Trio, after downtime: TimeSpan, clockError: Int64 = 0) throws {
+        trio.down = [0, 1, 2]
+        trio.run(downtime)
+        for node in 0..<3 { try trio.start(node) }
+        setClocks(&trio, error: clockError)
+    }
+
+    @Test func agesAdvanceWhileIdle() throws {
+        var (trio, _) = try trio()
+        trio.run(.milliseconds(4_500))
+        for core in trio.cores {
+            let stats = try core.document("jobs/1/stats").get()
+            #expect(stats["age"] == 4 && stats["time-left"] == 1)
+        }
+    }
+
+    @Test(arguments: [0, year, -year]) func aNewLeaderKeepsTheDueTimeWhateverItsWallClockSays(error: Int64) throws {
+        var (trio, due) = try trio()
+        trio.run(.seconds(2))
+        trio.down = [try #require(trio.leader)]
+        setClocks(&trio, error: error)
+        try expectReady(at: due, &trio)
+    }
+
+    @Test func downtimeCounts() throws {
+        var (trio, due) = try trio()
+        trio.run(.seconds(1))
+        try restartAll(&trio, after: .seconds(2))
+        try expectReady(at: due, &trio)
+    }
+
+    @Test(arguments: [year, -year]) func aCorrectedClockLeavesNoTrace(error: Int64) throws {
+        var (trio, due) = try trio(clockError: error)
+        trio.run(.milliseconds(500))
+        setClocks(&trio)
+        trio.run(.milliseconds(500))
+        try restartAll(&trio, after: .seconds(2))
+        try expectReady(at: due, &trio)
+    }
+
+    @Test(arguments: [year, -year]) func delaysAreRightAfterARestartWithAWrongClock(error: Int64) throws {
+        var (trio, _) = try trio()
+        try restartAll(&trio, after: .seconds(1), clockError: error)
+        trio.run(.seconds(3))
+        setClocks(&trio)
+        _ = trio.ask(.put([NewJob(tube: "t", delayMilliseconds: 1_000, body: [])]), 3, at: 0)
+        trio.run(.milliseconds(900))
+        #expect(trio.cores[0].state.queues.job(3)?.state == .delayed)
+        trio.run(.milliseconds(200))
+        #expect(trio.cores[0].state.queues.job(3)?.state == .ready)
+    }
+
+    @Test func anIdleClusterWritesNothing() throws {
+        var (trio, _) = try trio()
+        trio.run(.milliseconds(100))
+        let index = trio.cores[0].state.appliedIndex
+        trio.run(.seconds(3))
+        #expect(trio.cores[0].state.appliedIndex == index)
+    }
+
+    @Test func belowLevel2TheLogKeepsItsOldForm() throws {
+        var trio = try Trio(level: 1)
+        setClocks(&trio)
+        _ = trio.put(1, at: 0)
+        let cancel = trio.ask(.cancel(id: 1), 2, at: 0)
+        trio.run(.milliseconds(50))
+        #expect(trio.failure(cancel)?.code == .conflict && !trio.cores[0].takesQueuePipelines)
+        let entries = trio.disks[0].log.entries.filter { $0.kind == .command }
+        #expect(entries.count >= 2 && entries.allSatisfy { $0.payload.first == 1 })
+        #expect(!trio.cores[0].state.queues.isAtLevel2)
+    }
+}
