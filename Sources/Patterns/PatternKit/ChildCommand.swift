@@ -17,21 +17,15 @@ package final class ChildCommand {
     package init(
         loop: EventLoop, words: [String], environment: [String: String] = [:], without: Set<String> = [],
         directory: String? = nil,
-        input: ChildProcess.Stream = .null, output: ChildProcess.Stream = .inherit, diesWithParent: Bool = true,
+        input: ChildProcess.Stream = .null, output: ChildProcess.Stream = .inherit,
+        error: ChildProcess.Stream = .inherit, diesWithParent: Bool = true,
         onExit: @escaping (Int32) -> Void
     ) throws(CoterieError) {
-        guard let program = words.first else { throw CoterieError(.badInput, "a command is needed") }
-        var options = ChildProcess.Options(program: program, arguments: Array(words.dropFirst()))
-        var variables = ChildProcess.currentEnvironment.filter { entry in
-            let name = String(entry.prefix { $0 != "=" })
-            return environment[name] == nil && !without.contains(name)
-        }
-        for (name, value) in environment.sorted(by: { $0.key < $1.key }) { variables.append("\(name)=\(value)") }
-        options.environment = variables
-        options.directory = directory
+        var options = try ChildCommand.options(
+            words: words, environment: environment, without: without, directory: directory)
+        options.error = error
         options.input = input
         options.output = output
-        options.newSession = true
         options.parentDeathSignal = diesWithParent ? SIGKILL : 0
         self.onExit = onExit
         var report: ((ChildProcess.ExitStatus) -> Void)?
@@ -40,7 +34,7 @@ package final class ChildCommand {
             self.child = child
             processID = child.pid
         } catch {
-            throw CoterieError(.failed, "cannot run \(program): \(error)")
+            throw CoterieError(.failed, "cannot run \(options.program): \(error)")
         }
         report = { [self] status in
             let then = self.onExit
@@ -51,6 +45,26 @@ package final class ChildCommand {
         self.input?.onClose = { _ in }
     }
 
+    /// The options of such a command, for callers that drive the process in another way.
+    package static func options(
+        words: [String], environment: [String: String], without: Set<String>, directory: String?
+    )
+        throws(CoterieError) -> ChildProcess.Options
+    {
+        guard let program = words.first else { throw CoterieError(.badInput, "a command is needed") }
+        var options = ChildProcess.Options(program: program, arguments: Array(words.dropFirst()))
+        var variables = ChildProcess.currentEnvironment.filter { entry in
+            let name = String(entry.prefix { $0 != "=" })
+            return environment[name] == nil && !without.contains(name)
+        }
+        for (name, value) in environment.sorted(by: { $0.key < $1.key }) { variables.append("\(name)=\(value)") }
+        options.environment = variables
+        options.directory = directory
+        options.newSession = true
+        return options
+    }
+
+    package var error: ByteStream? { child?.error }
     package var input: ByteStream? { child?.input }
     package var output: ByteStream? { child?.output }
 

@@ -4,6 +4,7 @@ import Leases
 import Model
 import Protocol
 import Queues
+import Wire
 
 /// The leases and queues of a cluster.
 public final class ClusterAccess: LeaseService, QueueService {
@@ -32,6 +33,20 @@ public final class ClusterAccess: LeaseService, QueueService {
             case .success(let other): done(.failure(ClusterAccess.unexpected(other)))
             case .failure(let error): done(.failure(error))
             }
+        }
+    }
+
+    public func featureLevel(done: @escaping (Result<Int, CoterieError>) -> Void) {
+        client.query("version") { done($0.map { Int($0["usableFeatureLevel"]?.intValue ?? 0) }) }
+    }
+
+    public func waitingJobs(in tube: String, done: @escaping (Result<Int, CoterieError>) -> Void) {
+        client.query("queues/" + percentEncoded(tube)) { result in
+            if case .failure(let error) = result, error.code == .notFound { return done(.success(0)) }
+            done(
+                result.map {
+                    Int(($0["current-jobs-ready"]?.intValue ?? 0) + ($0["current-jobs-delayed"]?.intValue ?? 0))
+                })
         }
     }
 

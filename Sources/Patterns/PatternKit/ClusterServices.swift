@@ -14,4 +14,8 @@ public protocol LeaseService: AnyObject {
 public protocol QueueService: AnyObject {
     /// `wait`: how long a reserve may wait for a job.
     func queue(_ command: QueueCommand, wait: TimeSpan?, done: @escaping (Result<QueueResult, CoterieError>) -> Void)
+    /// The feature level that commands may need.
+    func featureLevel(done: @escaping (Result<Int, CoterieError>) -> Void)
+    /// How many jobs of the tube are ready or delayed.
+    func waitingJobs(in tube: String, done: @escaping (Result<Int, CoterieError>) -> Void)
 }

@@ -61,6 +61,8 @@ enum ConsoleRoute: Equatable {
             self = .document(parts[1])
         case ("v1", 3) where ConsoleRoute.collections.contains(parts[1]):
             self = .document(parts[1] + "/" + parts[2])
+        case ("v1", 4...6) where parts[1] == "queues" && ["jobs", "settings"].contains(parts[3]):
+            self = .document(parts.dropFirst().joined(separator: "/"))
         case ("v1", 4) where parts[1] == "pods" && parts[3] == "logs":
             let tail = request.parameter("tail").flatMap { Int($0) } ?? 500
             let container = request.parameter("container").map { "&container=" + $0 } ?? ""

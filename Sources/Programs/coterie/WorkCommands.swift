@@ -1,5 +1,6 @@
 // `coterie work` and `coterie worker`, the container that a WorkQueue runs.
 import ArgumentParser
+import Client
 import PatternKit
 import WorkQueue
 import Model
@@ -21,6 +22,18 @@ struct WorkerFlags: ParsableArguments {
             "How long running commands may go on when the worker is stopped (default 20s).", valueName: "duration"),
         transform: parseDuration)
     var grace: TimeSpan?
+    @Option(
+        help: ArgumentHelp(
+            "Run the command in this directory (default: a scratch directory that is deleted).", valueName: "dir"))
+    var workdir: String?
+    @Option(
+        help: ArgumentHelp("End a job's command after this time; that is a failed attempt.", valueName: "duration"),
+        transform: parsePositiveDuration)
+    var timeLimit: TimeSpan?
+    @Option(
+        help: ArgumentHelp(
+            "Keep the command running: it reads jobs and answers each, as lines or frames.", valueName: "lines|frames"))
+    var stream: String?
 
     func options(tube: String, command: [String]) throws(CoterieError) -> WorkerOptions {
         try checkTube(tube)
@@ -28,6 +41,12 @@ struct WorkerFlags: ParsableArguments {
         if let concurrency { options.concurrency = concurrency }
         if let backoff { options.firstDelay = backoff }
         if let grace { options.grace = grace }
+        options.directory = workdir
+        options.timeLimit = timeLimit
+        options.stream = stream.flatMap(WorkerOptions.Stream.init)
+        if let stream, options.stream == nil {
+            throw CoterieError(.badInput, "--stream \(stream): unknown framing", hint: "lines or frames")
+        }
         return options
     }
 }
@@ -35,42 +54,55 @@ struct WorkerFlags: ParsableArguments {
 struct WorkCommand: CommandRunner {
     static let configuration = CommandConfiguration(
         commandName: "work", abstract: "Run a command for each job of a tube, on this machine.",
-        usage: "coterie work TUBE [--concurrency N] [--backoff D] [--grace D] -- COMMAND…",
+        usage: "coterie work TUBE [OPTIONS] -- COMMAND…",
         discussion: """
             The job is the command's standard input and the file $WORK_ITEM_FILE. Exit 0 deletes it; 64-74, 76-78, 126 and 127 bury it; \
             anything else gives it back, later and later. The reservation is kept alive while the command runs. One word is a line for \
-            /bin/sh -c. Ctrl-C lets running commands finish.
+            /bin/sh -c. What the command writes to $WORK_RESULT_FILE is the job's result. Ctrl-C lets running commands finish.
 
-            coterie work images --concurrency 4 -- 'convert - small.png'
+            coterie work images --concurrency 4 --workdir . -- 'convert - small-$COTERIE_ITEM.png'
+            coterie work images --until-empty --time-limit 5m -- ./resize.sh
             """)
     @Argument(help: "The tube.") var tube: String
     @Argument(parsing: .postTerminator, help: "The command, behind --.") var command: [String] = []
     @OptionGroup var flags: WorkerFlags
+    @Flag(help: "Exit when the tube has no ready or delayed job.") var untilEmpty = false
     @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
 
     func run() throws {
-        let options = try flags.options(tube: tube, command: command)
+        let (options, untilEmpty) = (try flags.options(tube: tube, command: command), untilEmpty)
         try SuppliedRun.run(givesUpOnNobody: true) { client, loop in
             try await client.checkReachable()
             var options = options
+            options.stopsWhenEmpty = untilEmpty
             options.ifKilled = try Invocation.returnCommand()
             let worker = Worker(loop: loop, options: options, service: ClusterAccess(client))
-            let tube = options.tube
-            var hasEnded = false
-            return SuppliedRun(
-                start: {
-                    try worker.start()
-                    writeError("coterie: work: waiting for jobs of tube \(tube); Ctrl-C ends it")
-                },
-                stop: { done in
-                    worker.stop {
-                        if !hasEnded { writeError("coterie: work: \(WorkCommand.summary(worker))") }
-                        hasEnded = true
-                        done()
-                    }
-                })
+            return SuppliedRun(AnnouncedWorker(worker, tube: options.tube))
         }
     }
+}
+
+/// A worker that tells a person when it begins and what it has done.
+private final class AnnouncedWorker: SuppliedContainer {
+    private let worker: Worker
+    private let tube: String
+    var onExit: ((Int32) -> Void)?
+
+    init(_ worker: Worker, tube: String) {
+        self.worker = worker
+        self.tube = tube
+    }
+
+    func start() throws(CoterieError) {
+        worker.onExit = { [self] code in
+            writeError("coterie: work: \(AnnouncedWorker.summary(worker))")
+            onExit?(code)
+        }
+        try worker.start()
+        writeError("coterie: work: waiting for jobs of tube \(tube); Ctrl-C ends it")
+    }
+
+    func stop(_ done: @escaping () -> Void) { worker.stop(done) }
 
     private static func summary(_ worker: Worker) -> String {
         let parts = [(worker.buried, "buried"), (worker.released, "given back")]
@@ -82,7 +114,7 @@ struct WorkCommand: CommandRunner {
 struct WorkerCommand: CommandRunner {
     static let configuration = CommandConfiguration(
         commandName: "worker", abstract: "The worker container of a WorkQueue.",
-        usage: "coterie worker --tube TUBE [--concurrency N] [--backoff D] [--grace D] -- COMMAND…",
+        usage: "coterie worker --tube TUBE [OPTIONS] -- COMMAND…",
         discussion: "coterie worker --tube images --concurrency 2 -- /app/resize")
     @Option(help: "The tube.") var tube: String
     @Argument(parsing: .postTerminator, help: "The command for each job, behind --.") var command: [String] = []
@@ -92,7 +124,10 @@ struct WorkerCommand: CommandRunner {
     func run() throws {
         let options = try flags.options(tube: tube, command: command)
         try SuppliedRun.run { client, loop in
-            SuppliedRun(Worker(loop: loop, options: options, service: ClusterAccess(client)))
+            var options = options
+            // A variable, because the workers of older releases would refuse an unknown option.
+            options.directory = options.directory ?? environmentVariable("COTERIE_WORKDIR")
+            return SuppliedRun(Worker(loop: loop, options: options, service: ClusterAccess(client)))
         }
     }
 }

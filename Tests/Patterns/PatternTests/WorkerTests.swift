@@ -26,6 +26,14 @@ struct WorkerTests {
 
         init(_ loop: EventLoop) { self.loop = loop }
 
+        func featureLevel(done: @escaping (Result<Int, CoterieError>) -> Void) {
+            loop.beforeWaiting { done(.success(1)) }
+        }
+
+        func waitingJobs(in tube: String, done: @escaping (Result<Int, CoterieError>) -> Void) {
+            loop.beforeWaiting { [count = ready.count] in done(.success(count)) }
+        }
+
         func put(_ id: UInt64, _ body: String, ttr: UInt64 = 10_000) {
             ready.append(
                 ReservedJob(

@@ -1,7 +1,7 @@
 // Tubes over time: what waits, what is worked on, how fast it goes, and how old the next job is.
-import { colour, count, h, onTheme, plural, prepare, redraw, span } from './dom.js';
+import { bytes, colour, count, h, onTheme, plural, prepare, redraw, span } from './dom.js';
 import { command, drawCommands } from './commands.js';
-import { asOf, keep, known, on } from './feed.js';
+import { asOf, ask, keep, known, on } from './feed.js';
 
 /** So many readings of each tube are kept, one a second. */
 const KEPT = 600;
@@ -192,18 +192,51 @@ export class QueueView {
 const legend = () => h('p', { class: 'legend' }, h('span', null, h('i', { class: 'bar ready' }), 'ready'), h('span', null, h('i', { class: 'bar' }), 'reserved'),
   h('span', null, h('i', { class: 'bar quiet' }), 'delayed'), h('span', null, h('i', { class: 'bar bad' }), 'buried'));
 
+/** The settings that limit something, under the names of `queue set`. */
+function settingRows(settings) {
+  const texts = { 'max-attempts': count, 'max-jobs': count, 'max-bytes': bytes, 'job-size': bytes, backoffMilliseconds: span, dedupeWindowMilliseconds: span };
+  const names = { backoffMilliseconds: 'backoff', dedupeWindowMilliseconds: 'dedupe-window' };
+  return Object.entries(texts).filter(([key]) => settings[key]).map(([key, text]) => [h('dt', null, names[key] ?? key), h('dd', null, text(settings[key]))]);
+}
+
+/** The first jobs of each state. Bodies and output need another permission than the console has. */
+function jobRows(jobs) {
+  return jobs.map(job => [h('dt', { class: job.state === 'buried' ? 'bad' : '' }, `${job.id} ${job.state}`),
+    h('dd', null, [`${span(job.ageMilliseconds)} old`, job.attempts && plural(job.attempts, 'attempt'), job.state === 'delayed' && `due in ${span(job.leftMilliseconds)}`,
+      (job.pod ?? job.node) && `at ${job.pod ?? job.node}`, job.failure?.reason].filter(Boolean).join(', '))]);
+}
+
 /** One tube, for the panel of details. */
 export function tubeDetails(name) {
   const commands = h('div');
   const areas = h('canvas');
   const lines = h('canvas');
   const figures = h('dl');
+  const settings = h('dl');
+  const jobs = h('dl');
   const element = h('div', null, h('h2', null, name), h('p', { class: 'faint' }, 'tube'), areas, legend(), h('h3', null, 'Jobs that come and are done'), lines, figures,
-    commands);
+    h('h3', null, 'Settings'), settings, h('h3', null, 'First jobs of each state'), jobs, commands);
+  let askedAt = 0;
+  const read = async () => {
+    if (Date.now() - askedAt < 1000) return;
+    // One question at a time, also while the cluster has no leader.
+    askedAt = Infinity;
+    try {
+      const path = `/v1/queues/${encodeURIComponent(name)}`;
+      const set = (await ask(`${path}/settings`, 3000)).settings;
+      redraw(settings, set, () => settingRows(set));
+      const list = (await ask(`${path}/jobs/all/10`, 3000)).jobs;
+      redraw(jobs, list, () => jobRows(list));
+    } catch (error) {
+      redraw(jobs, error.message, () => [h('dt', null, 'unknown'), h('dd', null, error.message)]);
+    }
+    askedAt = Date.now();
+  };
   const draw = () => {
     const tube = known.queues?.tubes.find(tube => tube.name === name);
-    drawCommands(commands, Boolean(tube), () => [command`queue stats ${name}`, command`queue peek ${name}`, command`queue kick ${name} 10`, command`queue pause ${name} 1m`, command`work ${name} -- ./handle`]);
+    drawCommands(commands, Boolean(tube), () => [command`queue stats ${name}`, command`queue peek ${name}`, command`queue jobs ${name}`, command`queue kick ${name} 10`, command`queue pause ${name} 1m`, command`work ${name} -- ./handle`]);
     if (!tube) return redraw(figures, 'gone', () => [h('dt', null, 'state'), h('dd', null, 'there is no such tube now')]);
+    read();
     drawAreas(areas, name, 130);
     drawRates(lines, name, 80);
     const { puts, deletes } = rates(name);

@@ -1,0 +1,38 @@
+// Commands run in another directory than the one in which they were typed. This finds their scripts all the same.
+import Glibc
+
+private let interpreters: Set<Substring> = ["sh", "bash", "dash", "zsh", "python", "node", "ruby", "perl", "php"]
+
+/// Makes the program's path absolute, or that of an interpreter's script, if it names a file in `directory`. A single
+/// word is a line for the shell, of which only the plain words at the beginning are considered.
+func anchored(_ command: [String], in directory: String) -> [String] {
+    let isLine = command.count == 1
+    let words: [Substring] =
+        isLine
+        ? command[0].prefix { !"\n;|&<>".contains($0) }.split(whereSeparator: \.isWhitespace) : command.map { $0[...] }
+    guard let program = words.first else { return command }
+    var places = program.contains("/") ? [0] : []
+    let name = (program.split(separator: "/").last ?? "").prefix { $0.isLetter }
+    if interpreters.contains(name), let script = words.dropFirst().firstIndex(where: { !$0.hasPrefix("-") }),
+        !words[..<script].contains(where: { ["-c", "-e", "-m"].contains($0) })
+    {
+        places.append(script)
+    }
+    var command = command
+    for place in places.reversed() {
+        let word = words[place]
+        var info = stat()
+        guard !word.hasPrefix("/"), stat("\(directory)/\(word)", &info) == 0, info.st_mode & S_IFMT == S_IFREG else {
+            continue
+        }
+        if isLine {
+            let offset = word.base.utf8.distance(from: word.base.startIndex, to: word.startIndex)
+            let line = Array(command[0].utf8)
+            let quoted = directory.split(separator: "'", omittingEmptySubsequences: false).joined(separator: "'\\''")
+            command[0] = String(decoding: line[..<offset] + Array("'\(quoted)'/".utf8) + line[offset...], as: UTF8.self)
+        } else {
+            command[place] = "\(directory)/\(word)"
+        }
+    }
+    return command
+}

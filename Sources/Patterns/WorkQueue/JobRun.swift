@@ -1,0 +1,259 @@
+// One reservation at a worker: waits until the command may run, runs it, and reports the outcome to the queue.
+import Client
+import EventLoop
+import Glibc
+import Model
+import PatternKit
+import Queues
+
+final class JobRun {
+    enum Stage {
+        /// The reservation is not confirmed yet, or the job must run apart and others still run.
+        case waiting
+        case running
+        /// The command could not start, and it is not known yet whether the job is to blame.
+        case doubtful
+        case reporting
+    }
+
+    /// A command that has run this long has started.
+    private static let startTime = TimeSpan.seconds(5)
+    /// How many seconds a doubtful job waits for the commands of other jobs.
+    private static let doubtSeconds = 10
+
+    private unowned let worker: Worker
+    let job: ReservedJob
+    private(set) var stage = Stage.waiting
+    private var process: (any JobProcess)?
+    private let keeper: ReservationKeeper
+    /// For the next step of the present stage.
+    private let timer: LoopTimer
+    private var limitTimer: LoopTimer?
+    private var launchedAt = MonotonicTime.zero
+    private var failure: JobFailure?
+    private var isLost = false
+    /// The worker ended the command for reasons of its own, so the item is given back.
+    private var isEnded = false
+    private var isOverTime = false
+    private var backOff = BackOff(first: .milliseconds(100), longest: .seconds(5))
+
+    init(_ worker: Worker, _ job: ReservedJob, asked: MonotonicTime) {
+        self.worker = worker
+        self.job = job
+        keeper = ReservationKeeper(loop: worker.loop, service: worker.service, job: job, asked: asked)
+        timer = LoopTimer(loop: worker.loop)
+    }
+
+    /// Whether it takes one of the worker's places.
+    var isActive: Bool { stage == .waiting || stage == .running }
+
+    func start() { keeper.start { [weak self] in self?.obey($0) } }
+
+    private func obey(_ order: ReservationKeeper.Order) {
+        switch order {
+        case .run(let window):
+            if stage == .waiting, worker.isStopping { return giveBack() }
+            guard stage == .running || stage == .waiting && worker.mayLaunch(job) else { return }
+            worker.watchdog?.set(window, for: job.lease)
+            if stage == .waiting { launch() }
+        case .terminate:
+            guard stage == .running else { return }
+            worker.report("worker: the lease of item \(job.id) could not be renewed; its command is asked to end")
+            isEnded = true
+            process?.signal(SIGTERM)
+        case .kill:
+            guard stage == .running else { return }
+            worker.report("worker: the lease of item \(job.id) may have ended; its command is killed")
+            kill()
+        case .lost where stage == .waiting:
+            worker.report("worker: the lease of item \(job.id) ended before its command began; use a longer --ttr")
+            finish()
+        case .lost:
+            guard stage == .running else { return }
+            worker.report(
+                "worker: the lease of item \(job.id) is lost, or the item was cancelled; its command is killed")
+            isLost = true
+            kill()
+        }
+    }
+
+    // MARK: - The command
+
+    private func launch() {
+        stage = .running
+        launchedAt = worker.loop.now
+        do throws(CoterieError) {
+            process = try worker.launcher.launch(job) { [weak self] in self?.exited($0) }
+        } catch {
+            worker.watchdog?.set(nil, for: job.lease)
+            return couldNotStart(JobFailure(exitCode: nil, reason: error.message), isCertain: true)
+        }
+        timer.start(after: JobRun.startTime) { [weak self] in
+            if let self { worker.commandStarted(at: launchedAt) }
+        }
+        guard let limit = worker.options.timeLimit else { return }
+        limitTimer = LoopTimer(loop: worker.loop)
+        limitTimer?.start(after: limit) { [weak self] in
+            guard let self, !isEnded else { return }
+            isOverTime = true
+            terminate()
+        }
+    }
+
+    /// Kills all processes of the command, including those that left its process group.
+    func kill() {
+        guard stage == .running else { return }
+        isEnded = true
+        killTree()
+    }
+
+    private func killTree() {
+        worker.watchdog?.set(nil, for: job.lease)
+        process?.signal(SIGKILL)
+        if process?.tree.kill() == false {
+            worker.report("worker: some processes of item \(job.id) could not be killed yet")
+        }
+    }
+
+    /// Ends the command with SIGTERM, and with SIGKILL two seconds later.
+    private func terminate() {
+        process?.signal(SIGTERM)
+        timer.start(after: .seconds(2)) { [weak self] in self?.process?.signal(SIGKILL) }
+    }
+
+    /// The worker's grace period is over. A second call kills the command.
+    func hasten() {
+        guard stage == .running else { return }
+        if isEnded || isOverTime { return process?.signal(SIGKILL) ?? () }
+        isEnded = true
+        terminate()
+    }
+
+    /// Stops waiting for the queue. The item is handed out again when its lease has ended.
+    func abandon() {
+        worker.report("worker: the queue has not confirmed the outcome of item \(job.id); it may run again")
+        isLost = true
+        if stage == .running { process?.signal(SIGKILL) } else { finish() }
+    }
+
+    private func exited(_ exit: JobExit) {
+        if isEnded || isOverTime { killTree() }
+        worker.watchdog?.set(nil, for: job.lease)
+        timer.stop()
+        limitTimer?.stop()
+        if isLost { return finish() }
+        func failure(_ reason: String) -> JobFailure {
+            JobFailure(exitCode: UInt8(clamping: exit.code), reason: reason, standardError: exit.standardError)
+        }
+        if isOverTime, let limit = worker.options.timeLimit {
+            return fail(failure("the command exceeded the time limit of \(limit)"), .release)
+        }
+        let ending = "the command ended with \(exit.code)"
+        switch exit.mishap {
+        case nil where exit.code == 0:
+            let hasResult = worker.hasLevel2 && !exit.result.isEmpty
+            tell(
+                hasResult
+                    ? .complete(id: job.id, lease: job.lease, result: exit.result)
+                    : .delete(id: job.id, lease: job.lease), .delete)
+        case _ where isEnded, .untouched: return giveBack()
+        case nil where exit.code == 126 || exit.code == 127: return couldNotStart(failure(ending), isCertain: false)
+        case .misconfigured(let reason): return couldNotStart(failure(reason), isCertain: true)
+        case .failed(let reason): fail(failure(reason), .release)
+        case .hopeless(let reason): fail(failure(reason), .bury)
+        case nil: fail(failure(ending), WorkerOptions.verdict(exit.code))
+        }
+        worker.commandStarted(at: launchedAt)
+    }
+
+    // MARK: - A command that cannot start
+
+    private func couldNotStart(_ failure: JobFailure, isCertain: Bool) {
+        stage = .doubtful
+        self.failure = failure
+        doubt(seconds: JobRun.doubtSeconds)
+        worker.commandCouldNotStart(self, failure, isCertain: isCertain)
+    }
+
+    private func doubt(seconds: Int) {
+        timer.start(after: .seconds(1)) { [weak self] in
+            guard let self else { return }
+            if seconds > 1, worker.isRunningCommands { doubt(seconds: seconds - 1) } else { blame() }
+        }
+    }
+
+    /// Buries a doubtful job.
+    func blame() {
+        if stage == .doubtful, let failure { fail(failure, .bury) }
+    }
+
+    // MARK: - The outcome
+
+    /// Returns the item without blaming it. Below feature level 2 that counts as an attempt all the same.
+    func giveBack(after delay: TimeSpan = .zero) {
+        let delay = UInt64(clamping: delay.milliseconds)
+        tell(
+            worker.hasLevel2
+                ? .giveBack(id: job.id, lease: job.lease, delayMilliseconds: delay)
+                : .release(id: job.id, lease: job.lease, priority: job.priority, delayMilliseconds: delay), .release)
+    }
+
+    private func fail(_ failure: JobFailure, _ verdict: WorkerOptions.Verdict) {
+        worker.report("worker: item \(job.id): \(failure.reason): \(verdict)")
+        let delay = verdict == .bury ? nil : UInt64(clamping: worker.options.delay(reserves: job.reserves).milliseconds)
+        if worker.hasLevel2 {
+            tell(.fail(id: job.id, lease: job.lease, failure, delayMilliseconds: delay), verdict)
+        } else if let delay {
+            tell(.release(id: job.id, lease: job.lease, priority: job.priority, delayMilliseconds: delay), verdict)
+        } else {
+            tell(.bury(id: job.id, lease: job.lease, priority: job.priority), verdict)
+        }
+    }
+
+    /// The place is free at once, so that the outcome and the next reserve share a log entry.
+    private func tell(_ command: QueueCommand, _ verdict: WorkerOptions.Verdict) {
+        stage = .reporting
+        timer.stop()
+        send(command, verdict)
+        worker.reserveSoon()
+    }
+
+    /// Sends the outcome to the queue until the queue has answered. The lease is renewed meanwhile.
+    private func send(_ command: QueueCommand, _ verdict: WorkerOptions.Verdict) {
+        worker.service.queue(command, wait: nil) { [weak self] result in
+            guard let self else { return }
+            switch result {
+            case .success(.done):
+                worker.count(verdict)
+                finish()
+            case .success(.buried):
+                worker.count(.bury)
+                finish()
+            case .success(.notFound):
+                worker.report("worker: item \(job.id) was cancelled or deleted while its command ran")
+                finish()
+            case .success(.leaseExpired):
+                worker.report("worker: the lease of item \(job.id) had ended before the command did; it may run again")
+                finish()
+            case .success(let other):
+                worker.report("worker: item \(job.id): \(other)")
+                finish()
+            case .failure(let error):
+                worker.report("worker: item \(job.id): cannot \(verdict): \(error); tried again")
+                timer.start(after: backOff.next(using: &worker.generator)) { [weak self] in
+                    self?.send(command, verdict)
+                }
+            }
+        }
+    }
+
+    private func finish() {
+        stage = .reporting
+        keeper.close()
+        timer.close()
+        limitTimer?.close()
+        process?.discard()
+        process = nil
+        worker.ended(self)
+    }
+}

@@ -1,0 +1,148 @@
+// Feeds jobs to long-lived commands, by the protocol of stream leaves. Each command has one job at a time, so that a crash or
+// a time limit blames exactly one. An answer completes the job and is its result; a command fails a job by exiting.
+import EventLoop
+import Glibc
+import Model
+import PatternKit
+import Queues
+
+final class StreamLauncher: JobLauncher {
+    /// How long idle commands have to exit after the end of their input.
+    private static let exitTime = TimeSpan.seconds(2)
+
+    private let loop: EventLoop
+    private let options: WorkerOptions
+    private let framing: StreamProcess.Framing
+    private let mark: String
+    private var commands: [Command] = []
+    private var started = 0
+    private let exitTimer: LoopTimer
+    private var onClosed: (() -> Void)?
+
+    init(loop: EventLoop, options: WorkerOptions, stream: WorkerOptions.Stream, mark: String) {
+        self.loop = loop
+        self.options = options
+        self.mark = mark
+        framing = stream == .lines ? .lines : .frames
+        exitTimer = LoopTimer(loop: loop)
+    }
+
+    private final class Command: JobProcess {
+        let child: StreamProcess
+        let tree: ProcessTree
+        let scratch: String?
+        /// Nil while the command is idle.
+        var ended: ((JobExit) -> Void)?
+        var errors = OutputTail(limit: QueueLimits.standardErrorBytes)
+        var hasAnswered = false
+        var isEnding = false
+        var stall: CoterieError?
+
+        init(_ child: StreamProcess, mark: String, scratch: String?) {
+            self.child = child
+            self.scratch = scratch
+            tree = ProcessTree(leader: child.processID, mark: mark)
+        }
+
+        func signal(_ number: Int32) {
+            isEnding = true
+            kill(-child.processID, number)
+        }
+
+        func discard() {}
+
+        func end(_ exit: JobExit) {
+            let then = ended
+            ended = nil
+            then?(exit)
+        }
+    }
+
+    func launch(_ job: ReservedJob, ended: @escaping (JobExit) -> Void) throws(CoterieError) -> any JobProcess {
+        let command: Command
+        if let idle = commands.first(where: { $0.ended == nil && !$0.isEnding }) {
+            command = idle
+        } else {
+            command = try start()
+        }
+        if command.hasAnswered { command.errors = OutputTail(limit: QueueLimits.standardErrorBytes) }
+        // An empty request has no lines, and would be answered without the command.
+        try command.child.send(job.id, framing == .lines && job.body.isEmpty ? [10] : job.body)
+        command.ended = ended
+        return command
+    }
+
+    private func start() throws(CoterieError) -> Command {
+        started += 1
+        let mark = "\(mark)/stream\(started)"
+        let scratch = options.directory == nil ? try makeScratch(in: options.scratch) : nil
+        let child: StreamProcess
+        do throws(CoterieError) {
+            var process = try ChildCommand.options(
+                words: commandWords(options.command),
+                environment: ["COTERIE_TUBE": options.tube, "COTERIE_NODE": options.node, ProcessTree.variable: mark],
+                without: privateVariables, directory: options.directory ?? scratch)
+            process.error = .pipe
+            process.parentDeathSignal = SIGKILL
+            child = try StreamProcess(loop: loop, options: process, framing: framing, sizeLimit: QueueLimits.bodyBytes)
+        } catch {
+            if let scratch { removeScratch(scratch) }
+            throw error
+        }
+        let command = Command(child, mark: mark, scratch: scratch)
+        child.onStandardError = { bytes in
+            bytes.withUnsafeBytes { command.errors.append($0) }
+            _ = writeAll(2, bytes)
+        }
+        child.onAnswer = { _, answer in
+            command.hasAnswered = true
+            let isTooLarge = answer.count > QueueLimits.resultBytes
+            command.end(
+                JobExit(
+                    code: 0, result: answer,
+                    mishap: isTooLarge ? .hopeless("its result is larger than \(QueueLimits.resultBytes) bytes") : nil))
+        }
+        child.onStall = { error in
+            command.stall = error
+            command.signal(SIGKILL)
+        }
+        child.onExit = { [self] in exited(command, $0) }
+        commands.append(command)
+        return command
+    }
+
+    private func exited(_ command: Command, _ exit: StreamProcess.Exit) {
+        commands.removeAll { $0 === command }
+        if let scratch = command.scratch { removeScratch(scratch) }
+        var end = JobExit(code: exit.status.shellCode, standardError: command.errors.bytes)
+        if let error = command.stall ?? exit.fault {
+            // The error may quote the command's output. Reasons are public, standard error is not.
+            let text = Array("\(error)\n".utf8)
+            end.standardError += text
+            _ = writeAll(2, text)
+            let reason = "the command broke the stream protocol"
+            end.mishap = command.hasAnswered ? .failed(reason) : .misconfigured(reason)
+        } else if end.code == 0 {
+            // A command may retire after some jobs.
+            end.mishap = command.hasAnswered ? .untouched : .failed("the command exited without an answer")
+        }
+        command.end(end)
+        closeIfDone()
+    }
+
+    func close(_ done: @escaping () -> Void) {
+        onClosed = done
+        for command in commands { command.child.closeInput() }
+        exitTimer.start(after: StreamLauncher.exitTime) { [self] in
+            for command in commands { command.child.kill() }
+        }
+        closeIfDone()
+    }
+
+    private func closeIfDone() {
+        guard commands.isEmpty, let done = onClosed else { return }
+        onClosed = nil
+        exitTimer.close()
+        done()
+    }
+}

@@ -1,0 +1,63 @@
+// What a worker is told to do, and the rules that follow from it.
+import Client
+import Model
+import PatternKit
+
+public struct WorkerOptions: Sendable {
+    public static let concurrencyLimit = 1_024
+
+    public enum Stream: String, Sendable, CaseIterable { case lines, frames }
+
+    public var tube: String
+    /// The number of items processed at the same time, from 1 to ``concurrencyLimit``.
+    public var concurrency = 1
+    /// The command to run. A single word is run by `/bin/sh -c`.
+    public var command: [String]
+    /// The parent of the scratch directories: `$TMPDIR`, else `/tmp`.
+    public var scratch: String = environmentVariable("TMPDIR") ?? "/tmp"
+    /// The working directory of the command; nil for a scratch directory.
+    public var directory: String?
+    /// With this, long-lived commands answer one job after another.
+    public var stream: Stream?
+    /// How long the command may take for one item.
+    public var timeLimit: TimeSpan?
+    /// Stop when the tube has no ready or delayed item.
+    public var stopsWhenEmpty = false
+    public var node: String = ProgramIdentity.current.node ?? ProgramIdentity.current.name
+    /// The delay of an item after its first failure. It doubles with each further failure, up to `longestDelay`.
+    public var firstDelay: TimeSpan = .seconds(1)
+    public var longestDelay: TimeSpan = .seconds(300)
+    /// How long running commands may continue when the worker stops. Commands that are still running then are ended,
+    /// and their items released.
+    public var grace: TimeSpan = .seconds(20)
+    /// How long one reserve request waits for an item.
+    public var wait: TimeSpan = .seconds(20)
+    /// See ``ProgramIdentity/holder``.
+    public var holder = ProgramIdentity.current.holder
+    /// How the guard returns the reserved items when this process was killed; nil to leave that to the end of their
+    /// leases.
+    public var ifKilled: ReturnCommand?
+
+    public init(tube: String, command: [String]) {
+        self.tube = tube
+        self.command = command
+    }
+
+    /// The queue operation for an item, chosen by the exit code of its command.
+    enum Verdict: Equatable { case delete, bury, release }
+
+    static func verdict(_ code: Int32) -> Verdict {
+        switch code {
+        case 0: .delete
+        case 64...74, 76...78, 126, 127: .bury
+        default: .release
+        }
+    }
+
+    /// The delay of a failed item that has been reserved `reserves` times.
+    func delay(reserves: UInt32) -> TimeSpan {
+        var delay = firstDelay
+        for _ in 1..<max(min(Int(reserves), 32), 1) where delay < longestDelay { delay = delay * 2 }
+        return min(delay, longestDelay)
+    }
+}
