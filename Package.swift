@@ -76,15 +76,18 @@ let patterns = inFolder(
     "Sources/Patterns",
     [
         .target(
-            name: "PatternKit", dependencies: ["Model", "Wire", "EventLoop", "Leases", "Queues", "Protocol", "Client"]),
-        .target(name: "Sidecar", dependencies: ["Model", "Wire", "EventLoop", "Client", "PatternKit"]),
+            name: "PatternKit",
+            dependencies: [
+                "Model", "Wire", "Security", "EventLoop", "Transport", "Leases", "Queues", "Protocol", "Client",
+            ]),
+        .target(name: "Sidecar", dependencies: ["Model", "Wire", "EventLoop", "Transport", "Client", "PatternKit"]),
         .target(
             name: "Ambassador",
             dependencies: ["Model", "Wire", "Security", "EventLoop", "Transport", "Protocol", "Client", "PatternKit"]),
         .target(name: "Adapter", dependencies: ["Model", "Wire", "EventLoop", "PatternKit"]),
         .target(
             name: "LeaderElection",
-            dependencies: ["Model", "Wire", "Security", "EventLoop", "Transport", "Leases", "Client", "PatternKit"]),
+            dependencies: ["Model", "Wire", "EventLoop", "Transport", "Leases", "Client", "PatternKit"]),
         .target(name: "WorkQueue", dependencies: ["Model", "EventLoop", "Queues", "Client", "PatternKit"]),
         .target(name: "ScatterCore", dependencies: ["Model", "Wire"]),
         .target(
@@ -146,7 +149,7 @@ let proof = inFolder(
             name: "coterie-fuzz",
             dependencies: [
                 "Model", "Wire", "Security", "Queues", "ScatterCore", "Membership", "Consensus", "Protocol",
-                "Manifests",
+                "Manifests", "Adapter", "Ambassador",
             ]),
     ])
 

@@ -1,14 +1,18 @@
-// Whom an HTTPS client trusts. Only the elector is one, when Kubernetes' API server keeps its lease.
+// Whom a client of a server outside the cluster trusts: the elector, the log sidecar and the Redis ambassador.
 import COpenSSL
 
 /// The certificate authorities that may vouch for a server, and the server's name.
 public struct ServerTrust: AccessKey {
     public let context: TLSContext
-    private let host: String
+    /// A name or an address, which the server's certificate must have.
+    public var host: String
 
-    /// Reads the certificates of the authorities, in PEM form. `host` is a name or an address, which the server's certificate must have.
-    public init(authorities file: String, host: String) throws(SecurityError) {
-        context = try TLSContext(authorities: file)
+    /// Reads the certificates of the authorities, or those of the system if `file` is nil, and the client's own certificate
+    /// and key. All files are in PEM form.
+    public init(authorities file: String?, host: String, identity: (certificate: String, key: String)? = nil)
+        throws(SecurityError)
+    {
+        context = try TLSContext(authorities: file, identity: identity)
         self.host = host
     }
 

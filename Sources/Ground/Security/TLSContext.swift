@@ -1,7 +1,7 @@
 // The TLS settings that all sessions with the same key share (OpenSSL's SSL_CTX). There is no negotiation: TLS 1.3,
 // one cipher suite, one group, and a pre-shared key (RFC 8446, 2.2). A Diffie-Hellman exchange keeps recorded traffic
 // secret even if the key leaks later. Certificates, tickets, resumption, early data, compression and renegotiation
-// are disabled. Only HTTPS has a certificate in place of the key: the console's, and that of Kubernetes' API server.
+// are disabled. Only the console and servers outside the cluster have a certificate in place of the key.
 import COpenSSL
 import Model
 
@@ -113,9 +113,27 @@ public final class TLSContext: @unchecked Sendable {
         identity = .allocate(capacity: 0)
     }
 
-    /// The settings of an HTTPS client, which trusts the authorities in a file in PEM form.
-    init(authorities file: String) throws(SecurityError) {
-        pointer = try TLSContext.make { SSL_CTX_load_verify_file($0, file) == 1 }
+    /// The settings of a client of other people's servers, of which many have only TLS 1.2.
+    init(authorities file: String?, identity own: (certificate: String, key: String)?) throws(SecurityError) {
+        pointer = try TLSContext.make { context in
+            if let file {
+                guard SSL_CTX_load_verify_file(context, file) == 1 else { return false }
+            } else {
+                guard SSL_CTX_set_default_verify_paths(context) == 1 else { return false }
+                // The built-in paths are Debian's, but the program also runs in images of other systems.
+                for bundle in ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt"] {
+                    if SSL_CTX_load_verify_file(context, bundle) == 1 { break }
+                }
+                ERR_clear_error()
+            }
+            if let own {
+                guard SSL_CTX_use_certificate_chain_file(context, own.certificate) == 1,
+                    SSL_CTX_use_PrivateKey_file(context, own.key, SSL_FILETYPE_PEM) == 1,
+                    SSL_CTX_check_private_key(context) == 1
+                else { return false }
+            }
+            return SSL_CTX_ctrl(context, SSL_CTRL_SET_MIN_PROTO_VERSION, Int(TLS1_2_VERSION), nil) == 1
+        }
         needsKey = false
         psk = []
         accepted = AcceptedKeys()

@@ -165,6 +165,11 @@ public final class TLSSession {
         default:
             let (reason, text) = drainErrors()
             if isEstablished { throw fail(.record(text)) }
+            guard context.needsKey else {
+                let verdict = SSL_get_verify_result(ssl)
+                let cause = verdict == X509_V_OK ? "" : ": " + String(cString: X509_verify_cert_error_string(verdict))
+                throw fail(.handshake(text + cause))
+            }
             switch (role, reason) {
             // The server noticed that the client's binder was made with another key, or the server's alert told
             // the client so.

@@ -32,7 +32,7 @@ public final class SecureStream {
     public var onEstablished: (() -> Void)?
     public var onBytes: ((ArraySlice<UInt8>) -> Void)?
     /// Gets the bytes of a stream without encryption in place of ``onBytes``, without a copy. They are valid only during the call.
-    var onPlainBytes: ((UnsafeRawBufferPointer) -> Void)?
+    public var onPlainBytes: ((UnsafeRawBufferPointer) -> Void)?
     /// Sees the first bytes of the peer before TLS does. If the result is true, the receiver has taken the connection.
     public var onFirstBytes: ((UnsafeRawBufferPointer) -> Bool)?
     /// The peer will send nothing more.

@@ -78,16 +78,22 @@ public struct HTTPResponseParser {
     /// The body of the last response, as far as ``bodyLimit`` allows.
     public private(set) var body: [UInt8] = []
     private let bodyLimit: Int
+    private let truncates: Bool
+    /// The headers of the last response, with names in lower case.
+    public private(set) var headers: [(name: String, value: String)] = []
 
-    /// Without a limit, bodies are read and dropped. A longer body than the limit allows is an error.
-    public init(bodyLimit: Int = 0) { self.bodyLimit = bodyLimit }
+    /// Without a limit, bodies are read and dropped. A longer body than the limit allows is an error, unless `truncates`.
+    public init(bodyLimit: Int = 0, truncates: Bool = false) {
+        self.bodyLimit = bodyLimit
+        self.truncates = truncates
+    }
 
     private mutating func take(_ count: Int) throws(HTTPError) {
         if bodyLimit > 0 {
-            guard body.count + count <= bodyLimit else {
+            guard truncates || body.count + count <= bodyLimit else {
                 throw HTTPError(status: 502, message: "a longer body than expected")
             }
-            body.append(contentsOf: buffer[..<count])
+            body.append(contentsOf: buffer[..<min(count, bodyLimit - body.count)])
         }
         buffer.removeFirst(count)
     }
@@ -109,6 +115,7 @@ public struct HTTPResponseParser {
                 if code < 200 { continue }
                 body = []
                 status = code
+                headers = head.headers
                 let connection = head.value("connection")?.lowercased() ?? ""
                 keepAlive = parts[0] == "HTTP/1.1" ? connection != "close" : connection == "keep-alive"
                 if let coding = head.value("transfer-encoding") {

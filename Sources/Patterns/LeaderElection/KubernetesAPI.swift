@@ -4,7 +4,6 @@ import PatternKit
 import Client
 import EventLoop
 import Model
-import Security
 import Transport
 import Wire
 
@@ -45,21 +44,15 @@ final class KubernetesAPI {
         var body: JSONValue
     }
 
-    private static let bodyLimit = 1 << 20
-
     private let loop: EventLoop
     private let access: KubernetesAccess
-    private var attempt: ConnectAttempt?
-    private var stream: SecureStream?
-    private var parser = HTTPResponseParser()
-    private var request: [UInt8] = []
-    private var then: ((Result<Answer, CoterieError>) -> Void)?
-    private let timer: LoopTimer
+    private let client: HTTPClient
 
     init(loop: EventLoop, access: KubernetesAccess) {
         self.loop = loop
         self.access = access
-        timer = LoopTimer(loop: loop)
+        let tls = ClientTLS(ClientTLSOptions(authorities: access.directory + "/ca.crt"))
+        client = HTTPClient(loop: loop, server: access.server, tls: tls)
     }
 
     /// Sends a request, when there is none open. Calls back once, and never after ``close()``.
@@ -74,78 +67,17 @@ final class KubernetesAPI {
         } catch {
             return loop.beforeWaiting { then(.failure(error)) }
         }
-        let content = body?.utf8 ?? []
-        var head = "\(method) \(path) HTTP/1.1\r\nHost: \(access.server)\r\nAccept: application/json\r\n"
-        head += "User-Agent: coterie\r\nContent-Length: \(content.count)\r\n"
-        if body != nil { head += "Content-Type: \(type)\r\n" }
-        request = Array(head.utf8) + Array("Authorization: Bearer ".utf8) + token + Array("\r\n\r\n".utf8) + content
-        self.then = then
-        timer.start(after: timeout) { [weak self] in self?.fail("no answer within \(timeout)") }
-        if let stream { stream.write(request) } else { connect(timeout) }
-    }
-
-    func close() {
-        then = nil
-        drop()
-        timer.close()
-    }
-
-    private func connect(_ timeout: TimeSpan) {
-        attempt = ConnectAttempt(loop: loop, to: access.server, timeout: timeout) { [weak self] result in
-            guard let self else { return }
-            attempt = nil
-            switch result {
-            case .success(let stream): connected(stream)
-            case .failure(let error): fail(error.message)
-            }
+        var headers = [
+            (name: "Accept", value: "application/json"),
+            (name: "Authorization", value: "Bearer " + String(decoding: token, as: UTF8.self)),
+        ]
+        if body != nil { headers.append((name: "Content-Type", value: type)) }
+        client.send(method, path, headers: headers, body: body?.utf8 ?? [], timeout: timeout) { [access] result in
+            then(
+                result.map { Answer(status: $0.status, body: (try? JSONValue(parsing: $0.body)) ?? .null) }
+                    .mapError { CoterieError(.unavailable, "the API server \(access.server): \($0.message)") })
         }
     }
 
-    private func connected(_ plain: ByteStream) {
-        let stream: SecureStream
-        do throws(SecurityError) {
-            let trust = try ServerTrust(authorities: access.directory + "/ca.crt", host: access.server.host)
-            stream = SecureStream(loop: loop, stream: plain, tls: try TLSSession(role: .client, key: trust))
-        } catch {
-            plain.close()
-            return fail("\(access.directory)/ca.crt: \(error)")
-        }
-        parser = HTTPResponseParser(bodyLimit: KubernetesAPI.bodyLimit)
-        stream.onBytes = { [weak self] bytes in self?.received(bytes) }
-        stream.onEnd = { [weak self] in self?.fail("it closed the connection") }
-        stream.onClose = { [weak self] error in self?.fail(error?.message ?? "it closed the connection") }
-        self.stream = stream
-        stream.start()
-        stream.write(request)
-    }
-
-    private func received(_ bytes: ArraySlice<UInt8>) {
-        do throws(HTTPError) {
-            guard let status = try parser.feed(bytes) else { return }
-            let body = (try? JSONValue(parsing: parser.body)) ?? .null
-            if !parser.keepAlive { drop() }
-            answer(.success(Answer(status: status, body: body)))
-        } catch {
-            fail(error.message)
-        }
-    }
-
-    private func fail(_ why: String) {
-        drop()
-        answer(.failure(CoterieError(.unavailable, "the API server \(access.server): \(why)")))
-    }
-
-    private func answer(_ result: Result<Answer, CoterieError>) {
-        timer.stop()
-        let then = self.then
-        self.then = nil
-        then?(result)
-    }
-
-    private func drop() {
-        attempt?.cancel()
-        attempt = nil
-        stream?.close()
-        stream = nil
-    }
+    func close() { client.close() }
 }

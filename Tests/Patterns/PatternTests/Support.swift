@@ -4,6 +4,7 @@ import EventLoop
 import Glibc
 import Leases
 import Model
+import Security
 import Testing
 
 @testable import PatternKit
@@ -34,6 +35,19 @@ final class TestLoop {
         return held
     }
 
+    /// What a command prints. It must succeed.
+    func output(of words: [String]) throws -> String {
+        var code: Int32?
+        var bytes: [UInt8] = []
+        let child = try ChildCommand(loop: loop, words: words, output: .pipe) { code = $0 }
+        child.output?.onBytes = { bytes += $0 }
+        child.output?.resumeReading()
+        try #require(run(within: .seconds(120)) { code != nil } && code == 0)
+        child.output?.readRemaining { bytes += $0 }
+        child.forget()
+        return String(decoding: bytes, as: UTF8.self)
+    }
+
     func run(for span: TimeSpan) {
         let end = loop.now + span
         run(within: span + .seconds(1)) { [loop] in loop.now >= end }
@@ -51,10 +65,18 @@ final class TestDirectory {
 
     deinit { removeScratch(path) }
 
-    func append(_ name: String, _ text: String) {
-        let descriptor = open("\(path)/\(name)", O_WRONLY | O_CREAT | O_APPEND, 0o644)
+    /// Writes `tls.crt` and `tls.key`, for 127.0.0.1.
+    func makeCertificate() throws {
+        let (certificate, key) = try ServerCertificate.selfMade(["IP:127.0.0.1"])
+        append("tls.crt", bytes: certificate)
+        append("tls.key", bytes: key)
+    }
+
+    func append(_ name: String, _ text: String) { append(name, bytes: Array(text.utf8)) }
+
+    func append(_ name: String, bytes: [UInt8]) {
+        let descriptor = open("\(path)/\(name)", O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC, 0o644)
         defer { close(descriptor) }
-        let bytes = Array(text.utf8)
         _ = bytes.withUnsafeBytes { write(descriptor, $0.baseAddress, $0.count) }
     }
 
@@ -64,6 +86,17 @@ final class TestDirectory {
     }
     func lines(_ name: String) -> [String] { text(name).split(separator: "\n").map(String.init) }
     func names() -> [String] { directoryEntries(path).filter { !$0.hasPrefix(".") } }
+}
+
+@_silgen_name("setfsuid") private func setFileSystemUser(_ user: uid_t) -> Int32
+
+/// Runs `body` so that file permissions hold for this thread even if the tests run as root. It may use `directories`.
+func withoutRoot<T>(_ directories: [TestDirectory], _ body: () throws -> T) rethrows -> T {
+    guard geteuid() == 0 else { return try body() }
+    for directory in directories { chmod(directory.path, 0o777) }
+    _ = setFileSystemUser(65_534)
+    defer { _ = setFileSystemUser(0) }
+    return try body()
 }
 
 /// A TCP server that keeps all bytes it receives, and can be stopped and started again on the same port.
