@@ -1,52 +1,18 @@
 // The input files of the record adapter (`coterie adapter`). Several inputs can go into one output, for example a log
-// file and its rotated predecessors, so inputs are grouped by output. ``RecordConverter`` and ``RecordFilter`` share
-// this code.
+// file and its rotated predecessors, so inputs are grouped by output. Only a limited number is open at a time; the others
+// have just a checkpoint. ``RecordConverter`` and ``RecordFilter`` share this code.
 import PatternKit
 import EventLoop
 import Glibc
 import Model
 
-/// An input file and how far it has been processed.
-final class AdapterInput {
-    let file: TailedFile
-    let source: RecordSource
-    let recordLimit: Int
-    var reader: RecordReader
-    /// Number of lines before `file.acknowledged`.
-    var acknowledgedLine: UInt64
-
-    init(file: TailedFile, source: RecordSource, recordLimit: Int) {
-        self.file = file
-        self.source = source
-        self.recordLimit = recordLimit
-        acknowledgedLine = file.line
-        reader = RecordReader(
-            source: source, limit: recordLimit,
-            head: file.bufferOffset > 0 ? file.head(Int(min(file.bufferOffset, 65_536))) : [])
-    }
-
-    /// Reads again from the last acknowledged offset.
-    func rewind() {
-        file.rewind(to: file.acknowledged, line: acknowledgedLine)
-        reader = RecordReader(
-            source: source, limit: recordLimit,
-            head: file.acknowledged > 0 ? file.head(Int(min(file.acknowledged, 65_536))) : [])
-    }
-
-    /// Reads the file from its start, because its content was replaced.
-    func restart() {
-        file.restart()
-        acknowledgedLine = 0
-        reader = RecordReader(source: source, limit: recordLimit)
-    }
-}
-
-/// An output file and the input files that go into it, oldest first.
+/// An output file and the open input files that go into it, oldest first.
 final class AdapterGroup {
     let name: String
     let path: String
     var inputs: [AdapterInput] = []
-    private(set) var output: AppendedOutput?
+    var output: AppendedOutput?
+    var writer: RecordWriter?
     /// The time of the next attempt after a failure.
     var retryAt = MonotonicTime.zero
 
@@ -54,19 +20,6 @@ final class AdapterGroup {
         self.name = name
         path = directory + "/" + name
     }
-
-    /// Opens the output if it is not open, and opens it again if its path now leads to another file or none. True if it
-    /// opened a file.
-    func open(_ checkpoints: CheckpointFile) throws(CoterieError) -> Bool {
-        if let output, output.isInPlace { return false }
-        output = nil
-        output = try AppendedOutput(path: path) { identity in
-            checkpoints.checkpoints.values.lazy.filter { $0.output == identity }.map(\.outputOffset).max()
-        }
-        return true
-    }
-
-    func close() { output = nil }
 }
 
 /// All input files, grouped by output.
@@ -74,11 +27,21 @@ final class AdapterInputs {
     private let options: RecordAdapterOptions
     private let source: RecordSource
     private let loop: EventLoop
-    let checkpoints: CheckpointFile
+    private let checkpoints: CheckpointFile
     private let report: Report
+    /// The open groups.
     private(set) var groups: [AdapterGroup] = []
-    private var lastReport = MonotonicTime.zero
-    private var unreported = 0
+    /// Groups that have changed and wait to be opened.
+    private var waiting = FIFO<[FoundFile]>()
+    /// Closed files, as they were when they had been processed.
+    private var finished: [FileIdentity: FileStamp] = [:]
+    /// The lengths of the outputs according to the last run's checkpoints, until each output is opened.
+    private var recordedLengths: [FileIdentity: UInt64] = [:]
+    private let openLimit: Int
+    private var problems = LastingProblems()
+    private var reports: (since: MonotonicTime, made: Int, suppressed: Int)
+
+    private static let reportsPerSecond = 20
 
     init(
         loop: EventLoop, options: RecordAdapterOptions, source: RecordSource, checkpoints: CheckpointFile,
@@ -89,107 +52,275 @@ final class AdapterInputs {
         self.source = source
         self.checkpoints = checkpoints
         self.report = report
+        reports = (loop.now, 0, 0)
+        // A group needs a descriptor for its output, and usually one or two for inputs.
+        openLimit = max(1, min(128, (sysconf(Int32(_SC_OPEN_MAX)) - 32) / 4))
+        for checkpoint in checkpoints.checkpoints.values {
+            recordedLengths[checkpoint.output] = max(recordedLengths[checkpoint.output] ?? 0, checkpoint.outputOffset)
+        }
     }
+
+    func isUnchanged(_ file: FoundFile) -> Bool { finished[file.identity] == file.stamp }
+    func isReading(_ name: String) -> Bool { groups.contains { $0.name == name } }
+
+    /// True if every byte of every input has been read, or cannot be read before the next scan.
+    var isAllRead: Bool { waiting.isEmpty && groups.allSatisfy { $0.inputs.allSatisfy { $0.readStamp != nil } } }
+
+    // MARK: - Opening and closing
 
     /// Updates the inputs after a scan of the watched directories.
-    func reconcile(_ found: [FoundInput]) {
-        for group in groups {
-            for input in group.inputs {
-                input.file.isGone = true
-                input.file.isCurrent = false
-            }
-        }
-        for item in found {
-            let group: AdapterGroup
-            if let known = groups.first(where: { $0.name == item.name }) {
-                group = known
-            } else {
-                group = AdapterGroup(name: item.name, directory: options.out)
-                groups.append(group)
-            }
-            if let input = groups.lazy.flatMap(\.inputs).first(where: { $0.file.identity == item.identity }) {
-                input.file.isGone = false
-                input.file.path = item.path
-                input.file.isCurrent = lastComponent(item.path) == input.file.name
-                if !input.file.headIsUnchanged() { begunAnew(input) }
-            } else if let file = TailedFile(
-                path: item.path, name: item.name, identity: item.identity,
-                checkpoint: checkpoints.checkpoints[item.identity])
-            {
-                file.isCurrent = item.isCurrent
-                group.inputs.append(AdapterInput(file: file, source: source, recordLimit: options.recordLimit))
-            }
-        }
-        let present = Set(found.map(\.identity))
-        for group in groups { group.inputs.removeAll { $0.file.isGone && $0.file.acknowledged >= $0.file.size } }
+    func reconcile(_ found: [FoundFile]) {
+        problems.beginScan()
+        reportSuppressed()
+        var files = Dictionary(grouping: found, by: \.name)
+        let present = Set(found.lazy.map(\.identity))
+        for group in groups { update(group, files.removeValue(forKey: group.name) ?? [], present: present) }
         groups.removeAll { $0.inputs.isEmpty }
+        // Groups that waited longest stay in front.
+        let names = waiting.takeAll().map { $0[0].name } + found.lazy.filter { !self.isUnchanged($0) }.map(\.name)
+        for name in names { if let group = files.removeValue(forKey: name) { waiting.append(group) } }
         let held = Set(groups.lazy.flatMap(\.inputs).map(\.file.identity))
-        checkpoints.remove { !present.contains($0) && !held.contains($0) }
+        forget { !present.contains($0) && !held.contains($0) }
+        for identity in finished.keys.filter({ !present.contains($0) }) { finished[identity] = nil }
+        _ = openWaiting()
     }
 
-    func begunAnew(_ input: AdapterInput) {
-        report("adapter: \(input.file.path) was cut; reading from its start")
-        input.restart()
+    /// Removes checkpoints. Those that remain for the same output inherit its length, or a restart would cut it short.
+    private func forget(where isGone: (FileIdentity) -> Bool) {
+        var lengths: [FileIdentity: UInt64] = [:]
+        for (file, checkpoint) in checkpoints.checkpoints where isGone(file) {
+            lengths[checkpoint.output] = max(lengths[checkpoint.output] ?? 0, checkpoint.outputOffset)
+        }
+        guard !lengths.isEmpty else { return }
+        for var checkpoint in checkpoints.checkpoints.values.filter({ !isGone($0.file) }) {
+            guard let length = lengths[checkpoint.output], length > checkpoint.outputOffset else { continue }
+            checkpoint.outputOffset = length
+            checkpoints.save(checkpoint)
+        }
+        checkpoints.remove(where: isGone)
     }
 
-    /// Reads up to 64 KiB more of a file. Nil if there is nothing to do now. `isLast` is true if nothing will follow
-    /// the bytes in the buffer.
-    func read(_ input: AdapterInput, in group: AdapterGroup, isFinishing: Bool) -> (didRead: Bool, isLast: Bool)? {
+    private func update(_ group: AdapterGroup, _ found: [FoundFile], present: Set<FileIdentity>) {
+        var known = group.inputs
+        var inputs: [AdapterInput] = []
+        for item in found {
+            guard let index = known.firstIndex(where: { $0.file.identity == item.identity }) else {
+                if let input = open(item) { inputs.append(input) }
+                continue
+            }
+            let input = known.remove(at: index)
+            input.file.isGone = false
+            input.file.path = item.path
+            input.file.isCurrent = item.isCurrent
+            if !input.file.isUnchanged {
+                tell("\(item.path) was truncated or rewritten; reading from its start")
+                input.restart()
+            }
+            inputs.append(input)
+        }
+        // A file that was found under another name continues there, from its checkpoint.
+        known.removeAll { present.contains($0.file.identity) && $0.unanswered == 0 }
+        for input in known {
+            input.file.isGone = true
+            input.file.isCurrent = false
+        }
+        known.removeAll { $0.unanswered == 0 && ($0.file.acknowledged >= $0.file.size || !$0.file.isUnchanged) }
+        group.inputs = known + inputs
+    }
+
+    private func open(_ item: FoundFile) -> AdapterInput? {
+        do throws(CoterieError) {
+            guard
+                let file = try TailedFile(
+                    path: item.path, name: item.name, identity: item.identity,
+                    checkpoint: checkpoints.checkpoints[item.identity])
+            else { return nil }
+            file.isCurrent = item.isCurrent
+            file.grown = loop.now
+            finished[item.identity] = nil
+            let input = AdapterInput(file: file, source: source, options: options)
+            // From now on a scan recognizes the file after a rotation.
+            if file.bufferOffset == 0 { acknowledgeAll(input, output: nil) }
+            return input
+        } catch {
+            if problems.isNew(error.message) { report("adapter: \(error.message)") }
+            return nil
+        }
+    }
+
+    /// Opens waiting groups, in place of those that have nothing to do. True if it opened one.
+    func openWaiting() -> Bool {
+        if groups.count + waiting.count > openLimit { groups.removeAll(where: closes) }
+        var opened = false
+        while groups.count < openLimit, let files = waiting.popFirst() {
+            let group = AdapterGroup(name: files[0].name, directory: options.out)
+            group.inputs = files.compactMap(open)
+            guard !group.inputs.isEmpty else { continue }
+            groups.append(group)
+            opened = true
+        }
+        return opened
+    }
+
+    /// True if the group can be closed. The next scan opens it again, unless it is finished.
+    private func closes(_ group: AdapterGroup) -> Bool {
+        let hasFailed = loop.now < group.retryAt
+        guard group.inputs.allSatisfy({ ($0.readStamp != nil || hasFailed) && $0.unanswered == 0 && !$0.file.isGone })
+        else { return false }
+        for input in group.inputs where input.file.buffer.isEmpty || input.isHeld {
+            if input.readStamp?.size == input.file.readOffset { finished[input.file.identity] = input.readStamp }
+        }
+        return true
+    }
+
+    /// Opens the output if it is not open, and opens it again if its path now leads to another file or none. True if it
+    /// opened a file.
+    func openOutput(of group: AdapterGroup) throws(CoterieError) -> Bool {
+        if let output = group.output, output.isInPlace { return false }
+        group.output = nil
+        group.output = try AppendedOutput(path: group.path) { recordedLengths.removeValue(forKey: $0) }
+        return true
+    }
+
+    // MARK: - Reading
+
+    /// Reads up to 64 KiB more of a file, and tells what may follow. Nil if there is nothing to do now.
+    func read(_ input: AdapterInput, in group: AdapterGroup, isFinishing: Bool) -> AdapterInput.Ending? {
         let file = input.file
-        switch file.read(limit: 65_536) {
+        let stamp = file.stamp
+        let step = file.read(limit: 65_536)
+        input.readStamp = stamp
+        switch step {
         case .read:
             file.grown = loop.now
-            return (true, false)
+            input.readStamp = nil
+            input.isHeld = false
+            if input.rejoinLine() {
+                tell(
+                    "\(file.path):\(file.line + 1): the line went on after its beginning was taken for the last record; "
+                        + "the whole line follows it in the output; raise --settle")
+            }
+            return .open
         case .end:
             guard !file.buffer.isEmpty else { return nil }
-            let quiet = loop.now - file.grown
-            // After a rename, the writer may still write to the old file for a moment. So wait until it has been quiet
-            // for a second.
-            let isOld = file.isGone || (!file.isCurrent && group.inputs.last !== input)
-            if isOld && (isFinishing || quiet > .seconds(1)) { return (false, true) }
-            // A multi-line record ends where the next one begins. The last record ends when nothing has followed for
-            // `settle`, but never in the middle of a line.
-            if case .multiline = source, file.buffer.last == 10, isFinishing || quiet >= options.settle {
-                return (false, true)
-            }
-            return nil
-        case .truncated:
-            begunAnew(input)
-            return nil
+            return ending(of: input, in: group, stamp: stamp, isFinishing: isFinishing)
+        case .truncated: return nil
         case .failed(let why):
-            report("adapter: cannot read \(file.path): \(why)")
+            let problem = "cannot read \(file.path): \(why)"
+            if problems.isNew(problem) { report("adapter: \(problem)") }
             return nil
         }
     }
 
-    /// Saves that `input` is processed up to `offset`, and how long the output is at this point.
+    /// Decides about the bytes at a file's end that are not yet known to be a whole record.
+    private func ending(
+        of input: AdapterInput, in group: AdapterGroup, stamp: FileStamp, isFinishing: Bool
+    ) -> AdapterInput.Ending? {
+        let file = input.file
+        var now = timespec()
+        clock_gettime(CLOCK_REALTIME, &now)
+        let age = (now.tv_sec * 1_000_000_000 + now.tv_nsec - Int(clamping: stamp.modified)) / 1_000_000
+        let quiet = max(loop.now - file.grown, .milliseconds(1) * min(max(age, 0), 86_400_000))
+        // After a rename, the writer may still write to the old file for a moment.
+        if file.isGone || (!file.isCurrent && group.inputs.last !== input) {
+            return isFinishing || quiet > .seconds(1) || !file.hasWriter ? .final : nil
+        }
+        guard !input.isHeld, isFinishing || quiet >= options.settle else { return nil }
+        // A program that buffers its output pauses in the middle of lines, for any time.
+        if let last = file.buffer.last, !Lines.isEnding(last), file.hasWriter {
+            if !input.saidWaiting {
+                tell("\(file.path): the last line waits for its end, or for its writer to close the file")
+            }
+            input.saidWaiting = true
+            return nil
+        }
+        return .settled
+    }
+
+    /// Passes the whole records in the buffer to `body`, each with the offset and the number of lines at its end, until
+    /// `body` returns false. Reports what is not a record.
+    func take(from input: AdapterInput, ending: AdapterInput.Ending, _ body: (AdapterRecord, UInt64, UInt64) -> Bool) {
+        let file = input.file
+        let buffer = file.buffer
+        var at = 0
+        var line = file.line
+        var wantsMore = true
+        while wantsMore && at < buffer.count {
+            let (step, end) = next(input, buffer, from: at, line: line + 1, ending: ending)
+            for note in input.reader.notes.take() { tell("\(file.path):\(line + 1): \(note)") }
+            if case .more = step { break }
+            line += UInt64(Lines.count(buffer, in: at..<end))
+            at = end
+            if case .record(let record, _) = step { wantsMore = body(record, file.bufferOffset + UInt64(end), line) }
+        }
+        file.consume(at, lines: Int(line - file.line))
+        if ending != .open && file.buffer.isEmpty { input.mayContinueLine = true }
+        if !wantsMore { input.readStamp = nil }
+    }
+
+    private func next(
+        _ input: AdapterInput, _ buffer: [UInt8], from at: Int, line: UInt64, ending: AdapterInput.Ending
+    ) -> (step: RecordStep, end: Int) {
+        var step = input.reader.next(buffer, from: at, isLast: ending == .final)
+        if case .more = step, ending == .final { step = .skip(end: buffer.count) }
+        if case .more = step, ending == .settled {
+            var reader = input.reader
+            step = reader.next(buffer, from: at, isLast: true)
+            if case .bad(let error, _) = step {
+                tell("\(input.file.path):\(line): waiting for the rest of the last record: \(error.message)")
+                step = .more
+            }
+            if case .more = step { input.isHeld = true } else { input.reader = reader }
+        }
+        switch step {
+        case .record(_, let end), .skip(let end): return (step, end)
+        case .bad(let error, let end):
+            tell("\(input.file.path):\(line): skipped: \(error.message)")
+            return (step, end)
+        case .more: return (step, at)
+        }
+    }
+
+    /// Saves that `input` is processed up to `offset`, and how long the output is at this point. Without an output, the
+    /// length in the last checkpoint stays.
     func acknowledge(_ input: AdapterInput, offset: UInt64, line: UInt64, output: AppendedOutput?) {
         input.file.acknowledged = offset
         input.acknowledgedLine = line
         var checkpoint = input.file.checkpoint(offset: offset, line: line)
         if let output {
-            checkpoint.output = output.identity
-            checkpoint.outputOffset = output.length
+            (checkpoint.output, checkpoint.outputOffset) = (output.identity, output.length)
+        } else if let last = checkpoints.checkpoints[checkpoint.file], last.name == checkpoint.name {
+            (checkpoint.output, checkpoint.outputOffset) = (last.output, last.outputOffset)
         }
-        if let error = checkpoints.save(checkpoint) { report("adapter: \(error)") }
+        if let error = checkpoints.save(checkpoint) { tell("\(error)") }
     }
 
-    /// Reports a bad record, but at most one a second.
-    func tell(_ error: RecordError, _ input: AdapterInput, line: UInt64) {
-        guard loop.now - lastReport >= .seconds(1) else {
-            unreported += 1
-            return
-        }
-        let more = unreported > 0 ? "; \(unreported) more before it" : ""
-        report("adapter: \(input.file.path):\(line): passed over: \(error.message)\(more)")
-        lastReport = loop.now
-        unreported = 0
+    /// Acknowledges everything that was taken from the buffer.
+    func acknowledgeAll(_ input: AdapterInput, output: AppendedOutput?) {
+        guard !input.reader.isSkipping else { return }
+        acknowledge(input, offset: input.file.bufferOffset, line: input.file.line, output: output)
     }
-}
 
-/// Number of line feeds in the first `end` bytes.
-func lineFeeds(_ bytes: [UInt8], before end: Int) -> Int {
-    var count = 0
-    for i in 0..<end where bytes[i] == 10 { count += 1 }
-    return count
+    // MARK: - Messages
+
+    /// Reports something about the data, at a limited rate.
+    func tell(_ message: String) {
+        if loop.now - reports.since >= .seconds(1) {
+            reportSuppressed()
+            reports = (loop.now, 0, 0)
+        }
+        reports.made += 1
+        if reports.made <= AdapterInputs.reportsPerSecond {
+            report("adapter: \(message)")
+        } else {
+            reports.suppressed += 1
+        }
+    }
+
+    func reportSuppressed() {
+        if reports.suppressed > 0 {
+            report("adapter: \(reports.suppressed) more messages about the data are not shown")
+        }
+        reports.suppressed = 0
+    }
 }

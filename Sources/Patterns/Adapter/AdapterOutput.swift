@@ -46,9 +46,9 @@ final class AppendedOutput {
     /// False if the file was renamed or removed since it was opened.
     var isInPlace: Bool { fileIdentity(path) == identity }
 
-    /// The first 64 KiB of the file.
+    /// The beginning of the file, with a CSV header of any size that a record can have.
     var head: [UInt8] {
-        var bytes = [UInt8](repeating: 0, count: 65_536)
+        var bytes = [UInt8](repeating: 0, count: min(Int(clamping: length), 2 << 20))
         let n = bytes.withUnsafeMutableBytes { pread(descriptor, $0.baseAddress, $0.count, 0) }
         return n > 0 ? Array(bytes[..<n]) : []
     }

@@ -19,11 +19,12 @@ struct AdapterRecord: Equatable {
         case text
     }
 
-    /// The value of a field. `a.b` also finds the field `b` of the object `a`.
+    /// The value of a field. `a.b` also finds the field `b` of the object `a`. Of two fields with one name, the last
+    /// counts, as in most readers of JSON.
     subscript(name: String) -> JSONValue? {
-        if let exact = fields.first(where: { $0.key == name }) { return exact.value }
+        if let exact = fields.last(where: { $0.key == name }) { return exact.value }
         guard let dot = name.firstIndex(of: ".") else { return nil }
-        var value = fields.first { $0.key == name[..<dot] }?.value
+        var value = fields.last { $0.key == name[..<dot] }?.value
         for part in name[name.index(after: dot)...].split(separator: ".") { value = value?[String(part)] }
         return value
     }
@@ -36,28 +37,27 @@ struct AdapterRecord: Equatable {
         case .bool, .int, .double, .numeral, .array, .object: value.text()
         }
     }
-
-    /// The value as a number, or nil. Text counts as a number only if the input has no types.
-    func number(_ value: JSONValue) -> Double? {
-        switch value {
-        case .int, .double, .numeral: value.doubleValue
-        case .string(let text): kind == .untyped && AdapterRecord.isDecimal(text) ? Double(text) : nil
-        case .null, .bool, .array, .object: nil
-        }
-    }
-
-    /// True if the text has only digits, signs, points and exponents. `Double` would also accept `nan` and `0x1p3`,
-    /// which are text here.
-    static func isDecimal(_ text: String) -> Bool {
-        guard let first = text.utf8.first, text.utf8.count <= 40 else { return false }
-        return (first >= 48 && first <= 57 || first == 45 || first == 43 || first == 46)
-            && text.utf8.allSatisfy { $0 >= 48 && $0 <= 57 || $0 == 45 || $0 == 43 || $0 == 46 || $0 | 32 == 0x65 }
-    }
 }
 
 /// Why some bytes are not a record. The caller adds the file and the line.
 struct RecordError: Error, Equatable {
     var message: String
+}
+
+/// Remarks for the user about one file. Each is made once, and their number is limited.
+struct Notes {
+    private var made = Set<String>()
+    private var fresh: [String] = []
+
+    mutating func add(_ note: String) {
+        if made.count < 32 && made.insert(note).inserted { fresh.append(note) }
+    }
+
+    /// The remarks since the last call.
+    mutating func take() -> [String] {
+        defer { fresh = [] }
+        return fresh
+    }
 }
 
 /// A template for output lines. `{field}` stands for a field, `{}` for the whole record as it was read, `{{` and `}}`
@@ -114,16 +114,22 @@ public struct RecordTemplate: Hashable, Sendable {
         self.parts = parts
     }
 
-    /// Appends the record's line and a line feed. Fields that the record lacks are empty.
-    func append(_ record: AdapterRecord, to out: inout [UInt8]) {
+    /// Appends the record's line and a line feed. Fields that the record lacks are empty; their names are returned.
+    func append(_ record: AdapterRecord, to out: inout [UInt8]) -> [String] {
+        var missing: [String] = []
         for part in parts {
             switch part {
             case .text(let text): out.append(contentsOf: text.utf8)
             case .field(let name):
-                if let value = record[name] { out.append(contentsOf: AdapterRecord.text(value).utf8) }
+                guard let value = record[name] else {
+                    missing.append(name)
+                    continue
+                }
+                out.append(contentsOf: AdapterRecord.text(value).utf8)
             case .whole: out.append(contentsOf: record.raw)
             }
         }
         out.append(10)
+        return missing
     }
 }

@@ -7,29 +7,18 @@ import Glibc
 import Model
 
 final class FileConverter: AdapterEngine {
-    /// Size and modification time, which tell whether a file has changed without reading it.
-    private struct Stamp: Equatable {
-        var size: UInt64
-        var modified: UInt64
-
-        init(_ info: stat) {
-            size = UInt64(max(info.st_size, 0))
-            modified = UInt64(clamping: info.st_mtim.tv_sec) &* 1_000_000_000 &+ UInt64(clamping: info.st_mtim.tv_nsec)
-        }
-    }
-
     /// A file that waits for its conversion.
     private struct Candidate {
-        var input: FoundInput
-        var stamp: Stamp
+        var input: FoundFile
+        var stamp: FileStamp
         /// Do not convert the file before this time, because it has just changed, or the last attempt failed.
         var due: MonotonicTime
         var failures = 0
     }
 
     private struct Run {
-        var input: FoundInput
-        var stamp: Stamp
+        var input: FoundFile
+        var stamp: FileStamp
         var child: ChildCommand?
         var headLength: UInt32
         var headChecksum: UInt32
@@ -42,7 +31,7 @@ final class FileConverter: AdapterEngine {
     private let report: Report
     private let timer: LoopTimer
     private var candidates: [FileIdentity: Candidate] = [:]
-    private var order: [FileIdentity] = []
+    private var order: ArraySlice<FileIdentity> = []
     private var running: [FileIdentity: Run] = [:]
     private var stopping: (() -> Void)?
     private var isStopping = false
@@ -61,11 +50,11 @@ final class FileConverter: AdapterEngine {
         timer = LoopTimer(loop: loop)
     }
 
-    func reconcile(_ found: [FoundInput]) {
+    func reconcile(_ found: [FoundFile]) {
         var next: [FileIdentity: Candidate] = [:]
         order = []
-        for item in found where !isConverted(item.identity, stamp(item.path)) {
-            guard let stamp = stamp(item.path) else { continue }
+        for item in found where !isConverted(item.identity, item.stamp) {
+            let stamp = item.stamp
             if var known = candidates[item.identity], known.stamp == stamp {
                 known.input = item
                 next[item.identity] = known
@@ -81,21 +70,29 @@ final class FileConverter: AdapterEngine {
         pump()
     }
 
-    private func stamp(_ path: String) -> Stamp? {
+    private func stamp(_ path: String) -> FileStamp? {
         var info = stat()
-        return stat(path, &info) == 0 && info.st_mode & S_IFMT == S_IFREG ? Stamp(info) : nil
+        return stat(path, &info) == 0 && info.st_mode & S_IFMT == S_IFREG ? FileStamp(info) : nil
     }
 
-    private func isConverted(_ identity: FileIdentity, _ stamp: Stamp?) -> Bool {
-        guard let stamp, let checkpoint = checkpoints.checkpoints[identity] else { return false }
+    private func isConverted(_ identity: FileIdentity, _ stamp: FileStamp) -> Bool {
+        guard let checkpoint = checkpoints.checkpoints[identity] else { return false }
         return checkpoint.offset == stamp.size && checkpoint.modified == stamp.modified
     }
+
+    func isUnchanged(_ file: FoundFile) -> Bool { isConverted(file.identity, file.stamp) }
+
+    /// Only a scan finds that a converted file has changed.
+    func isReading(_ name: String) -> Bool { false }
 
     func pump() {
         guard !isStopping else { return }
         let now = loop.now
         var soonest = MonotonicTime.distantFuture
+        order = order.drop { candidates[$0] == nil }
         for identity in order where running[identity] == nil {
+            // The end of a run calls this again.
+            if running.count >= FileConverter.runLimit { break }
             guard var candidate = candidates[identity] else { continue }
             guard let current = stamp(candidate.input.path) else { continue }
             if current != candidate.stamp {
@@ -104,16 +101,14 @@ final class FileConverter: AdapterEngine {
             }
             if candidate.due > now {
                 soonest = min(soonest, candidate.due)
-            } else if running.count < FileConverter.runLimit,
-                !running.values.contains(where: { $0.input.name == candidate.input.name })
-            {
+            } else if !running.values.contains(where: { $0.input.name == candidate.input.name }) {
                 begin(candidate)
             }
         }
         if soonest != .distantFuture { timer.start(after: soonest - now) { [weak self] in self?.pump() } }
     }
 
-    private func outputPath(_ input: FoundInput) -> String { options.out + "/" + input.name }
+    private func outputPath(_ input: FoundFile) -> String { options.out + "/" + input.name }
 
     private func begin(_ candidate: Candidate) {
         let identity = candidate.input.identity
@@ -125,7 +120,7 @@ final class FileConverter: AdapterEngine {
             }
             defer { close(source) }
             var info = stat()
-            guard fstat(source, &info) == 0, FileIdentity(info) == identity, Stamp(info) == candidate.stamp else {
+            guard fstat(source, &info) == 0, FileIdentity(info) == identity, FileStamp(info) == candidate.stamp else {
                 return
             }
             let length = min(Int(clamping: candidate.stamp.size), Checkpoint.headBytes)

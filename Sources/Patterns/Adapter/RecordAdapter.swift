@@ -10,21 +10,15 @@ import EventLoop
 import Glibc
 import Model
 
-/// An input file that a scan has found.
-struct FoundInput: Equatable {
-    var path: String
-    var identity: FileIdentity
-    /// Name of the output that the file's records go to.
-    var name: String
-    /// True while the file has its original name, so that the app may still write to it.
-    var isCurrent: Bool
-}
-
 /// Turns inputs into outputs, in one of three ways: `--from` with `--to`, `--filter`, or `--convert`. All calls are
 /// made on the event loop.
 protocol AdapterEngine: AnyObject {
     /// Updates the list of inputs after a scan, and processes them.
-    func reconcile(_ found: [FoundInput])
+    func reconcile(_ found: [FoundFile])
+    /// True if the file was processed as it is now.
+    func isUnchanged(_ file: FoundFile) -> Bool
+    /// True if ``pump()`` sees what is written to the file of this name, without a scan.
+    func isReading(_ name: String) -> Bool
     /// Called when something may have been written to a known input.
     func pump()
     /// Finishes the work that has begun. `done` is called when nothing runs any more.
@@ -42,8 +36,9 @@ public final class RecordAdapter {
     private let eventTimer: LoopTimer
     private var eventPending = false
     private var scanNeeded = false
-    private var currentNames = Set<String>()
-    private var saidTwice = Set<String>()
+    private var problems = LastingProblems()
+    /// Scans of very many files are spaced, so that they take at most a fifth of the time.
+    private var nextScan = MonotonicTime.zero
     private var outIdentity = FileIdentity(device: 0, inode: 0)
     private var stopped = false
 
@@ -83,7 +78,10 @@ public final class RecordAdapter {
                 loop: loop, options: options, command: command, checkpoints: checkpoints, report: report)
         }
         scan()
-        rescanTimer.start(every: .milliseconds(900)) { [weak self] in self?.scan() }
+        rescanTimer.start(every: .milliseconds(900)) { [weak self] in
+            guard let self else { return }
+            if loop.now >= nextScan { scan() } else { engine?.pump() }
+        }
     }
 
     /// Processes everything that is complete, then calls `then`.
@@ -109,8 +107,10 @@ public final class RecordAdapter {
         guard !stopped, let engine else { return }
         scanNeeded = false
         watch()
-        let found = find()
-        currentNames = Set(found.lazy.filter(\.isCurrent).map { lastComponent($0.path) })
+        let began = ContinuousClock.now
+        let found = find(engine)
+        let spent = Int((ContinuousClock.now - began) / .milliseconds(1))
+        nextScan = loop.now + .milliseconds(5) * spent
         engine.reconcile(found)
     }
 
@@ -126,61 +126,44 @@ public final class RecordAdapter {
     /// Handles a directory event. Writes come in bursts, so it waits for a millisecond, and one read then takes many
     /// records.
     private func event(_ name: String?) {
-        if name.map({ !currentNames.contains($0) }) ?? true { scanNeeded = true }
+        if name.map({ engine?.isReading($0) != true }) ?? true { scanNeeded = true }
         guard !eventPending, !stopped else { return }
         eventPending = true
         eventTimer.start(after: .milliseconds(1)) { [weak self] in
             guard let self, !stopped else { return }
             eventPending = false
-            if scanNeeded { scan() } else { engine?.pump() }
+            if scanNeeded && loop.now >= nextScan { scan() } else { engine?.pump() }
         }
     }
 
     /// Finds the inputs. Of the files for one output, renamed ones come before the one that is being written.
-    private func find() -> [FoundInput] {
-        var found: [FoundInput] = []
-        var seen = Set<FileIdentity>()
-        var owners: [String: String] = [:]
-        let known = checkpoints?.checkpoints ?? [:]
-        func add(_ path: String, _ identity: FileIdentity, _ name: String) {
-            guard seen.insert(identity).inserted else { return }
-            let directory = parentDirectory(path)
-            if let owner = owners[name], owner != directory {
-                if saidTwice.insert(path).inserted {
-                    report(
-                        "adapter: \(path) is left out: \(owner) has a file of the same name, and outputs are named as inputs"
-                    )
-                }
-                return
-            }
-            owners[name] = directory
-            found.append(FoundInput(path: path, identity: identity, name: name, isCurrent: lastComponent(path) == name))
+    private func find(_ engine: any AdapterEngine) -> [FoundFile] {
+        var search = FileSearch(patterns: options.watch)
+        problems.beginScan()
+        for problem in search.problems() where problems.isNew(problem) { report("adapter: \(problem)") }
+        var found: [FoundFile] = []
+        if case .convert = options.work {
+            found = search.matchingFiles()
+        } else if let checkpoints {
+            found = search.filesWithRotated(checkpoints, isUnchanged: engine.isUnchanged)
         }
-        for pattern in options.watch {
-            for path in matches(of: pattern) where directoryIdentity(parentDirectory(path)) != outIdentity {
-                guard let identity = fileIdentity(path) else { continue }
-                // Rotated files that are not completely processed. The pattern may not match their new names.
-                var older: [(path: String, identity: FileIdentity, name: String)] = []
-                for age in 1..<100 {
-                    guard let other = fileIdentity("\(path).\(age)") else { break }
-                    if let name = outputName("\(path).\(age)", known[other]) {
-                        older.append(("\(path).\(age)", other, name))
-                    }
-                }
-                for log in older.reversed() { add(log.path, log.identity, log.name) }
-                add(path, identity, outputName(path, known[identity]) ?? lastComponent(path))
+        var identities: [String: FileIdentity?] = [:]
+        var owners: [String: FileIdentity?] = [:]
+        return found.filter { file in
+            let path = parentDirectory(file.path)
+            let directory = identities[path] ?? directoryIdentity(path)
+            identities[path] = directory
+            guard directory != outIdentity else { return false }
+            if let owner = owners[file.name], owner != directory {
+                let problem =
+                    "\(file.path) is left out: another input has the same name, and outputs are named as inputs"
+                if problems.isNew(problem) { report("adapter: \(problem)") }
+                return false
             }
+            owners[file.name] = directory
+            return true
         }
-        // The pattern may also match renamed files, and list them last. They are older, so they must come first.
-        return found.filter { !$0.isCurrent } + found.filter(\.isCurrent)
     }
-}
-
-/// The output to which a renamed file belongs, by its checkpoint. Nil if the checkpoint is that of an earlier file with
-/// the same inode.
-private func outputName(_ path: String, _ checkpoint: Checkpoint?) -> String? {
-    guard let checkpoint, lastComponent(path).hasPrefix(checkpoint.name) else { return nil }
-    return checkpoint.name
 }
 
 /// Nil if there is no directory at this path.

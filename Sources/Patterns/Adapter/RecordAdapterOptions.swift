@@ -3,9 +3,9 @@ import Model
 
 /// The format of the input.
 public enum RecordSource: Hashable, Sendable {
-    /// One JSON object on each line.
+    /// JSON objects: one on each line, indented, or in arrays.
     case json
-    /// Comma-separated values (RFC 4180) with a header line.
+    /// Values separated by commas (RFC 4180), semicolons, tabs or bars, with a header line.
     case csv
     /// `key=value key="a value"` on each line.
     case logfmt
@@ -67,6 +67,57 @@ public enum RecordForm: Hashable, Sendable {
     }
 }
 
+/// What the inputs cannot tell about themselves.
+public struct ReadingOptions: Hashable, Sendable {
+    /// `--delimiter`. Nil: each file's header shows it.
+    public var delimiter: UInt8?
+    /// `--skip-lines`: lines before the header of a CSV file.
+    public var skipLines = 0
+    /// `--encoding`.
+    public var encoding = TextEncoding.utf8
+    /// False for `--filter`, whose command gets the bytes as they are.
+    var checksEncoding = true
+
+    public init() {}
+
+    /// Parses the value of `--delimiter`.
+    public static func delimiter(text: String) throws(CoterieError) -> UInt8 {
+        if text == "tab" || text == "\\t" { return 9 }
+        guard text.utf8.count == 1, let byte = text.utf8.first, byte != 0x22, !Lines.isEnding(byte) else {
+            throw CoterieError(.badInput, "not a delimiter", hint: "one ASCII character such as ';', or tab")
+        }
+        return byte
+    }
+}
+
+/// How records become Prometheus series.
+public struct SeriesOptions: Hashable, Sendable {
+    /// A label, and the field that has its value.
+    public struct Label: Hashable, Sendable {
+        var name: String
+        var field: String
+
+        /// Parses `FIELD` or `NAME=FIELD`.
+        public init(text: String) throws(CoterieError) {
+            let parts = text.split(separator: "=", maxSplits: 1, omittingEmptySubsequences: false).map(String.init)
+            field = parts.last ?? ""
+            name = PrometheusText.name(parts.first ?? "", allowColon: false)
+            guard !field.isEmpty, parts.count == 1 || name == parts[0], !name.hasPrefix("__") else {
+                throw CoterieError(
+                    .badInput, "not a label",
+                    hint: "FIELD or NAME=FIELD, with a NAME of letters, digits and underscores")
+            }
+        }
+    }
+
+    /// `--label`. If there are none, every text field is a label.
+    public var labels: [Label] = []
+    /// `--decimal-comma`: 12,5 is a number.
+    public var hasDecimalComma = false
+
+    public init() {}
+}
+
 public struct RecordAdapterOptions: Sendable {
     public static let watchLimit = 64
 
@@ -85,8 +136,9 @@ public struct RecordAdapterOptions: Sendable {
     /// Directory of the outputs. Each has the name of its input.
     public var out: String
     public var work: Work
-    /// After this long without a change, a file counts as whole for `--convert`, and the last multi-line record counts
-    /// as complete.
+    public var reading = ReadingOptions()
+    public var series = SeriesOptions()
+    /// After this long without a change, a file counts as whole for `--convert`, and its last record counts as complete.
     public var settle: TimeSpan = .seconds(1)
     /// Longest record in bytes. A longer one is reported and skipped.
     public var recordLimit = 1 << 20

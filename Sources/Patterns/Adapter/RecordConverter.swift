@@ -7,13 +7,10 @@ import Model
 final class RecordConverter: AdapterEngine {
     private let loop: EventLoop
     private let to: RecordForm
+    private let series: SeriesOptions
     private let inputs: AdapterInputs
-    private let report: Report
-    private var writers: [String: RecordWriter] = [:]
     private let again: LoopTimer
     private var isStopping = false
-    private var saidLeftOut = false
-    private var saidFull = false
 
     /// How many bytes are read in one turn of the event loop, so that other work gets its turn.
     private static let turnBytes = 2 << 20
@@ -24,21 +21,23 @@ final class RecordConverter: AdapterEngine {
     ) {
         self.loop = loop
         self.to = to
-        self.report = report
+        series = options.series
         inputs = AdapterInputs(loop: loop, options: options, source: from, checkpoints: checkpoints, report: report)
         again = LoopTimer(loop: loop)
     }
 
-    func reconcile(_ found: [FoundInput]) {
+    func reconcile(_ found: [FoundFile]) {
         inputs.reconcile(found)
-        let names = Set(inputs.groups.map(\.name))
-        for name in writers.keys.filter({ !names.contains($0) }) { writers[name] = nil }
         pump()
     }
+
+    func isUnchanged(_ file: FoundFile) -> Bool { inputs.isUnchanged(file) }
+    func isReading(_ name: String) -> Bool { inputs.isReading(name) }
 
     func stop(_ done: @escaping () -> Void) {
         isStopping = true
         while work() {}
+        inputs.reportSuppressed()
         again.close()
         done()
     }
@@ -51,73 +50,54 @@ final class RecordConverter: AdapterEngine {
         var left = RecordConverter.turnBytes
         for group in inputs.groups where loop.now >= group.retryAt {
             inputs: for input in group.inputs {
-                while left > 0, let step = inputs.read(input, in: group, isFinishing: isStopping) {
-                    left -= max(input.file.buffer.count, 1)
+                while left > 0, let ending = inputs.read(input, in: group, isFinishing: isStopping) {
+                    if ending == .open { left -= max(input.file.buffer.count, 1) }
                     do throws(CoterieError) {
-                        try convert(input, group, isLast: step.isLast)
+                        try convert(input, group, ending: ending)
                     } catch {
-                        report("adapter: \(error.message); tried again")
+                        inputs.tell("\(error.message); tried again")
                         group.retryAt = loop.now + .seconds(1)
-                        group.close()
-                        writers[group.name] = nil
+                        group.output = nil
+                        group.writer = nil
                         input.rewind()
                         // Do not go on with the group's newer inputs: records must keep their order.
                         break inputs
                     }
-                    if !step.didRead { break }
+                    if ending != .open { break }
                 }
             }
         }
-        guard left <= 0 else { return false }
+        guard inputs.openWaiting() || left <= 0 else { return false }
         if !isStopping { again.start(after: .zero) { [weak self] in self?.pump() } }
         return true
     }
 
-    private func convert(_ input: AdapterInput, _ group: AdapterGroup, isLast: Bool) throws(CoterieError) {
+    private func convert(_ input: AdapterInput, _ group: AdapterGroup, ending: AdapterInput.Ending) throws(CoterieError)
+    {
         let replaces = RecordWriter.replaces(to)
         if replaces {
-            if writers[group.name] == nil {
-                writers[group.name] = RecordWriter(form: to, existing: readPrefix(ofFile: group.path, limit: 16 << 20))
+            if group.writer == nil {
+                group.writer = RecordWriter(
+                    form: to, existing: readPrefix(ofFile: group.path, limit: 16 << 20), options: series)
             }
-        } else if try group.open(inputs.checkpoints) || writers[group.name] == nil {
-            writers[group.name] = RecordWriter(form: to, existing: group.output?.head ?? [])
+        } else if try inputs.openOutput(of: group) || group.writer == nil {
+            group.writer = RecordWriter(form: to, existing: to == .csv ? group.output?.head ?? [] : [])
         }
-        guard var writer = writers.removeValue(forKey: group.name) else { return }
-        let file = input.file
-        let buffer = file.buffer
+        guard var writer = group.writer.take() else { return }
         var out: [UInt8] = []
-        var at = 0
         var hasRecords = false
-        stepping: while true {
-            switch input.reader.next(buffer, from: at, isLast: isLast) {
-            case .record(let record, let end):
-                if !writer.add(record, to: &out), !saidFull {
-                    saidFull = true
-                    report("adapter: \(group.path) has \(PrometheusText.limit) series; new ones are left out")
-                }
-                hasRecords = true
-                at = end
-            case .skip(let end): at = end
-            case .bad(let error, let end):
-                inputs.tell(error, input, line: file.line + UInt64(lineFeeds(buffer, before: at)) + 1)
-                at = end
-            case .more: break stepping
-            }
+        inputs.take(from: input, ending: ending) { record, _, _ in
+            writer.add(record, to: &out)
+            hasRecords = true
+            return true
         }
-        if writer.fieldsLeftOut > 0 && !saidLeftOut {
-            saidLeftOut = true
-            report("adapter: \(group.path): fields that the header lacks are left out")
-        }
+        for note in writer.notes.take() { inputs.tell("\(group.path): \(note)") }
         if replaces {
             if hasRecords { try ReplacedOutput.write(group.path, writer.whole) }
         } else if !out.isEmpty, let error = group.output?.append(out) {
             throw error
         }
-        writers[group.name] = writer
-        guard at > 0 else { return }
-        file.consume(at, lines: lineFeeds(buffer, before: at))
-        if !input.reader.isSkipping {
-            inputs.acknowledge(input, offset: file.bufferOffset, line: file.line, output: replaces ? nil : group.output)
-        }
+        group.writer = writer
+        inputs.acknowledgeAll(input, output: group.output)
     }
 }

@@ -46,6 +46,8 @@ final class RecordFilter: AdapterEngine {
         self.loop = loop
         self.command = command
         self.report = report
+        var options = options
+        options.reading.checksEncoding = false
         inputs = AdapterInputs(loop: loop, options: options, source: .lines, checkpoints: checkpoints, report: report)
         timer = LoopTimer(loop: loop)
         stall = LoopTimer(loop: loop)
@@ -53,24 +55,29 @@ final class RecordFilter: AdapterEngine {
         generator = SeededGenerator(seed: system.next())
     }
 
-    func reconcile(_ found: [FoundInput]) {
+    func reconcile(_ found: [FoundFile]) {
         inputs.reconcile(found)
         pump()
     }
+
+    func isUnchanged(_ file: FoundFile) -> Bool { inputs.isUnchanged(file) }
+    func isReading(_ name: String) -> Bool { inputs.isReading(name) }
 
     // MARK: - Asking
 
     func pump() {
         guard !isWaiting else { return }
-        for group in inputs.groups {
-            for input in group.inputs {
-                take(input, group, isLast: false)
-                while hasRoom, let step = inputs.read(input, in: group, isFinishing: isStopping) {
-                    take(input, group, isLast: step.isLast)
-                    if !step.didRead { break }
+        repeat {
+            for group in inputs.groups {
+                for input in group.inputs {
+                    take(input, group, ending: .open)
+                    while hasRoom, let ending = inputs.read(input, in: group, isFinishing: isStopping) {
+                        take(input, group, ending: ending)
+                        if ending != .open { break }
+                    }
                 }
             }
-        }
+        } while hasRoom && inputs.openWaiting()
     }
 
     private var hasRoom: Bool {
@@ -78,36 +85,21 @@ final class RecordFilter: AdapterEngine {
     }
 
     /// Sends complete lines to the command, as long as there is room.
-    private func take(_ input: AdapterInput, _ group: AdapterGroup, isLast: Bool) {
-        let file = input.file
-        guard !file.buffer.isEmpty, hasRoom else { return }
-        let buffer = file.buffer
+    private func take(_ input: AdapterInput, _ group: AdapterGroup, ending: AdapterInput.Ending) {
+        guard !input.file.buffer.isEmpty, hasRoom else { return }
         var out: [UInt8] = []
-        var at = 0
-        var lines: UInt64 = 0
-        taking: while hasRoom {
-            switch input.reader.next(buffer, from: at, isLast: isLast) {
-            case .record(let record, let end):
-                at = end
-                lines += 1
-                out.append(contentsOf: record.raw)
-                out.append(10)
-                askedBytes += record.raw.count + 1
-                asked.append(
-                    Asked(
-                        group: group, input: input, generation: file.generation,
-                        offset: file.bufferOffset + UInt64(end),
-                        line: file.line + lines, bytes: record.raw.count + 1))
-            case .skip(let end): at = end
-            case .bad(let error, let end):
-                inputs.tell(error, input, line: file.line + lines + 1)
-                at = end
-                lines += 1
-            case .more: break taking
-            }
+        inputs.take(from: input, ending: ending) { record, offset, line in
+            out.append(contentsOf: record.raw)
+            out.append(10)
+            askedBytes += record.raw.count + 1
+            input.unanswered += 1
+            asked.append(
+                Asked(
+                    group: group, input: input, generation: input.file.generation, offset: offset, line: line,
+                    bytes: record.raw.count + 1))
+            return hasRoom
         }
-        guard at > 0 else { return }
-        file.consume(at, lines: Int(lines))
+        if input.unanswered == 0 { inputs.acknowledgeAll(input, output: nil) }
         guard !out.isEmpty, start() else { return }
         child?.input?.write(out)
         if !saidStalled { stall.start(after: .seconds(10)) { [weak self] in self?.stalled() } }
@@ -156,6 +148,7 @@ final class RecordFilter: AdapterEngine {
                 continue
             }
             askedBytes -= question.bytes
+            question.input.unanswered -= 1
             let key = ObjectIdentifier(question.group)
             if !touched.contains(where: { $0 === question.group }) { touched.append(question.group) }
             if !line.isEmpty {
@@ -172,13 +165,14 @@ final class RecordFilter: AdapterEngine {
         for group in touched {
             let key = ObjectIdentifier(group)
             do throws(CoterieError) {
-                _ = try group.open(inputs.checkpoints)
+                _ = try inputs.openOutput(of: group)
                 if let bytes = outputs[key], let error = group.output?.append(bytes) { throw error }
             } catch {
                 return failed("is stopped: \(error.message)")
             }
             for question in last[key] ?? [] where question.generation == question.input.file.generation {
                 inputs.acknowledge(question.input, offset: question.offset, line: question.line, output: group.output)
+                if question.input.unanswered == 0 { inputs.acknowledgeAll(question.input, output: group.output) }
             }
         }
         backOff.reset()
@@ -219,16 +213,16 @@ final class RecordFilter: AdapterEngine {
         stopping = done
         pump()
         // Some commands keep back their last answers until their input ends.
-        if hasRoom { child?.input?.shutdown() }
+        if hasRoom && inputs.isAllRead { child?.input?.shutdown() }
         timer.start(after: .seconds(5)) { [weak self] in self?.finish() }
         finishIfDone()
     }
 
     private func finishIfDone() {
         guard isStopping, stopping != nil else { return }
-        if asked.isEmpty && inputs.groups.allSatisfy({ $0.inputs.allSatisfy { $0.file.readOffset >= $0.file.size } }) {
+        if asked.isEmpty && inputs.isAllRead {
             finish()
-        } else if hasRoom {
+        } else if hasRoom && inputs.isAllRead {
             child?.input?.shutdown()
         }
     }
@@ -241,6 +235,7 @@ final class RecordFilter: AdapterEngine {
         child = nil
         timer.close()
         stall.close()
+        inputs.reportSuppressed()
         done()
     }
 }

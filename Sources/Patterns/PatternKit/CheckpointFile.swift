@@ -35,7 +35,8 @@ package struct Checkpoint: Equatable {
     /// The output that this input goes to, and the output's length when `offset` was reached.
     package var output = FileIdentity(device: 0, inode: 0)
     package var outputOffset: UInt64 = 0
-    /// Modification time in nanoseconds. Only `--convert` uses it, which processes whole files.
+    /// For `--convert`, which processes whole files, the modification time in nanoseconds. Otherwise this field of the
+    /// stored format holds ``tailChecksum``.
     package var modified: UInt64 = 0
     /// Name of the output, or of the log.
     package var name: String
@@ -107,13 +108,47 @@ package struct Checkpoint: Equatable {
         let n = bytes.withUnsafeMutableBytes { pread(descriptor, $0.baseAddress, length, 0) }
         return n == length ? CRC32C.checksum(bytes) : nil
     }
+
+    /// CRC32C of the last bytes before `offset`; nil if there are none, or the file is shorter.
+    static func tailChecksum(_ descriptor: Int32, before offset: UInt64) -> UInt32? {
+        let length = min(Int(clamping: offset), headBytes)
+        guard length > 0 else { return nil }
+        var bytes = [UInt8](repeating: 0, count: length)
+        let start = off_t(clamping: offset) - off_t(length)
+        let n = bytes.withUnsafeMutableBytes { pread(descriptor, $0.baseAddress, length, start) }
+        return n == length ? CRC32C.checksum(bytes) : nil
+    }
+
+    /// The checksum of the last bytes before `offset`, if it is known. The highest bit tells it from a time.
+    var tailChecksum: UInt32? {
+        get { modified >> 63 == 1 ? UInt32(truncatingIfNeeded: modified) : nil }
+        set { modified = newValue.map { 1 << 63 | UInt64($0) } ?? 0 }
+    }
+
+    /// True if an open file has the content that this checkpoint was made for.
+    func describes(_ descriptor: Int32) -> Bool {
+        var info = stat()
+        guard fstat(descriptor, &info) == 0, FileStamp(info).size >= offset, headLength <= Checkpoint.headBytes else {
+            return false
+        }
+        return (headLength == 0 || Checkpoint.headChecksum(descriptor, length: Int(headLength)) == headChecksum)
+            && (tailChecksum == nil || Checkpoint.tailChecksum(descriptor, before: offset) == tailChecksum)
+    }
+
+    /// A file that cannot be opened keeps its checkpoint, so that it is reported and continued later.
+    package func describes(_ path: String) -> Bool {
+        let descriptor = open(path, O_RDONLY | O_CLOEXEC | O_NONBLOCK)
+        guard descriptor >= 0 else { return fileIdentity(path) == file }
+        defer { close(descriptor) }
+        return describes(descriptor)
+    }
 }
 
 /// The checkpoints of one log target or one adapter: in memory and, if there is a path, on disk.
 package final class CheckpointFile {
     private static let magic: [UInt8] = Array("CTCP".utf8) + [1, 0, 0, 0] + Array(repeating: 0, count: 8)
     private static let slotBytes = 512
-    package static let slotLimit = 65_536
+    package static let slotLimit = 1 << 24
 
     package private(set) var checkpoints: [FileIdentity: Checkpoint] = [:]
     private var slots: [FileIdentity: Int] = [:]
@@ -151,17 +186,19 @@ package final class CheckpointFile {
         guard size <= 16 + CheckpointFile.slotLimit * CheckpointFile.slotBytes else {
             throw CoterieError(.tooLarge, "\(path) is too large")
         }
-        var bytes = [UInt8](repeating: 0, count: size)
-        guard bytes.withUnsafeMutableBytes({ pread(descriptor, $0.baseAddress, size, 0) }) == size,
-            bytes.starts(with: CheckpointFile.magic)
-        else {
+        func read(_ length: Int, at offset: Int) -> [UInt8] {
+            var bytes = [UInt8](repeating: 0, count: length)
+            let n = bytes.withUnsafeMutableBytes { pread(descriptor, $0.baseAddress, length, off_t(offset)) }
+            return n == length ? bytes : []
+        }
+        guard read(16, at: 0) == CheckpointFile.magic else {
             throw CoterieError(
                 .badInput, "\(path) is not a checkpoint file of this version", hint: "remove it to start anew")
         }
         slotCount = (size - 16) / CheckpointFile.slotBytes
         for slot in 0..<slotCount {
-            let start = 16 + slot * CheckpointFile.slotBytes
-            guard let checkpoint = CheckpointFile.decode(bytes[start..<start + CheckpointFile.slotBytes]),
+            let bytes = read(CheckpointFile.slotBytes, at: 16 + slot * CheckpointFile.slotBytes)
+            guard let checkpoint = CheckpointFile.decode(bytes[...]),
                 checkpoints[checkpoint.file] == nil
             else {
                 free.append(slot)
@@ -213,12 +250,14 @@ package final class CheckpointFile {
 
     /// Removes the checkpoints of all files for which `isGone` returns true.
     package func remove(where isGone: (FileIdentity) -> Bool) {
-        for file in checkpoints.keys.filter(isGone) {
-            checkpoints[file] = nil
-            guard let slot = slots.removeValue(forKey: file) else { continue }
-            free.append(slot)
-            _ = write(slot, nil)
-        }
+        for file in checkpoints.keys.filter(isGone) { remove(file) }
+    }
+
+    func remove(_ file: FileIdentity) {
+        checkpoints[file] = nil
+        guard let slot = slots.removeValue(forKey: file) else { return }
+        free.append(slot)
+        _ = write(slot, nil)
     }
 
     /// Writes a slot. Nil erases it with zeros, which fail the checksum.

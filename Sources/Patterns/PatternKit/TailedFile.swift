@@ -31,22 +31,27 @@ package final class TailedFile {
     package var grown = MonotonicTime.zero
     private var headLength: UInt32
     private var headChecksum: UInt32
+    /// The checksum of the bytes before an offset that was read. It reveals a file that was rewritten with the same head.
+    private var tail: (offset: UInt64, checksum: UInt32?) = (0, nil)
 
     package enum Step: Equatable {
         /// Bytes were appended to the buffer.
         case read(Int)
         case end
-        /// The file is shorter than what was read, so it was truncated. It is read from its start again.
+        /// The file was truncated or rewritten. Nothing is read until ``TailedFile/restart()``, so that the next scan can
+        /// look for a copy first.
         case truncated
         case failed(String)
     }
 
     /// Opens the file at `path` and goes to the position in its checkpoint. If the checkpoint does not match the file's
-    /// first bytes, it belongs to another file and is ignored. Nil if the file cannot be opened, is not a regular file,
-    /// or is not the one that `identity` names.
-    package init?(path: String, name: String, identity: FileIdentity, checkpoint: Checkpoint?) {
+    /// content, it belongs to another file and is ignored. Nil if the file that `identity` names is no longer there.
+    package init?(path: String, name: String, identity: FileIdentity, checkpoint: Checkpoint?) throws(CoterieError) {
         let descriptor = open(path, O_RDONLY | O_CLOEXEC | O_NONBLOCK)
-        guard descriptor >= 0 else { return nil }
+        guard descriptor >= 0 else {
+            if errno == ENOENT { return nil }
+            throw CoterieError(.failed, cannotRead(path, errno))
+        }
         var info = stat()
         guard fstat(descriptor, &info) == 0, info.st_mode & S_IFMT == S_IFREG, FileIdentity(info) == identity else {
             close(descriptor)
@@ -56,30 +61,35 @@ package final class TailedFile {
         self.path = path
         self.name = name
         self.identity = identity
-        var start: UInt64 = 0
-        var startLine: UInt64 = 0
-        headLength = 0
-        headChecksum = 0
-        if let checkpoint, UInt64(info.st_size) >= checkpoint.offset,
-            checkpoint.headLength <= UInt32(Checkpoint.headBytes),
-            Checkpoint.headChecksum(descriptor, length: Int(checkpoint.headLength)) == checkpoint.headChecksum
-        {
-            start = checkpoint.offset
-            startLine = checkpoint.line
-            headLength = checkpoint.headLength
-            headChecksum = checkpoint.headChecksum
-        }
-        bufferOffset = start
-        line = startLine
-        acknowledged = start
-        reported = start
+        let checkpoint = checkpoint.flatMap { $0.describes(descriptor) ? $0 : nil }
+        headLength = checkpoint?.headLength ?? 0
+        headChecksum = checkpoint?.headChecksum ?? 0
+        bufferOffset = checkpoint?.offset ?? 0
+        line = checkpoint?.line ?? 0
+        acknowledged = bufferOffset
+        reported = bufferOffset
+        noteContent()
     }
 
     deinit { close(descriptor) }
 
-    package var size: UInt64 {
+    package var stamp: FileStamp {
         var info = stat()
-        return fstat(descriptor, &info) == 0 ? UInt64(max(info.st_size, 0)) : 0
+        fstat(descriptor, &info)
+        return FileStamp(info)
+    }
+
+    package var size: UInt64 { stamp.size }
+
+    /// True if a process is known to have the file open for writing. The kernel refuses a read lease in that case; it
+    /// answers only the file's owner and root.
+    package var hasWriter: Bool {
+        let (setSignal, setLease): (Int32, Int32) = (10, 1_024)
+        // A writer that comes during the lease raises a signal. SIGURG is ignored, while the default would end us.
+        guard fcntl(descriptor, setSignal, SIGURG) == 0 else { return false }
+        guard fcntl(descriptor, setLease, F_RDLCK) == 0 else { return errno == EAGAIN }
+        _ = fcntl(descriptor, setLease, F_UNLCK)
+        return false
     }
 
     /// The offset after the last byte read.
@@ -87,9 +97,9 @@ package final class TailedFile {
 
     /// Reads up to `limit` bytes more.
     package func read(limit: Int) -> Step {
-        let had = buffer.count
+        guard size != readOffset else { return .end }
+        guard isUnchanged else { return .truncated }
         var failure = ""
-        buffer.reserveCapacity(had + limit)
         let n = withUnsafeTemporaryAllocation(byteCount: limit, alignment: 16) { room -> Int in
             while true {
                 let n = pread(descriptor, room.baseAddress, limit, off_t(readOffset))
@@ -99,13 +109,18 @@ package final class TailedFile {
                 return n
             }
         }
-        if n > 0 { return .read(n) }
         if n < 0 { return .failed(failure) }
-        if size < readOffset {
-            restart()
-            return .truncated
-        }
-        return .end
+        noteContent()
+        return n > 0 ? .read(n) : .end
+    }
+
+    /// Remembers enough of the content to notice when it is replaced.
+    private func noteContent() {
+        tail = (readOffset, Checkpoint.tailChecksum(descriptor, before: readOffset))
+        guard headLength < Checkpoint.headBytes else { return }
+        let length = min(Int(clamping: size), Checkpoint.headBytes)
+        guard length > headLength, let checksum = Checkpoint.headChecksum(descriptor, length: length) else { return }
+        (headLength, headChecksum) = (UInt32(length), checksum)
     }
 
     /// Drops the first `count` bytes of the buffer, which hold `lines` line feeds.
@@ -130,34 +145,30 @@ package final class TailedFile {
         acknowledged = 0
         headLength = 0
         headChecksum = 0
+        noteContent()
     }
 
-    /// Up to `length` bytes from the file's start. The reading position stays.
-    package func head(_ length: Int) -> [UInt8] {
+    /// Up to `length` bytes from `offset` on. The reading position stays.
+    package func bytes(at offset: UInt64, length: Int) -> [UInt8] {
         var bytes = [UInt8](repeating: 0, count: length)
-        let n = bytes.withUnsafeMutableBytes { pread(descriptor, $0.baseAddress, length, 0) }
+        let n = bytes.withUnsafeMutableBytes { pread(descriptor, $0.baseAddress, length, off_t(offset)) }
         return n > 0 ? Array(bytes[..<n]) : []
     }
 
-    /// False if the file's first bytes have changed. Then it was truncated, and has grown beyond the old position
-    /// since.
-    package func headIsUnchanged() -> Bool {
-        headLength == 0 || Checkpoint.headChecksum(descriptor, length: Int(headLength)) == headChecksum
+    /// False if the file was truncated or rewritten, even if it has grown beyond the old position since.
+    package var isUnchanged: Bool {
+        size >= readOffset && Checkpoint.tailChecksum(descriptor, before: tail.offset) == tail.checksum
+            && (headLength == 0 || Checkpoint.headChecksum(descriptor, length: Int(headLength)) == headChecksum)
     }
 
     /// The checkpoint for a position in this file.
     package func checkpoint(offset: UInt64, line: UInt64) -> Checkpoint {
-        if headLength < UInt32(Checkpoint.headBytes) && UInt64(headLength) < offset {
-            let length = min(Int(clamping: offset), Checkpoint.headBytes)
-            if let checksum = Checkpoint.headChecksum(descriptor, length: length) {
-                headLength = UInt32(length)
-                headChecksum = checksum
-            }
-        }
+        let isUnchanged = isUnchanged
+        if isUnchanged { noteContent() }
         var checkpoint = Checkpoint(
-            file: identity, offset: offset, headLength: headLength, headChecksum: headChecksum,
-            name: String(name.prefix(200)))
+            file: identity, offset: offset, headLength: headLength, headChecksum: headChecksum, name: name)
         checkpoint.line = line
+        if isUnchanged { checkpoint.tailChecksum = Checkpoint.tailChecksum(descriptor, before: offset) }
         return checkpoint
     }
 }
@@ -166,12 +177,12 @@ extension FileIdentity {
     package init(_ info: stat) { self.init(device: UInt64(info.st_dev), inode: UInt64(info.st_ino)) }
 }
 
-/// Names in a directory, sorted, at most 100 000. Empty if the directory cannot be read.
+/// Names in a directory, sorted. Empty if the directory cannot be read.
 package func directoryEntries(_ path: String) -> [String] {
     guard let directory = opendir(path) else { return [] }
     defer { closedir(directory) }
     var names: [String] = []
-    while let entry = readdir(directory), names.count < 100_000 {
+    while let entry = readdir(directory) {
         // Read the name in place. The kernel's record is only as long as the name, so a copy of the whole `dirent`
         // would read past its end.
         let start = UnsafeRawPointer(entry) + (MemoryLayout<dirent>.offset(of: \dirent.d_name) ?? 19)
@@ -181,12 +192,12 @@ package func directoryEntries(_ path: String) -> [String] {
     return names.sorted()
 }
 
-/// Paths that a shell pattern matches, sorted; at most 10 000.
+/// Paths that a shell pattern matches, sorted.
 package func matches(of pattern: String) -> [String] {
     var result = glob_t()
     defer { globfree(&result) }
     guard glob(pattern, 0, nil, &result) == 0, let paths = result.gl_pathv else { return [] }
-    return (0..<min(Int(result.gl_pathc), 10_000)).compactMap { paths[$0].map { String(cString: $0) } }
+    return (0..<Int(result.gl_pathc)).compactMap { paths[$0].map { String(cString: $0) } }
 }
 
 package func lastComponent(_ path: some StringProtocol) -> String { String(path.split(separator: "/").last ?? "") }
@@ -200,8 +211,10 @@ package func parentDirectory(_ path: some StringProtocol) -> String {
 /// The directories that a pattern's matches can lie in now. A pattern in the directory's own path is resolved first.
 package func watchedDirectories(of pattern: String) -> [String] {
     let parent = parentDirectory(pattern)
-    return parent.utf8.contains { $0 == 42 || $0 == 63 || $0 == 91 } ? matches(of: parent) : [parent]
+    return hasWildcard(parent) ? matches(of: parent) : [parent]
 }
+
+func hasWildcard(_ pattern: String) -> Bool { pattern.utf8.contains { $0 == 42 || $0 == 63 || $0 == 91 } }
 
 /// Nil if there is no regular file at this path.
 package func fileIdentity(_ path: String) -> FileIdentity? {

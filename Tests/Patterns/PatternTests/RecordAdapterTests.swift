@@ -35,6 +35,8 @@ struct RecordAdapterTests {
     @Test func outputsAreNamedAsInputsAndHoldWholeRecordsOnly() throws {
         let test = try TestLoop()
         input.append("a.log", "level=info n=1\nlevel=warn n=2\nlevel=half")
+        let writer = open(input.path + "/a.log", O_WRONLY | O_CLOEXEC)
+        defer { close(writer) }
         input.append("b.log", "x=1\n")
         try adapt(test, options(from: "logfmt", to: "json")) { [output] in
             output.lines("a.log").count == 2 && output.lines("b.log").count == 1

@@ -32,7 +32,7 @@ struct RecordFormatTests {
     private func write(_ form: RecordForm, _ records: [AdapterRecord]) -> String {
         var writer = RecordWriter(form: form, existing: [])
         var out: [UInt8] = []
-        for record in records { _ = writer.add(record, to: &out) }
+        for record in records { writer.add(record, to: &out) }
         return String(decoding: RecordWriter.replaces(form) ? writer.whole : out, as: UTF8.self)
     }
 
@@ -71,8 +71,10 @@ struct RecordFormatTests {
 
     @Test func aRestartFindsTheHeaderBehindAByteOrderMark() {
         #expect(
-            RecordReader(source: .csv, limit: 99, head: Array("\u{FEFF}\n\"id\",b\n1,2\n".utf8)).columns == ["id", "b"])
-        #expect(RecordReader(source: .csv, limit: 99, head: Array("\u{FEFF}".utf8)).columns == nil)
+            RecordReader(source: .csv, limit: 99, head: Array("\u{FEFF}\n\"id\",b\n1,2\n".utf8)).header?.columns == [
+                "id", "b",
+            ])
+        #expect(RecordReader(source: .csv, limit: 99, head: Array("\u{FEFF}".utf8)).header == nil)
     }
 
     @Test func csvInUTF16IsRefused() {
@@ -160,8 +162,8 @@ struct RecordFormatTests {
     @Test func aCSVOutputKeepsItsHeader() {
         var writer = RecordWriter(form: .csv, existing: Array("b,a\n1,2\n"))
         var out: [UInt8] = []
-        _ = writer.add(read(.json, #"{"a":"x","c":true,"b":null}"# + "\n").records[0], to: &out)
+        writer.add(read(.json, #"{"a":"x","c":true,"b":null}"# + "\n").records[0], to: &out)
         #expect(String(decoding: out, as: UTF8.self) == ",x\n")
-        #expect(writer.fieldsLeftOut == 1)
+        #expect(writer.notes.take() == ["the field c is left out, because the header lacks it"])
     }
 }
