@@ -13,7 +13,7 @@ struct FoundLog: Equatable {
     var identity: FileIdentity
     /// True for the CRI format, false for plain lines.
     var isCRI: Bool
-    /// Number of rotations since the file was current; 0 for the file that is being written.
+    /// 0 for the file that is being written, and more for rotated ones.
     var age: Int
 }
 
@@ -46,7 +46,7 @@ final class LogPipeline {
     let target: LogTarget
     private let loop: EventLoop
     private let sink: any LogSink
-    private let checkpoints: CheckpointFile
+    let checkpoints: CheckpointFile
     private let pod: String
     private let spoolLimit: UInt64
     private let report: Report
@@ -54,6 +54,8 @@ final class LogPipeline {
     private var inFlight = FIFO<Batch>()
     private var isFinishing = false
     private var isPumping = false
+    private var hasScanned = false
+    private var problems = LastingProblems()
 
     private static let batchBytes = 128 << 10
     private static let readBytes = 64 << 10
@@ -87,6 +89,9 @@ final class LogPipeline {
 
     /// Updates the list of files after a scan. `found` is sorted by container, with the oldest files first.
     func reconcile(_ found: [FoundLog]) {
+        problems.beginScan()
+        if !hasScanned { reportMissing(found) }
+        hasScanned = true
         for source in sources {
             for file in source.files {
                 file.isGone = true
@@ -101,25 +106,53 @@ final class LogPipeline {
                 source = Source(container: log.container, isCRI: log.isCRI)
                 sources.append(source)
             }
-            if let file = source.files.first(where: { $0.identity == log.identity }) {
-                file.isGone = false
-                file.isCurrent = log.age == 0
-                file.path = log.path
-                if !file.headIsUnchanged() { begunAnew(file, source) }
-            } else if let file = TailedFile(
-                path: log.path, name: log.container, identity: log.identity,
-                checkpoint: checkpoints.checkpoints[log.identity])
-            {
-                file.isCurrent = log.age == 0
-                source.files.append(file)
-            }
+            guard let file = source.files.first(where: { $0.identity == log.identity }) ?? open(log) else { continue }
+            file.isGone = false
+            file.isCurrent = log.age == 0
+            file.path = log.path
+            // The copy of a truncated file is new here, but must be read before that file.
+            source.files.removeAll { $0 === file }
+            source.files.append(file)
         }
-        for source in sources { giveUp(source) }
+        for source in sources {
+            for file in source.files {
+                if !file.isUnchanged { begunAnew(file, source) }
+                // With a checkpoint, a file is recognized after its rotation, even if none of it has arrived.
+                if !source.isCRI { save(file) }
+            }
+            giveUp(source)
+        }
         sources.removeAll { $0.files.isEmpty && $0.joiner.open.isEmpty }
         let present = Set(found.map(\.identity))
         let held = Set(sources.flatMap { $0.files.map(\.identity) })
         checkpoints.remove { !present.contains($0) && !held.contains($0) }
         pump()
+    }
+
+    private func open(_ log: FoundLog) -> TailedFile? {
+        do throws(CoterieError) {
+            return try TailedFile(
+                path: log.path, name: log.container, identity: log.identity,
+                checkpoint: checkpoints.checkpoints[log.identity])
+        } catch {
+            if problems.isNew(error.message) { report("sidecar: \(error.message)") }
+            return nil
+        }
+    }
+
+    /// Reports the logs of which the last run knew a file, when none of these files has that content now.
+    private func reportMissing(_ found: [FoundLog]) {
+        var missing = Set(checkpoints.checkpoints.values.map(\.name))
+        for log in found {
+            if let checkpoint = checkpoints.checkpoints[log.identity], checkpoint.describes(log.path) {
+                missing.remove(checkpoint.name)
+            }
+        }
+        for name in missing.sorted() {
+            report(
+                "sidecar: the last file of \(name) was removed, moved or compressed while the sidecar was down; "
+                    + "its last lines may not have reached \(target)")
+        }
     }
 
     /// Drops deleted files whose content has arrived. If more than `spoolLimit` bytes of deleted files are waiting, the
@@ -201,11 +234,10 @@ final class LogPipeline {
                         file.consume(file.buffer.count, lines: 0)
                     }
                     break reading
-                case .truncated:
-                    begunAnew(file, source)
-                    break reading
+                case .truncated: break reading
                 case .failed(let why):
-                    report("sidecar: cannot read \(file.path): \(why)")
+                    let problem = "sidecar: cannot read \(file.path): \(why)"
+                    if problems.isNew(problem) { report(problem) }
                     break reading
                 }
             }
@@ -256,6 +288,7 @@ final class LogPipeline {
         switch target.kind {
         case .syslog: record.appendSyslog(pod: pod, to: &out)
         case .lines, .http: record.appendJSON(pod: pod, to: &out)
+        case .otlp: OTLP.append(record, to: &out)
         }
     }
 
@@ -272,7 +305,11 @@ final class LogPipeline {
     private func acknowledge(_ position: Position) {
         guard position.generation == position.file.generation else { return }
         position.file.acknowledged = position.offset
-        if let error = checkpoints.save(position.file.checkpoint(offset: position.offset, line: 0)) {
+        save(position.file)
+    }
+
+    private func save(_ file: TailedFile) {
+        if let error = checkpoints.save(file.checkpoint(offset: file.acknowledged, line: 0)) {
             report("sidecar: \(error)")
         }
     }

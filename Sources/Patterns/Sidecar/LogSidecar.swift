@@ -21,9 +21,7 @@ public final class LogSidecar {
     private var currentNames = Set<String>()
     private var stopping: (() -> Void)?
     private var stopped = false
-    /// Files for which some target has a checkpoint. Rotated plain files are read only if they are among these, or
-    /// newer than one of these.
-    private var knownFiles: () -> Set<FileIdentity> = { [] }
+    private var problems = LastingProblems()
 
     public init(loop: EventLoop, options: LogSidecarOptions, report: @escaping Report = reportToStandardError) {
         self.loop = loop
@@ -38,30 +36,30 @@ public final class LogSidecar {
         guard !options.targets.isEmpty, options.targets.count <= 8 else {
             throw CoterieError(.badInput, "between one and eight --to are needed")
         }
-        guard Set(options.targets).count == options.targets.count else {
+        guard Set(options.targets.map(\.description)).count == options.targets.count else {
             throw CoterieError(.badInput, "a --to is given twice")
         }
+        try options.check()
         if let spool = options.spool, mkdir(spool, 0o700) != 0 && errno != EEXIST {
             throw CoterieError(.failed, "cannot make the spool directory \(spool): \(String(cString: strerror(errno)))")
         }
-        var files: [CheckpointFile] = []
         var system = SystemRandomNumberGenerator()
         for target in options.targets {
             let name = String(decoding: target.description.utf8.map { isPlain($0) ? $0 : 95 }, as: UTF8.self)
             let checkpoints = try CheckpointFile(path: options.spool.map { "\($0)/\(name).checkpoints" })
-            files.append(checkpoints)
             let sink: any LogSink
             switch target.kind {
             case .syslog, .lines: sink = StreamLogSink(loop: loop, target: target, seed: system.next(), report: report)
-            case .http(let path):
-                sink = HTTPLogSink(loop: loop, target: target, path: path, seed: system.next(), report: report)
+            case .http(let path), .otlp(let path):
+                sink = try HTTPLogSink(
+                    loop: loop, target: target, path: path, options: options,
+                    refusedPath: options.spool.map { "\($0)/\(name).refused" }, seed: system.next(), report: report)
             }
             pipelines.append(
                 LogPipeline(
                     loop: loop, target: target, sink: sink, checkpoints: checkpoints, pod: options.pod,
                     spoolLimit: options.spoolLimit, report: report))
         }
-        knownFiles = { files.reduce(into: []) { $0.formUnion($1.checkpoints.keys) } }
         scan()
         rescanTimer.start(every: .seconds(1)) { [weak self] in self?.scan() }
     }
@@ -91,6 +89,7 @@ public final class LogSidecar {
         guard !stopped else { return }
         stopped = true
         for pipeline in pipelines { pipeline.close() }
+        pipelines = []
         for (_, watcher) in watchers { watcher.close() }
         watchers = [:]
         rescanTimer.close()
@@ -107,9 +106,22 @@ public final class LogSidecar {
         guard !stopped else { return }
         scanNeeded = false
         watch()
-        let found = findContainerLogs() + findPlainFiles()
-        currentNames = Set(found.lazy.filter { $0.age == 0 }.map { lastComponent($0.path) })
-        for pipeline in pipelines { pipeline.reconcile(found) }
+        var search = FileSearch(patterns: options.files)
+        problems.beginScan()
+        let unreadable =
+            search.problems() + [directoryProblem(options.logsDirectory, mode: R_OK | X_OK)].compactMap { $0 }
+        for problem in unreadable where problems.isNew(problem) { report("sidecar: \(problem)") }
+        let logs = findContainerLogs()
+        currentNames = []
+        for pipeline in pipelines {
+            // Each target has its own checkpoints, and so its own rotated files to finish.
+            let files = search.filesWithRotated(pipeline.checkpoints).map {
+                FoundLog(
+                    container: $0.name, path: $0.path, identity: $0.identity, isCRI: false, age: $0.isCurrent ? 0 : 1)
+            }
+            currentNames.formUnion((logs + files).lazy.filter { $0.age == 0 }.map { lastComponent($0.path) })
+            pipeline.reconcile(logs + files)
+        }
     }
 
     private func watch() {
@@ -156,33 +168,6 @@ public final class LogSidecar {
         else { return nil }
         let rest = file[..<dot]
         return rest.hasSuffix(".log") && rest.utf8.count > 4 ? (String(rest.dropLast(4)), age) : nil
-    }
-
-    private func findPlainFiles() -> [FoundLog] {
-        var found: [FoundLog] = []
-        var seen = Set<FileIdentity>()
-        let known = knownFiles()
-        for pattern in options.files {
-            for path in matches(of: pattern) {
-                guard let identity = fileIdentity(path), seen.insert(identity).inserted else { continue }
-                // Rotated files that were not sent completely before a restart: the oldest file that has a checkpoint,
-                // and all newer ones.
-                let name = lastComponent(path)
-                var older: [FoundLog] = []
-                for age in 1..<100 {
-                    guard let rotated = fileIdentity("\(path).\(age)") else { break }
-                    older.append(
-                        FoundLog(container: name, path: "\(path).\(age)", identity: rotated, isCRI: false, age: age))
-                }
-                if let oldest = older.lastIndex(where: { known.contains($0.identity) }) {
-                    for log in older[...oldest].reversed() where seen.insert(log.identity).inserted {
-                        found.append(log)
-                    }
-                }
-                found.append(FoundLog(container: name, path: path, identity: identity, isCRI: false, age: 0))
-            }
-        }
-        return found
     }
 
     private func isPlain(_ byte: UInt8) -> Bool {

@@ -2,6 +2,7 @@
 import PatternKit
 import Client
 import Model
+import Wire
 
 /// The server that log records are sent to, and the protocol.
 public struct LogTarget: Hashable, Sendable, CustomStringConvertible {
@@ -12,19 +13,27 @@ public struct LogTarget: Hashable, Sendable, CustomStringConvertible {
         case lines
         /// JSON lines in POST requests to this path.
         case http(path: String)
+        /// OTLP/HTTP, in POST requests to this path.
+        case otlp(path: String)
     }
 
     public var kind: Kind
     public var endpoint: Endpoint
+    public private(set) var usesTLS = false
+    /// The `Authorization` header for a user and password in the URL. Messages never show it.
+    private(set) var authorization: String?
+
+    public var isOTLP: Bool { if case .otlp = kind { true } else { false } }
+    var isHTTP: Bool { kind != .syslog && kind != .lines }
 
     public init(kind: Kind, endpoint: Endpoint) {
         self.kind = kind
         self.endpoint = endpoint
     }
 
-    /// `syslog+tcp://H:P`, `tcp://H:P` or `http://H:P/PATH` (port 80 and `/` if left out).
+    /// `syslog+tcp://H:P`, `tcp://H:P`, or `[otlp+]http[s]://[USER:PASSWORD@]H[:P][/PATH]`.
     public init(text: String) throws(CoterieError) {
-        let forms = "syslog+tcp://HOST:PORT, tcp://HOST:PORT or http://HOST:PORT/PATH"
+        let forms = "syslog+tcp://HOST:PORT, tcp://HOST:PORT, http[s]://HOST:PORT/PATH or otlp+http[s]://HOST:PORT"
         func endpoint(_ text: some StringProtocol) throws(CoterieError) -> Endpoint {
             guard let endpoint = Endpoint(text: text) else {
                 throw CoterieError(.badInput, "\(text) is not a HOST:PORT", hint: "use \(forms)")
@@ -35,30 +44,78 @@ public struct LogTarget: Hashable, Sendable, CustomStringConvertible {
             self.init(kind: .syslog, endpoint: try endpoint(text.dropFirst(13)))
         } else if text.hasPrefix("tcp://") {
             self.init(kind: .lines, endpoint: try endpoint(text.dropFirst(6)))
-        } else if text.hasPrefix("http://") {
-            let rest = text.dropFirst(7)
+        } else if let scheme = ["http://", "https://", "otlp+http://", "otlp+https://"].first(where: {
+            text.hasPrefix($0)
+        }) {
+            let (isOTLP, usesTLS) = (scheme.hasPrefix("otlp"), scheme.hasSuffix("s://"))
+            let rest = text.dropFirst(scheme.count)
             let slash = rest.firstIndex(of: "/") ?? rest.endIndex
-            let authority = rest[..<slash]
-            let path = slash == rest.endIndex ? "/" : String(rest[slash...])
+            let at = rest[..<slash].lastIndex(of: "@")
+            let authority = rest[(at.map { rest.index(after: $0) } ?? rest.startIndex)..<slash]
+            let path = rest[slash...].count > 1 ? String(rest[slash...]) : isOTLP ? "/v1/logs" : "/"
             guard path.utf8.allSatisfy({ $0 > 32 && $0 < 127 }), path.utf8.count <= 2_048 else {
                 throw CoterieError(.badInput, "the path must be printable ASCII without spaces")
             }
             let hasPort = authority.last != "]" && authority.contains(":")
-            self.init(kind: .http(path: path), endpoint: try endpoint(hasPort ? String(authority) : "\(authority):80"))
+            let port = usesTLS ? 443 : isOTLP ? 4_318 : 80
+            self.init(
+                kind: isOTLP ? .otlp(path: path) : .http(path: path),
+                endpoint: try endpoint(hasPort ? String(authority) : "\(authority):\(port)"))
+            self.usesTLS = usesTLS
+            authorization = at.map { "Basic " + Base64.encode(LogTarget.percentDecoded(Array(rest[..<$0].utf8))) }
         } else if text.hasPrefix("coterie:") {
             throw CoterieError(.badInput, "the cluster keeps no logs yet", hint: "use \(forms)")
-        } else if text.hasPrefix("https://") {
-            throw CoterieError(.badInput, "https is not supported yet", hint: "use \(forms)")
         } else {
             throw CoterieError(.badInput, "unknown kind of target", hint: "use \(forms)")
         }
     }
 
+    private static func percentDecoded(_ bytes: [UInt8]) -> [UInt8] {
+        var decoded: [UInt8] = []
+        var rest = bytes[...]
+        while let byte = rest.popFirst() {
+            if byte == 0x25, rest.count >= 2, let value = UInt8(hexadecimal: rest.prefix(2)) {
+                decoded.append(value)
+                rest = rest.dropFirst(2)
+            } else {
+                decoded.append(byte)
+            }
+        }
+        return decoded
+    }
+
     public var description: String {
-        switch kind {
+        let http = usesTLS ? "https" : "http"
+        return switch kind {
         case .syslog: "syslog+tcp://\(endpoint)"
         case .lines: "tcp://\(endpoint)"
-        case .http(let path): "http://\(endpoint)\(path)"
+        case .http(let path): "\(http)://\(endpoint)\(path)"
+        case .otlp(let path): "otlp+\(http)://\(endpoint)\(path)"
+        }
+    }
+}
+
+/// A header for the requests to HTTP targets.
+public struct LogHeader: Hashable, Sendable {
+    var name: String
+    var value: String
+}
+
+extension LogHeader {
+    /// Parses `Name: value`. Errors do not quote the text, which may be a secret.
+    public init(text: String) throws(CoterieError) {
+        let parts = Array(text.utf8).split(separator: 0x3A, maxSplits: 1, omittingEmptySubsequences: false)
+        var value = parts.count == 2 ? parts[1].drop { $0 <= 32 } : []
+        while let last = value.last, last <= 32 { value.removeLast() }
+        guard !value.isEmpty, !parts[0].isEmpty, parts[0].allSatisfy({ $0 > 32 && $0 < 127 }),
+            value.allSatisfy({ $0 >= 32 && $0 != 127 })
+        else {
+            throw CoterieError(
+                .badInput, "not a header", hint: "write NAME: VALUE, such as Authorization: Bearer TOKEN")
+        }
+        self.init(name: String(decoding: parts[0], as: UTF8.self), value: String(decoding: value, as: UTF8.self))
+        guard !["host", "content-length", "transfer-encoding", "connection"].contains(name.lowercased()) else {
+            throw CoterieError(.badInput, "the sidecar sets the header \(name) itself")
         }
     }
 }
@@ -81,6 +138,12 @@ public struct LogSidecarOptions: Sendable {
     /// `--spool-limit`: how many unsent bytes of deleted log files are held for a target that is down. Beyond this, the
     /// oldest files are given up.
     public var spoolLimit: UInt64 = 256 << 20
+    /// `--header`, and `--header-file` with one on each line.
+    public var headers: [LogHeader] = []
+    public var headerFile: String?
+    public var tls = ClientTLSOptions()
+    /// `--attribute`: resource attributes for OTLP.
+    public var attributes: [String: String] = [:]
     /// How long ``LogSidecar/stop(then:)`` may take to send what is left.
     public var grace: TimeSpan = .seconds(5)
 
@@ -90,5 +153,19 @@ public struct LogSidecarOptions: Sendable {
         logsDirectory = environmentVariable("COTERIE_LOGS") ?? "/run/coterie/logs"
         ownContainer = environmentVariable("COTERIE_CONTAINER")
         pod = environmentVariable("COTERIE_POD") ?? environmentVariable("HOSTNAME") ?? "-"
+        attributes["k8s.node.name"] = environmentVariable("COTERIE_NODE")
+    }
+
+    /// Throws if an option would have no effect, or would show credentials to a second server.
+    public func check() throws(CoterieError) {
+        let servers = Set(targets.filter(\.isHTTP).map(\.endpoint))
+        guard servers.count == 1 || (headers.isEmpty && headerFile == nil) else {
+            throw CoterieError(
+                .badInput, "--header and --header-file need exactly one HTTP server among the targets",
+                hint: "run one sidecar for each server that needs headers")
+        }
+        guard tls == ClientTLSOptions() || targets.contains(where: \.usesTLS) else {
+            throw CoterieError(.badInput, "the --tls options need an https:// or otlp+https:// target")
+        }
     }
 }

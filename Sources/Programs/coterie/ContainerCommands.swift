@@ -20,7 +20,8 @@ struct SidecarLogs: StrictCommand {
         discussion: "coterie sidecar logs --to tcp://10.0.0.9:5170 --spool /spool")
     @Option(
         help: ArgumentHelp(
-            "syslog+tcp://HOST:PORT, tcp://HOST:PORT or http://HOST:PORT/PATH; may be repeated.", valueName: "url"),
+            "syslog+tcp://HOST:PORT, tcp://HOST:PORT, http[s]://HOST:PORT/PATH or otlp+http[s]://HOST:PORT; may be repeated.",
+            valueName: "url"),
         transform: { try LogTarget(text: $0) })
     var to: [LogTarget]
     @Option(help: ArgumentHelp("Only the logs of this container; may be repeated.", valueName: "name"))
@@ -42,20 +43,43 @@ struct SidecarLogs: StrictCommand {
         help: ArgumentHelp("How long the end may take to send what is left (default 5s).", valueName: "duration"),
         transform: parseDuration)
     var grace: TimeSpan?
+    @Option(
+        help: ArgumentHelp("A header for HTTP targets, as 'NAME: VALUE'; may be repeated.", valueName: "header"),
+        transform: { try LogHeader(text: $0) })
+    var header: [LogHeader] = []
+    @Option(
+        help: ArgumentHelp("A file with a header on each line, read again for each request.", valueName: "file"),
+        completion: .file())
+    var headerFile: String?
+    @Option(help: ArgumentHelp("A resource attribute for OTLP targets; may be repeated.", valueName: "key=value"))
+    var attribute: [String] = []
+    @OptionGroup(title: "TLS") var security: TLSFlags
     @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
 
-    func options() -> LogSidecarOptions {
+    func options() throws(CoterieError) -> LogSidecarOptions {
         var options = LogSidecarOptions(targets: to)
         options.containers = container
         options.files = file
         options.spool = spool
         if let spoolLimit { options.spoolLimit = spoolLimit }
         if let grace { options.grace = grace }
+        options.headers = header
+        options.headerFile = headerFile
+        options.tls = try security.options() ?? ClientTLSOptions()
+        for text in attribute {
+            let parts = text.split(separator: "=", maxSplits: 1)
+            guard parts.count == 2 else { throw CoterieError(.badInput, "--attribute \(text): not KEY=VALUE") }
+            guard to.contains(where: \.isOTLP) else {
+                throw CoterieError(.badInput, "--attribute needs an OTLP target")
+            }
+            options.attributes[String(parts[0])] = String(parts[1])
+        }
+        try options.check()
         return options
     }
 
     func run() throws {
-        let options = options()
+        let options = try options()
         try SuppliedRun.run { _, loop in
             let sidecar = LogSidecar(loop: loop, options: options)
             return SuppliedRun(start: { try sidecar.start() }, stop: { done in sidecar.stop(then: done) })
@@ -66,7 +90,7 @@ struct SidecarLogs: StrictCommand {
 struct AdapterCommand: StrictCommand {
     static let configuration = CommandConfiguration(
         commandName: "adapter", abstract: "Turn what the pod's application writes into what others read.",
-        usage: "coterie adapter --watch GLOB… --out DIR (--from F --to F | --filter CMD | --convert CMD) [--settle D]",
+        usage: "coterie adapter --watch GLOB… --out DIR (--from F --to F | --filter CMD | --convert CMD) [OPTIONS]",
         discussion: "coterie adapter --watch '/data/*.csv' --from csv --to prometheus --out /metrics")
     @Option(help: ArgumentHelp("The input files; may be repeated.", valueName: "glob"), completion: .file())
     var watch: [String]
@@ -94,6 +118,26 @@ struct AdapterCommand: StrictCommand {
             "After so long without a change, a file counts as whole (default 1s).", valueName: "duration"),
         transform: parseDuration)
     var settle: TimeSpan?
+    @Option(
+        help: ArgumentHelp(
+            "The delimiter of CSV inputs, such as ';' or tab (default: detected in each file).", valueName: "character"),
+        transform: { try ReadingOptions.delimiter(text: $0) })
+    var delimiter: UInt8?
+    @Option(
+        help: ArgumentHelp("Lines before the header of CSV inputs, such as a title.", valueName: "number"),
+        transform: parseNumber(in: 0...10_000))
+    var skipLines: Int?
+    @Option(
+        help: ArgumentHelp("The inputs' encoding: utf-8 (default), windows-1252 or latin1.", valueName: "name"),
+        transform: { try TextEncoding(text: $0) })
+    var encoding: TextEncoding?
+    @Option(
+        help: ArgumentHelp(
+            "A Prometheus label, as FIELD or NAME=FIELD; may be repeated (default: every text field).",
+            valueName: "field"),
+        transform: { try SeriesOptions.Label(text: $0) })
+    var label: [SeriesOptions.Label] = []
+    @Flag(help: "Read 12,5 as a number for Prometheus.") var decimalComma = false
     @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
 
     func options() throws(CoterieError) -> RecordAdapterOptions {
@@ -113,6 +157,18 @@ struct AdapterCommand: StrictCommand {
         }
         var options = RecordAdapterOptions(watch: watch, out: out, work: work)
         if let settle { options.settle = settle }
+        guard from == .csv || (delimiter == nil && skipLines == nil) else {
+            throw CoterieError(.badInput, "--delimiter and --skip-lines need --from csv")
+        }
+        guard to == .prometheus || (label.isEmpty && !decimalComma) else {
+            throw CoterieError(.badInput, "--label and --decimal-comma need --to prometheus")
+        }
+        guard from != nil || encoding == nil else { throw CoterieError(.badInput, "--encoding needs --from") }
+        options.reading.delimiter = delimiter
+        options.reading.skipLines = skipLines ?? 0
+        options.reading.encoding = encoding ?? .utf8
+        options.series.labels = label
+        options.series.hasDecimalComma = decimalComma
         return options
     }
 

@@ -4,6 +4,7 @@ import Model
 import Testing
 import Wire
 
+@testable import PatternKit
 @testable import Sidecar
 
 @Suite("Log sidecar", .serialized)
@@ -76,6 +77,80 @@ struct LogSidecarTests {
         }
         #expect(test.run { server.lines.count >= written })
         #expect(messages(server.lines) == (0..<written).map { "m\($0)" })
+    }
+
+    @Test(arguments: ["app.log.1", "app.log-20261217", "app-2026-12-17.log"], [false, true])
+    func rotationDuringARestartLosesNothing(name: String, copies: Bool) throws {
+        let test = try TestLoop()
+        let server = try ByteServer(test.loop)
+        let files = TestDirectory()
+        var options = try options("tcp://\(server.address)")
+        options.files = ["\(files.path)/app.log"]
+        files.append("app.log.bak", "not a rotation\n")
+        var written = 0
+        func write() {
+            files.append("app.log", (written..<written + 10).map { "m\($0)\n" }.joined())
+            written += 10
+        }
+        func ship() throws {
+            let sidecar = LogSidecar(loop: test.loop, options: options, report: test.report)
+            try sidecar.start()
+            stop(test, sidecar)
+        }
+        write()
+        try ship()
+        write()
+        if copies {
+            files.append(name, files.text("app.log"))
+            truncate(files.path + "/app.log", 0)
+        } else {
+            files.rename("app.log", name)
+        }
+        write()
+        try ship()
+        try ship()
+        #expect(test.run { server.lines.count >= written })
+        #expect(messages(server.lines) == (0..<written).map { "m\($0)" })
+        #expect(test.said == [])
+    }
+
+    @Test func rotationsDuringAnOutageAndARestartLoseNothing() throws {
+        let test = try TestLoop()
+        let server = try ByteServer(test.loop)
+        server.down()
+        let files = TestDirectory()
+        var options = try options("tcp://\(server.address)")
+        options.files = ["\(files.path)/app.log"]
+        var hurried = options
+        hurried.grace = .zero
+        files.append("app.log", "1\n")
+        let first = LogSidecar(loop: test.loop, options: hurried, report: test.report)
+        try first.start()
+        stop(test, first)
+        files.rename("app.log", "app.log-20261217")
+        files.append("app.log-20261218", "2\n")
+        files.append("app.log-20261218.gz", "compressed\n")
+        try server.up()
+        let second = LogSidecar(loop: test.loop, options: options, report: test.report)
+        try second.start()
+        files.append("app.log", "3\n")
+        stop(test, second)
+        #expect(test.run { server.lines.count >= 3 })
+        #expect(messages(server.lines) == ["1", "2", "3"])
+    }
+
+    @Test func anUnreadableFileIsReportedOnce() throws {
+        let test = try TestLoop()
+        let server = try ByteServer(test.loop)
+        logs.append("app.log", line("hidden"))
+        chmod(logs.path + "/app.log", 0)
+        try withoutRoot([logs, spool]) {
+            let sidecar = LogSidecar(
+                loop: test.loop, options: try options("tcp://\(server.address)"), report: test.report)
+            try sidecar.start()
+            stop(test, sidecar)
+        }
+        #expect(test.said.count == 1 && test.said[0].contains("app.log: Permission denied"), "\(test.said)")
     }
 
     @Test func aTargetThatWasDownGetsAllOnceOverHTTP() throws {

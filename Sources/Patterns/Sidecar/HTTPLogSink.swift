@@ -1,0 +1,210 @@
+// Sends log records in POST requests, as JSON lines or as OTLP. A batch has arrived when the server has accepted each of
+// its records or refused it for good. Everything else is tried again, because a wrong password or path can be corrected.
+import PatternKit
+import EventLoop
+import Glibc
+import Model
+import Transport
+
+final class HTTPLogSink: LogSink {
+    private let target: LogTarget
+    private let path: String
+    private let options: LogSidecarOptions
+    /// The file for records that the server will never take; nil without a spool directory.
+    private let refusedPath: String?
+    private let report: Report
+    private let client: HTTPClient
+    private let timer: LoopTimer
+    private var backOff = BackOff(first: .milliseconds(100), longest: .seconds(10))
+    private var generator: SeededGenerator
+    private var closed = false
+    /// The kinds of failure that were reported since the last success.
+    private var reported = Set<Int>()
+    /// The parts of the batch that have not arrived, one for each request. The next one is the last.
+    private var pieces: [ArraySlice<ArraySlice<UInt8>>] = []
+    /// Requests stay below the smallest size that the server has refused.
+    private var refusedBytes = Int.max
+    private var refusals: (kept: Int, dropped: Int, why: String) = (0, 0, "")
+
+    var onReady: (() -> Void)?
+    var onArrived: ((Int) -> Void)?
+    /// Never called: the sink keeps its one batch until it has arrived.
+    var onLost: (() -> Void)?
+
+    init(
+        loop: EventLoop, target: LogTarget, path: String, options: LogSidecarOptions, refusedPath: String?,
+        seed: UInt64,
+        report: @escaping Report
+    ) throws(CoterieError) {
+        let tls = target.usesTLS ? ClientTLS(options.tls) : nil
+        try tls?.load()
+        _ = try HTTPLogSink.headers(target, options)
+        self.target = target
+        self.path = path
+        self.options = options
+        self.refusedPath = refusedPath
+        self.report = report
+        client = HTTPClient(loop: loop, server: target.endpoint, tls: tls)
+        timer = LoopTimer(loop: loop)
+        generator = SeededGenerator(seed: seed)
+    }
+
+    var isReady: Bool { !closed && pieces.isEmpty }
+
+    func send(_ batch: [UInt8]) {
+        pieces = [batch.split(separator: 10)[...]]
+        post()
+    }
+
+    func close() {
+        closed = true
+        onReady = nil
+        onArrived = nil
+        timer.close()
+        client.close()
+    }
+
+    /// The header file is read for each request, because tokens are replaced while the pod runs.
+    private static func headers(_ target: LogTarget, _ options: LogSidecarOptions) throws(CoterieError) -> [LogHeader] {
+        var headers = options.headers
+        if let file = options.headerFile {
+            let lines = try readFile(file, limit: 65_536).split(separator: 10, omittingEmptySubsequences: false)
+            for (index, line) in lines.enumerated() where line.contains(where: { $0 > 32 }) {
+                do throws(CoterieError) {
+                    headers.append(try LogHeader(text: String(decoding: line, as: UTF8.self)))
+                } catch {
+                    throw CoterieError(.badInput, "\(file):\(index + 1): \(error.message)", hint: error.hint)
+                }
+            }
+        }
+        var own = [LogHeader(name: "Content-Type", value: target.isOTLP ? "application/json" : "application/x-ndjson")]
+        if let authorization = target.authorization {
+            own.append(LogHeader(name: "Authorization", value: authorization))
+        }
+        return own.filter { header in !headers.contains { $0.name.lowercased() == header.name.lowercased() } } + headers
+    }
+
+    private func body(_ lines: ArraySlice<ArraySlice<UInt8>>) -> [UInt8] {
+        if target.isOTLP {
+            return OTLP.request(
+                lines, attributes: options.attributes.merging(["k8s.pod.name": options.pod]) { own, _ in own })
+        }
+        var body: [UInt8] = []
+        for line in lines {
+            body.append(contentsOf: line)
+            body.append(10)
+        }
+        return body
+    }
+
+    /// Halves the next piece. False if it is a single record.
+    private func split() -> Bool {
+        guard let lines = pieces.last, lines.count > 1 else { return false }
+        pieces.removeLast()
+        pieces += [lines.dropFirst(lines.count / 2), lines.prefix(lines.count / 2)]
+        return true
+    }
+
+    private func post() {
+        guard let lines = pieces.last else { return arrived() }
+        let size = lines.reduce(0) { $0 + $1.count }
+        if size >= refusedBytes && split() { return post() }
+        let body = body(lines)
+        do throws(CoterieError) {
+            let headers = try HTTPLogSink.headers(target, options).map { (name: $0.name, value: $0.value) }
+            client.send("POST", path, headers: headers, body: body, timeout: .seconds(30)) { [weak self] result in
+                guard let self else { return }
+                switch result {
+                case .success(let response): answered(response, body: body, size: size)
+                case .failure(let error):
+                    // Some servers reset the connection before their 413 can be read.
+                    if client.hasSent && !reported.isEmpty { _ = split() }
+                    retry(kind: client.hasSent ? 1 : 0, error.message)
+                }
+            }
+        } catch {
+            retry(kind: 2, error.message)
+        }
+    }
+
+    private func answered(_ response: HTTPClient.Response, body: [UInt8], size: Int) {
+        let why = "it answers \(response.status) \(excerpt(response.body))".dropLast(response.body.isEmpty ? 1 : 0)
+        switch response.status {
+        case 200..<300:
+            if target.isOTLP, let rejection = OTLP.rejection(in: response.body) {
+                report("sidecar: \(target) dropped \(rejection)")
+            }
+            pieces.removeLast()
+        case 400, 413, 422:
+            // Halving also isolates one bad record, so that its neighbours arrive.
+            if split() {
+                if response.status == 413 { refusedBytes = min(refusedBytes, size) }
+            } else {
+                if setAside(body) { refusals.kept += 1 } else { refusals.dropped += 1 }
+                refusals.why = String(why)
+                pieces.removeLast()
+            }
+        default:
+            let remedy =
+                switch response.status {
+                case 401, 403: " (check the credentials: --header or --header-file)"
+                case 300..<400, 404, 405, 415: " (check the URL in --to)"
+                default: ""
+                }
+            let pause = response.headers.first { $0.name == "retry-after" }.flatMap {
+                HTTPLogSink.pause(retryAfter: $0.value, now: Int64(time(nil)))
+            }
+            return retry(kind: response.status, why + remedy, notBefore: pause ?? .zero)
+        }
+        backOff.reset()
+        if !reported.isEmpty { report("sidecar: \(target) is there again") }
+        reported = []
+        post()
+    }
+
+    private func retry(kind: Int, _ why: some StringProtocol, notBefore pause: TimeSpan = .zero) {
+        if reported.insert(kind).inserted { report("sidecar: \(target) fails: \(why); reading waits for it") }
+        timer.start(after: max(pause, backOff.next(using: &generator))) { [weak self] in self?.post() }
+    }
+
+    /// The value of `Retry-After`, which is in seconds or a date such as `Fri, 25 Dec 2026 18:00:00 GMT`. At most an hour.
+    static func pause(retryAfter text: String, now: Int64) -> TimeSpan? {
+        var seconds = Int64(text)
+        let words = text.split(separator: " ")
+        let months: [Substring] = ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"]
+        if words.count == 6, let month = months.firstIndex(of: words[2]),
+            let time = LogTime.nanoseconds(
+                "\(words[3])-\(month < 9 ? "0" : "")\(month + 1)-\(words[1])T\(words[4]).000000000Z")
+        {
+            seconds = Int64(time / 1_000_000_000) - now
+        }
+        return seconds.map { .seconds(min(max($0, 0), 3_600)) }
+    }
+
+    /// Keeps the request of a refused record. False if there is no file, or no room in it.
+    private func setAside(_ body: [UInt8]) -> Bool {
+        guard let refusedPath else { return false }
+        let descriptor = open(refusedPath, O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC | O_NOFOLLOW, 0o600)
+        guard descriptor >= 0 else { return false }
+        defer { Glibc.close(descriptor) }
+        let size = lseek(descriptor, 0, SEEK_END)
+        return size >= 0 && UInt64(size + body.count) <= options.spoolLimit && writeAll(descriptor, body) == nil
+    }
+
+    private func arrived() {
+        if refusals.kept > 0 {
+            report(
+                "sidecar: \(target) refuses \(refusals.kept) records: \(refusals.why); they are in \(refusedPath ?? "")"
+            )
+        }
+        if refusals.dropped > 0 {
+            let cause = refusedPath.map { "\($0) is full or cannot be written" } ?? "there is no --spool to keep them"
+            report(
+                "sidecar: \(target) refuses \(refusals.dropped) records: \(refusals.why); they are dropped, because \(cause)"
+            )
+        }
+        refusals = (0, 0, "")
+        onArrived?(1)
+        if isReady { onReady?() }
+    }
+}
