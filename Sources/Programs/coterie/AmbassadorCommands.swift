@@ -3,6 +3,7 @@ import ArgumentParser
 import Client
 import PatternKit
 import Ambassador
+import Manifests
 import Model
 
 struct AmbassadorGroup: ParsableCommand {
@@ -18,9 +19,10 @@ struct AmbassadorRedis: StrictCommand {
         commandName: "redis",
         abstract: "One Redis on the pod's localhost: writes go to the master, reads to the replicas.",
         usage:
-            "coterie ambassador redis [--listen H:P] (--master H:P [--replica H:P]…| --sentinel H:P… --master-name N | --discover H:P)",
+            "coterie ambassador redis [--listen H:P] (--master H:P [--replica H:P]…| --sentinel H:P… --master-name N | --discover H:P) [OPTIONS]",
         discussion: """
             The servers are found in one of three ways: --master with --replica, --sentinel with --master-name, or --discover.
+            Passwords come from $COTERIE_REDIS_PASSWORD and $COTERIE_REDIS_SENTINEL_PASSWORD.
 
             coterie ambassador redis --master 10.0.0.1:6379 --replica 10.0.0.2:6379 --replica 10.0.0.3:6379
             """)
@@ -42,27 +44,62 @@ struct AmbassadorRedis: StrictCommand {
         .replicas
     @Flag(help: "After a write of this pod, reads go to the master until a replica has that write.")
     var readYourWrites = false
+    @Option(
+        help: ArgumentHelp(
+            "Refuse these commands, such as FLUSHALL,'CONFIG SET', and all scripts; may be repeated.",
+            valueName: "commands"))
+    var deny: [String] = []
+    @Flag(help: "Let scripts and functions pass, although they can run denied commands.") var allowScripts = false
+    @Option(
+        help: ArgumentHelp(
+            "A YAML file with deny, allow-scripts and reads, reloaded when it changes.", valueName: "file"),
+        completion: .file())
+    var config: String?
+    @Flag(help: "Use TLS for servers and Sentinels. The other TLS options imply it.") var tls = false
+    @OptionGroup(title: "TLS") var security: TLSFlags
     @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
 
-    // Not built yet.
-    @Option(help: .hidden) var deny: [String] = []
-    @Option(help: .hidden) var rename: [String] = []
-    @Option(help: .hidden) var keyPrefix: String?
-    @Option(help: .hidden) var config: String?
-
     func options() throws(CoterieError) -> RedisAmbassadorOptions {
-        for (flag, isGiven) in [
-            ("--deny", !deny.isEmpty), ("--rename", !rename.isEmpty), ("--key-prefix", keyPrefix != nil),
-            ("--config", config != nil),
-        ] where isGiven {
-            throw CoterieError(
-                .badInput, "\(flag) is not supported yet", hint: "use Redis' own ACLs for what a client may do")
-        }
         var options = RedisAmbassadorOptions(servers: try servers())
         if let listen { options.listen = try resolveAddress(listen, for: "--listen") }
-        options.reads = reads
         options.readYourWrites = readYourWrites
+        options.tls = try security.options() ?? (tls ? ClientTLSOptions() : nil)
+        options.policy.reads = reads
+        options.policy.allowsScripts = allowScripts
+        for list in deny { try options.policy.deny(list) }
+        if let config {
+            let flags = options.policy
+            options.policyFile = .init(path: config) { (text: [UInt8]) throws(CoterieError) -> RedisPolicy in
+                try AmbassadorRedis.policy(flags, file: config, text: text)
+            }
+        }
         return options
+    }
+
+    /// The policy of the flags, with the commands that the file denies and the settings that it has.
+    static func policy(_ flags: RedisPolicy, file: String, text: [UInt8]) throws(CoterieError) -> RedisPolicy {
+        let reads = RedisAmbassadorOptions.Reads.allCases.map(\.rawValue)
+        let values: [String: ConfigValue]
+        do throws(ManifestFailure) {
+            values = try ConfigurationFile.parse(
+                file: file, text: text, known: ["deny": .strings, "allow-scripts": .boolean, "reads": .choice(reads)])
+        } catch {
+            throw CoterieError(.badInput, "\(error)")
+        }
+        // A failed write leaves an empty file, which must not lift the policy.
+        guard !values.isEmpty else {
+            throw CoterieError(.badInput, "\(file) is empty", hint: "to deny nothing, write deny: []")
+        }
+        var policy = flags
+        if case .boolean(let allows)? = values["allow-scripts"] { policy.allowsScripts = allows }
+        if case .string(let word)? = values["reads"] { policy.reads = .init(rawValue: word) ?? policy.reads }
+        guard case .strings(let lists)? = values["deny"] else { return policy }
+        do throws(CoterieError) {
+            for list in lists { try policy.deny(list) }
+        } catch {
+            throw CoterieError(.badInput, "\(file): \(error.message)", hint: error.hint)
+        }
+        return policy
     }
 
     private func servers() throws(CoterieError) -> RedisAmbassadorOptions.Servers {

@@ -62,7 +62,7 @@ struct RedisAmbassadorTests {
                 var control: RedisControl?
                 let answered = test.run {
                     if control == nil {
-                        let new = RedisControl(loop: test.loop, to: Endpoint(address), timeout: .seconds(1))
+                        let new = RedisControl(loop: test.loop, to: Endpoint(address), tls: nil, timeout: .seconds(1))
                         new.onClose = { _ in control = nil }
                         new.ask(["PING"]) { if case .success = $0 { isUp = true } }
                         control = new

@@ -16,6 +16,7 @@ struct ContainerOptionTests {
             switch try Coterie.command(words) {
             case let command as AmbassadorRedis: _ = try command.options()
             case let command as AmbassadorTCP: _ = try command.options()
+            case let command as SidecarLogs: _ = try command.options()
             case let command as AdapterCommand: _ = try command.options()
             case let command as ElectorCommand: _ = try command.options()
             case let command as ElectCommand: _ = try command.options()
@@ -37,7 +38,7 @@ struct ContainerOptionTests {
             "ambassador", "redis", "--listen=127.0.0.1:7000", "--master", "db:6379", "--replica", "10.0.0.2:6379",
             "--replica=10.0.0.3:6379", "--read-your-writes", "--reads=master", as: AmbassadorRedis.self
         ).options()
-        #expect(options.listen.port == 7_000 && options.readYourWrites && options.reads == .master)
+        #expect(options.listen.port == 7_000 && options.readYourWrites && options.policy.reads == .master)
         guard case .fixed(let master, let replicas) = options.servers else {
             Issue.record("\(options.servers)")
             return
@@ -48,8 +49,35 @@ struct ContainerOptionTests {
         #expect(refusal("ambassador", "redis", "--master", "a:1", "--discover", "a:1").contains("exclude each other"))
         #expect(refusal("ambassador", "redis", "--discover", "a:1", "--replica", "a:1").contains("--master"))
         #expect(refusal("ambassador", "redis", "--sentinel", "a:1").contains("--master-name"))
+        #expect(refusal("ambassador", "redis", "--master", "a:1", "--deny", "@admin").contains("ACLs"))
+        #expect(refusal("ambassador", "redis", "--master", "a:1", "--tls-key", "k").contains("--tls-cert"))
+    }
+
+    @Test func theRedisConfigurationAddsToTheFlags() throws {
+        let flags = try parse(
+            "ambassador", "redis", "--master", "a:1", "--deny", "KEYS,debug", as: AmbassadorRedis.self
+        )
+        .options().policy
+        let text = "deny: [FLUSHALL, CONFIG SET]\nallow-scripts: true\nreads: master\n"
+        let policy = try AmbassadorRedis.policy(flags, file: "f", text: Array(text.utf8))
         #expect(
-            refusal("ambassador", "redis", "--master", "a:1", "--config", "f").contains("--config is not supported"))
+            policy.denied == ["keys", "debug", "flushall", "config|set"] && policy.allowsScripts
+                && policy.reads == .master)
+        for bad in ["", "denny: KEYS", "deny: [KEYS", "deny:", "deny: a b c", "reads: all"] {
+            #expect(throws: CoterieError.self) { try AmbassadorRedis.policy(flags, file: "f", text: Array(bad.utf8)) }
+        }
+    }
+
+    @Test func optionsWithoutEffectAreRefused() {
+        #expect(refusal("sidecar", "logs", "--to", "otlp+https://a", "--header", "A: b", "--tls-ca", "c") == "accepted")
+        #expect(
+            refusal("sidecar", "logs", "--to", "http://a", "--to", "http://b", "--header", "A: b").contains(
+                "exactly one"))
+        #expect(refusal("sidecar", "logs", "--to", "http://a", "--header", "A: b\r\nC: d").contains("not a header"))
+        #expect(refusal("sidecar", "logs", "--to", "http://a", "--tls-ca", "c").contains("https://"))
+        #expect(
+            refusal("adapter", "--watch", "a", "--out", "b", "--from", "csv", "--to", "json", "--label", "x")
+                .contains("--to prometheus"))
     }
 
     @Test func tcpNeedsOneWayToItsService() throws {

@@ -11,6 +11,8 @@ public final class RedisAmbassador {
     let options: RedisAmbassadorOptions
     private let report: Report
     private let topology: RedisTopology
+    private(set) var policy: RedisPolicy
+    private var policyFile: RedisPolicyFile?
     private var listener: Listener?
     private var sessions: [UInt64: RedisSession] = [:]
     private var nextSession: UInt64 = 0
@@ -23,6 +25,7 @@ public final class RedisAmbassador {
         self.loop = loop
         self.options = options
         self.report = report
+        policy = options.policy
         var system = SystemRandomNumberGenerator()
         let seed = options.seed == 0 ? system.next() : options.seed
         generator = SeededGenerator(seed: seed)
@@ -30,12 +33,27 @@ public final class RedisAmbassador {
     }
 
     public func start() throws(CoterieError) {
+        try topology.tls?.load()
+        if let source = options.policyFile {
+            policyFile = try RedisPolicyFile(loop: loop, source: source, report: report) { [weak self] in
+                self?.policy = $0
+                self?.checkPolicy()
+            }
+        }
         let listener = try openListener(loop: loop, at: options.listen, environment: options.inherited)
         listener.onConnection = { [weak self] stream in self?.accept(stream) }
         self.listener = listener
         topology.onMasterChange = { [weak self] in self?.each { $0.masterChanged() } }
         topology.onServerFailed = { [weak self] server in self?.each { $0.serverFailed(server) } }
+        topology.onTableChange = { [weak self] in self?.checkPolicy() }
         topology.start()
+    }
+
+    private func checkPolicy() {
+        guard topology.table.learnt > 0 else { return }
+        for name in policy.unknownNames(in: topology.table) {
+            report("ambassador: \(name.uppercased()) is denied, but Redis has no such command; check its spelling")
+        }
     }
 
     /// Nil before ``start()``.
@@ -51,6 +69,7 @@ public final class RedisAmbassador {
     public func stop() {
         listener?.close()
         listener = nil
+        policyFile?.close()
         topology.stop()
         each { $0.close() }
     }

@@ -22,9 +22,23 @@ public struct RedisAmbassadorOptions: Sendable {
         case replicas, master
     }
 
+    /// `--config`: a file that replaces ``policy`` whenever it changes.
+    public struct PolicyFile: Sendable {
+        var path: String
+        var parse: @Sendable ([UInt8]) throws(CoterieError) -> RedisPolicy
+
+        public init(path: String, parse: @escaping @Sendable ([UInt8]) throws(CoterieError) -> RedisPolicy) {
+            self.path = path
+            self.parse = parse
+        }
+    }
+
     public var listen: SocketAddress = .loopback(port: 6379)
     public var servers: Servers
-    public var reads: Reads = .replicas
+    public var policy = RedisPolicy()
+    public var policyFile: PolicyFile?
+    /// `--tls`: for all connections to servers and Sentinels.
+    public var tls: ClientTLSOptions?
     /// `--read-your-writes`: after a write of this pod, reads go to the master until a replica is known to have that
     /// write.
     public var readYourWrites = false
@@ -33,6 +47,9 @@ public struct RedisAmbassadorOptions: Sendable {
     /// authenticated last.
     public var username: String?
     public var password: String?
+    /// `$COTERIE_REDIS_SENTINEL_USERNAME` and `$COTERIE_REDIS_SENTINEL_PASSWORD`.
+    public var sentinelUsername: String?
+    public var sentinelPassword: String?
     public var connectTimeout: TimeSpan = .seconds(1)
     /// How long a command waits for a master that cannot be reached, before the client gets an error.
     public var masterWait: TimeSpan = .seconds(3)
@@ -47,5 +64,7 @@ public struct RedisAmbassadorOptions: Sendable {
         self.servers = servers
         username = environmentVariable("COTERIE_REDIS_USERNAME")
         password = environmentVariable("COTERIE_REDIS_PASSWORD")
+        sentinelUsername = environmentVariable("COTERIE_REDIS_SENTINEL_USERNAME")
+        sentinelPassword = environmentVariable("COTERIE_REDIS_SENTINEL_PASSWORD")
     }
 }

@@ -3,12 +3,13 @@
 import PatternKit
 import EventLoop
 import Model
+import Transport
 
 final class RedisControl {
     private let loop: EventLoop
     let endpoint: Endpoint
-    private var attempt: ConnectAttempt?
-    private var stream: ByteStream?
+    private var attempt: SecureConnectAttempt?
+    private var stream: SecureStream?
     private var scanner = RESPReplyScanner()
     private var reply: [UInt8] = []
     private var waiting = FIFO<(Result<RESPValue, CoterieError>) -> Void>()
@@ -25,10 +26,10 @@ final class RedisControl {
     /// Requests made before the connection was open. They are sent as soon as it is.
     private var unsent: [UInt8] = []
 
-    init(loop: EventLoop, to endpoint: Endpoint, timeout: TimeSpan) {
+    init(loop: EventLoop, to endpoint: Endpoint, tls: ClientTLS?, timeout: TimeSpan) {
         self.loop = loop
         self.endpoint = endpoint
-        attempt = ConnectAttempt(loop: loop, to: endpoint, timeout: timeout) { [weak self] result in
+        attempt = SecureConnectAttempt(loop: loop, to: endpoint, tls: tls, timeout: timeout) { [weak self] result in
             guard let self else { return }
             attempt = nil
             switch result {
@@ -57,18 +58,17 @@ final class RedisControl {
         onClose = nil
     }
 
-    private func connected(_ stream: ByteStream) {
+    private func connected(_ stream: SecureStream) {
         self.stream = stream
-        stream.onBytes = { [weak self] bytes in self?.received(bytes) }
+        stream.receive { [weak self] bytes in self?.received(bytes) }
         stream.onEnd = { [weak self] in
             guard let self else { return }
             fail(CoterieError(.unavailable, "\(endpoint) closed the connection"))
         }
         stream.onClose = { [weak self] error in
             guard let self else { return }
-            fail(CoterieError(.unavailable, "connection to \(endpoint) lost: \(error.map { "\($0)" } ?? "closed")"))
+            fail(CoterieError(.unavailable, "connection to \(endpoint) lost: \(error?.message ?? "closed")"))
         }
-        stream.resumeReading()
         if !unsent.isEmpty { stream.write(unsent) }
         unsent = []
     }

@@ -20,11 +20,17 @@ extension RedisSession: RedisUpstreamOwner {
             sendAgain(number, toMaster: true)
             return
         }
+        if case .refused(let reply) = slot.kind, !slot.hasLeft {
+            slots.forgetReply(number)
+            slots.complete(number, with: reply)
+            return release()
+        }
         slots.complete(number)
         if slot.mayWrite { owner.lastWrite = loop.now }
         switch slot.kind {
         case .plain:
             if slot.isError && slot.mayWrite && slot.held.starts(with: "-READONLY".utf8) { topology.noteDemotion() }
+        case .refused: break
         case .state(let change): if !slot.isError { apply(change, from: upstream) }
         case .exec:
             let queued = router.takeQueued()
@@ -156,8 +162,9 @@ extension RedisSession: RedisUpstreamOwner {
 
     /// Called when the topology has found the first master or a new one.
     func masterChanged() {
+        // A subscriber reconnects, and so follows the master.
+        if let tunnelServer, tunnelServer !== topology.master { return close() }
         if let old = master, old.server !== topology.master {
-            if case .tunnel = mode { return close() }
             old.fail(CoterieError(.unavailable, "the master is another server now"))
         }
         if case .closed = mode { return }

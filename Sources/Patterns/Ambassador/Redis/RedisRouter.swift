@@ -23,6 +23,24 @@ struct RedisArguments {
     }
 }
 
+extension RedisArguments {
+    init(_ command: RESPRequestParser.Command, in batch: [UInt8]) {
+        self.init(bytes: batch, ranges: command.arguments, isWhole: command.isWhole, count: command.count)
+    }
+
+    /// The arguments of an inline command. `bytes` is its array form.
+    init(inline words: [[UInt8]]) {
+        var at = "*\(words.count)\r\n".utf8.count
+        var ranges: [Range<Int>] = []
+        for word in words {
+            at += "$\(word.count)\r\n".utf8.count
+            ranges.append(at..<at + word.count)
+            at += word.count + 2
+        }
+        self.init(bytes: RESP.command(words), ranges: ranges, isWhole: true, count: words.count)
+    }
+}
+
 enum RedisRoute: Equatable {
     /// Any fit replica, or the master if there is none.
     case read
@@ -34,7 +52,7 @@ enum RedisRoute: Equatable {
     /// The master; ends a transaction. If the reply is neither an error nor nil, the state changes queued in the
     /// transaction take effect.
     case exec
-    /// From here on, the ambassador only copies bytes between the client and the master.
+    /// From here on, the client has a ``RedisTunnel`` to the master.
     case tunnel
     case reset
     case quit

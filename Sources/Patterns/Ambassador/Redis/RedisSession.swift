@@ -6,14 +6,13 @@
 //        └── replies in order ─┘  or, after SUBSCRIBE, MONITOR …: a pipe to the master
 import EventLoop
 import Model
-import Transport
 
 final class RedisSession {
     enum Mode {
         case commands
         /// The connection will become a pipe to the master. These bytes go first, when all slots have been answered.
         case draining([UInt8])
-        case tunnel(Relay)
+        case tunnel(RedisTunnel)
         /// No more requests are read. The connection closes when all slots have been answered.
         case ending
         case closed
@@ -30,6 +29,8 @@ final class RedisSession {
     var state = RedisConnectionState()
     var slots = RedisSlots()
     var master: RedisUpstream?
+    /// The server that the tunnel leads to.
+    private(set) var tunnelServer: RedisServer?
     var masterRetry: LoopTimer?
     var masterBackOff = BackOff(first: .milliseconds(20), longest: .milliseconds(500))
     /// Since when a request has been waiting for a master that cannot be reached.
@@ -73,7 +74,7 @@ final class RedisSession {
         if case .closed = mode { return }
         let old = mode
         mode = .closed
-        if case .tunnel(let relay) = old { relay.close() }
+        if case .tunnel(let tunnel) = old { tunnel.close() }
         masterRetry?.close()
         masterRetry = nil
         master?.close()
@@ -110,13 +111,11 @@ final class RedisSession {
                 let mark = parser.mark
                 switch try parser.next() {
                 case .command(let command):
-                    let arguments = RedisArguments(
-                        bytes: parser.batch, ranges: command.arguments, isWhole: command.isWhole, count: command.count)
-                    isStalled = !handle(arguments, bytes: parser.batch[command.range])
+                    isStalled = !handle(RedisArguments(command, in: parser.batch), bytes: parser.batch[command.range])
                 case .inline(let words):
                     guard !words.isEmpty else { continue }
-                    let bytes = RESP.command(words)
-                    isStalled = !handle(arguments(of: words, in: bytes), bytes: bytes[...])
+                    let arguments = RedisArguments(inline: words)
+                    isStalled = !handle(arguments, bytes: arguments.bytes[...])
                 case .body(let range, let ends):
                     bodyTarget?.sendBody(parser.batch[range])
                     if ends { bodyTarget = nil }
@@ -134,20 +133,23 @@ final class RedisSession {
         inTurn = false
     }
 
-    /// The arguments of an inline command, as ranges in its array form.
-    private func arguments(of words: [[UInt8]], in bytes: [UInt8]) -> RedisArguments {
-        var at = "*\(words.count)\r\n".utf8.count
-        var ranges: [Range<Int>] = []
-        for word in words {
-            at += "$\(word.count)\r\n".utf8.count
-            ranges.append(at..<at + word.count)
-            at += word.count + 2
-        }
-        return RedisArguments(bytes: bytes, ranges: ranges, isWhole: true, count: words.count)
+    private func refuse(_ refusal: String) {
+        // The rest of a streamed command is dropped.
+        bodyTarget = nil
+        let reply = RESP.error("NOPERM \(refusal)")
+        guard router.inMulti else { return slots.append(answer: reply) }
+        // As with Redis' own refusals, EXEC must fail: the rest of the transaction must not run without this command.
+        var slot = RedisSlot()
+        slot.kind = .refused(reply)
+        append(slot, RedisPolicy.substitute(for: refusal)[...], to: nil)
     }
 
     /// Handles a command. False if the command has to wait; then nothing has changed.
     private func handle(_ arguments: RedisArguments, bytes: ArraySlice<UInt8>) -> Bool {
+        if let refusal = owner.policy.refusal(of: arguments) {
+            refuse(refusal)
+            return true
+        }
         var next = router
         let route = next.route(arguments, table: topology.table)
         if slots.replicaReads > 0 && arguments.isWhole && (route.changesContext || next.inMulti != router.inMulti) {
@@ -196,7 +198,7 @@ final class RedisSession {
 
     /// The replica for the next read; nil for the master.
     private func readTarget() -> RedisServer? {
-        guard owner.options.reads == .replicas, slots.barriers == 0, !router.isPinned else { return nil }
+        guard owner.policy.reads == .replicas, slots.barriers == 0, !router.isPinned else { return nil }
         var freshAt: MonotonicTime?
         if owner.options.readYourWrites {
             if slots.writes > 0 { return nil }
@@ -233,7 +235,8 @@ final class RedisSession {
         if let known = replicas.first(where: { $0.server === server }) {
             upstream = known
         } else {
-            upstream = RedisUpstream(loop: loop, server: server, timeout: owner.options.connectTimeout, owner: self)
+            upstream = RedisUpstream(
+                loop: loop, server: server, tls: topology.tls, timeout: owner.options.connectTimeout, owner: self)
             replicas.append(upstream)
         }
         if upstream.stateVersion != state.version { upstream.replay(state) }
@@ -243,7 +246,8 @@ final class RedisSession {
     func masterConnection() -> RedisUpstream? {
         if let master { return master }
         guard masterRetry == nil, let server = topology.master else { return nil }
-        let upstream = RedisUpstream(loop: loop, server: server, timeout: owner.options.connectTimeout, owner: self)
+        let upstream = RedisUpstream(
+            loop: loop, server: server, tls: topology.tls, timeout: owner.options.connectTimeout, owner: self)
         master = upstream
         if upstream.stateVersion != state.version { upstream.replay(state) }
         return upstream
@@ -261,10 +265,10 @@ final class RedisSession {
         master = nil
         for replica in replicas { replica.close() }
         replicas = []
-        mode = .tunnel(
-            Relay(.plain(client, loop: loop), pendingA: bytes, .plain(server, loop: loop)) { [weak self] in
-                self?.close()
-            })
+        let tunnel = RedisTunnel(client: client, server: server) { [unowned owner] in owner.policy }
+        mode = .tunnel(tunnel)
+        tunnelServer = upstream.server
+        tunnel.start(pending: bytes) { [weak self] in self?.close() }
     }
 
     private func clientEnded() {

@@ -9,6 +9,8 @@ struct RedisSlot {
         case state(RedisStateChange)
         case exec
         case reset
+        /// The server got a substitute, and the client gets this reply.
+        case refused([UInt8])
     }
 
     var kind = Kind.plain

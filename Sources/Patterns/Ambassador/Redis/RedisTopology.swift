@@ -14,6 +14,7 @@ final class RedisServer {
     /// This server has all writes that were acknowledged before this time.
     fileprivate(set) var freshness: MonotonicTime?
     fileprivate var control: RedisControl?
+    fileprivate var loginError: String?
     fileprivate var asked: MonotonicTime?
     fileprivate var lastSeen: MonotonicTime
 
@@ -32,6 +33,7 @@ final class RedisTopology {
     private var generator: SeededGenerator
     private let timer: LoopTimer
     private var stopped = false
+    let tls: ClientTLS?
 
     private(set) var table = RedisCommandTable()
     /// All known servers, in the order in which they were found.
@@ -45,11 +47,16 @@ final class RedisTopology {
     private var sentinelAsked: MonotonicTime?
     private var subscription: RedisControl?
     private var nextSentinel = 0
+    /// What was reported since a Sentinel last named the master, and since the master last answered.
+    private var sentinelProblems = Set<String>()
+    private var masterProblems = Set<String>()
 
     /// Called when the first master or a new one was found.
     var onMasterChange: (() -> Void)?
     /// Called when a server has failed or does not answer, so that sessions give up their connections to it.
     var onServerFailed: ((RedisServer) -> Void)?
+    /// Called when the master has told its commands.
+    var onTableChange: (() -> Void)?
 
     init(loop: EventLoop, options: RedisAmbassadorOptions, seed: UInt64, report: @escaping Report) {
         self.loop = loop
@@ -57,6 +64,7 @@ final class RedisTopology {
         self.report = report
         generator = SeededGenerator(seed: seed)
         timer = LoopTimer(loop: loop)
+        tls = options.tls.map { ClientTLS($0) }
         credentials = options.password.map { password in options.username.map { [$0, password] } ?? [password] } ?? []
     }
 
@@ -145,13 +153,16 @@ final class RedisTopology {
             return
         }
         if server.control == nil {
-            let control = RedisControl(loop: loop, to: server.endpoint, timeout: options.connectTimeout)
+            let control = RedisControl(loop: loop, to: server.endpoint, tls: tls, timeout: options.connectTimeout)
             control.onClose = { [weak self, weak server] error in
                 guard let self, let server else { return }
                 failed(server, error.message)
             }
             server.control = control
-            if !credentials.isEmpty { control.ask(["AUTH"] + credentials) { _ in } }
+            server.loginError = nil
+            if !credentials.isEmpty {
+                control.ask(["AUTH"] + credentials) { [weak server] in server?.loginError = (try? $0.get())?.errorText }
+            }
         }
         server.asked = now
         server.control?.ask(["INFO", "replication"]) { [weak self, weak server] result in
@@ -163,12 +174,13 @@ final class RedisTopology {
 
     private func answered(_ server: RedisServer, _ value: RESPValue, sent: MonotonicTime) {
         guard let info = value.text.flatMap({ RedisReplicationInfo($0) }) else {
-            markUnfit(server, value.errorText ?? "it does not tell about its replication")
+            markUnfit(server, server.loginError ?? value.errorText ?? "it does not tell about its replication")
             return
         }
         server.info = info
         server.lastSeen = loop.now
         if server === master {
+            masterProblems = []
             if info.role == .master { clock.masterAt(info.offset, sent: sent) }
             if tableFrom !== server { learnTable(server) }
         }
@@ -195,6 +207,7 @@ final class RedisTopology {
             }
             self.table = table
             tableFrom = server
+            onTableChange?()
         }
     }
 
@@ -209,6 +222,9 @@ final class RedisTopology {
 
     private func markUnfit(_ server: RedisServer, _ why: String) {
         if server.unfit != why && server !== master { report("ambassador: no reads go to \(server.endpoint): \(why)") }
+        if server === master && masterProblems.insert(why).inserted {
+            report("ambassador: cannot query the master \(server.endpoint): \(why)")
+        }
         server.unfit = why
         server.freshness = nil
     }
@@ -267,7 +283,7 @@ final class RedisTopology {
         }
         if sentinel == nil {
             let endpoint = endpoints[nextSentinel % endpoints.count]
-            let control = RedisControl(loop: loop, to: endpoint, timeout: options.connectTimeout)
+            let control = connect(toSentinel: endpoint)
             control.onClose = { [weak self] error in self?.sentinelFailed(error.message) }
             sentinel = control
             subscribe(endpoint, name)
@@ -277,9 +293,14 @@ final class RedisTopology {
             guard let self, case .success(let value) = result else { return }
             guard let items = value.items, items.count == 2, let endpoint = RedisTopology.endpoint(items[0], items[1])
             else {
-                sentinelFailed(value.errorText ?? "it does not know a master named \(name)")
+                let needsPassword = value.errorText?.hasPrefix("NOAUTH") == true
+                sentinelFailed(
+                    needsPassword
+                        ? "it needs a password: set COTERIE_REDIS_SENTINEL_PASSWORD"
+                        : value.errorText ?? "it does not know a master named \(name)")
                 return
             }
+            sentinelProblems = []
             setMaster(server(endpoint))
         }
         sentinel?.ask(["SENTINEL", "replicas", name]) { [weak self] result in
@@ -300,9 +321,21 @@ final class RedisTopology {
         }
     }
 
+    private func connect(toSentinel endpoint: Endpoint) -> RedisControl {
+        let control = RedisControl(loop: loop, to: endpoint, tls: tls, timeout: options.connectTimeout)
+        guard let password = options.sentinelPassword else { return control }
+        control.ask(["AUTH", options.sentinelUsername, password].compactMap { $0 }) {
+            [weak self, weak control] result in
+            guard let self, control === sentinel, let why = (try? result.get())?.errorText, why.hasPrefix("WRONGPASS")
+            else { return }
+            sentinelFailed("it refuses COTERIE_REDIS_SENTINEL_PASSWORD: \(why)")
+        }
+        return control
+    }
+
     private func subscribe(_ endpoint: Endpoint, _ name: String) {
         subscription?.close()
-        let control = RedisControl(loop: loop, to: endpoint, timeout: options.connectTimeout)
+        let control = connect(toSentinel: endpoint)
         subscription = control
         control.onClose = { [weak self] _ in self?.subscription = nil }
         control.ask(["SUBSCRIBE", "+switch-master"]) { _ in }
@@ -318,7 +351,11 @@ final class RedisTopology {
     }
 
     private func sentinelFailed(_ why: String) {
-        if let sentinel { report("ambassador: Sentinel \(sentinel.endpoint): \(why)") }
+        if let problem = sentinel.map({ "ambassador: Sentinel \($0.endpoint): \(why)" }),
+            sentinelProblems.insert(problem).inserted
+        {
+            report(problem)
+        }
         sentinel?.close()
         sentinel = nil
         sentinelAsked = nil

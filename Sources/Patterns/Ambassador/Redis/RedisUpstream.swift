@@ -4,6 +4,7 @@
 import PatternKit
 import EventLoop
 import Model
+import Transport
 
 /// What a connection reports to its client's session. All calls are made on the event loop, none after
 /// ``RedisUpstream/close()``.
@@ -29,23 +30,26 @@ final class RedisUpstream {
     let server: RedisServer
     private let loop: EventLoop
     private weak var owner: (any RedisUpstreamOwner)?
-    private var attempt: ConnectAttempt?
-    private(set) var stream: ByteStream?
+    private var attempt: SecureConnectAttempt?
+    private(set) var stream: SecureStream?
     private var scanner = RESPReplyScanner()
     private var expected = FIFO<Expected>()
     /// Bytes that are sent at the end of this turn of the event loop, or when the connection is open.
     private var outgoing: [UInt8] = []
     private var closed = false
+    private let isEncrypted: Bool
     private var hiddenReply: [UInt8] = []
     private var wantsReading = true
     /// The version of the client's ``RedisConnectionState`` that this connection has.
     var stateVersion = 0
 
-    init(loop: EventLoop, server: RedisServer, timeout: TimeSpan, owner: any RedisUpstreamOwner) {
+    init(loop: EventLoop, server: RedisServer, tls: ClientTLS?, timeout: TimeSpan, owner: any RedisUpstreamOwner) {
         self.loop = loop
         self.server = server
         self.owner = owner
-        attempt = ConnectAttempt(loop: loop, to: server.endpoint, timeout: timeout) { [weak self] result in
+        isEncrypted = tls != nil
+        attempt = SecureConnectAttempt(loop: loop, to: server.endpoint, tls: tls, timeout: timeout) {
+            [weak self] result in
             guard let self else { return }
             attempt = nil
             switch result {
@@ -74,7 +78,14 @@ final class RedisUpstream {
             return
         }
         flush()
-        stream.write(Array(bytes))
+        write(Array(bytes), to: stream)
+    }
+
+    /// Sends at once, and without a copy if nothing is encrypted.
+    private func write(_ bytes: [UInt8], to stream: SecureStream) {
+        guard isEncrypted else { return stream.stream.write(bytes) }
+        stream.write(bytes)
+        stream.flush()
     }
 
     /// Queues the commands that bring this connection to the client's state.
@@ -90,7 +101,7 @@ final class RedisUpstream {
         guard let stream, !outgoing.isEmpty else { return }
         let bytes = outgoing
         outgoing = []
-        stream.write(bytes)
+        write(bytes, to: stream)
     }
 
     /// Starts or stops reading replies.
@@ -101,12 +112,13 @@ final class RedisUpstream {
     }
 
     /// Gives the connection away as a raw stream. Call this only if it is idle and connected.
-    func detach() -> ByteStream? {
+    func detach() -> SecureStream? {
         let stream = self.stream
         self.stream = nil
         closed = true
         owner = nil
         stream?.onBytes = nil
+        stream?.onPlainBytes = nil
         stream?.onEnd = nil
         stream?.onClose = nil
         stream?.onDrain = nil
@@ -135,9 +147,9 @@ final class RedisUpstream {
         owner?.upstreamFailed(self, slots: slots, wasConnected: wasConnected, why: why)
     }
 
-    private func connected(_ stream: ByteStream) {
+    private func connected(_ stream: SecureStream) {
         self.stream = stream
-        stream.onBytes = { [weak self] bytes in self?.received(bytes) }
+        stream.receive { [weak self] bytes in self?.received(bytes) }
         stream.onEnd = { [weak self] in
             guard let self else { return }
             fail(CoterieError(.unavailable, "\(server.endpoint) closed the connection"))
@@ -146,13 +158,13 @@ final class RedisUpstream {
             guard let self else { return }
             fail(
                 CoterieError(
-                    .unavailable, "connection to \(server.endpoint) lost: \(error.map { "\($0)" } ?? "closed")"))
+                    .unavailable, "connection to \(server.endpoint) lost: \(error?.message ?? "closed")"))
         }
         stream.onDrain = { [weak self] in
             guard let self else { return }
             owner?.upstreamDrained(self)
         }
-        if wantsReading { stream.resumeReading() }
+        if !wantsReading { stream.pauseReading() }
         flush()
         owner?.upstreamConnected(self)
     }
