@@ -1,5 +1,7 @@
 // The parts of Coterie that read bytes from others, each behind a function that takes any bytes. The function must
 // return: whatever ends the process is a defect.
+import Adapter
+import Ambassador
 import Consensus
 import Manifests
 import Membership
@@ -44,6 +46,12 @@ struct Entrance: Sendable {
         Entrance(
             name: "gossip", sender: "members", longest: Limits.datagramBytes, examples: gossip, read: hearGossip),
         Entrance(name: "raft", sender: "members", examples: [heartbeat.encoded], read: readRaft),
+        Entrance(
+            name: "records", sender: "programs that write CSV, JSON or logfmt for the adapter", longest: 1_024,
+            examples: recordText.map { Array($0.utf8) }, read: { exerciseRecordReaders($0) }),
+        Entrance(
+            name: "redis", sender: "clients and servers of the Redis ambassador", longest: 512,
+            examples: redisText.map { Array($0.utf8) }, read: { exerciseRedisParsers($0) }),
     ]
 }
 
@@ -51,6 +59,19 @@ struct Entrance: Sendable {
 private func expectSame(_ first: [UInt8], _ second: [UInt8], _ what: String) {
     precondition(first == second, "\(what) changed when it was encoded and decoded again")
 }
+
+// MARK: - Patterns
+
+private let recordText = [
+    "\u{FEFF}sep=;\r\nid;\"a \"\"b\"\"\";n\r\n1;\"x\r\ny\";2.5\r\n", "a,b\n1,NaN\n\n2,\"\"",
+    "[\n  {\"a\": [1, {\"b\": \"}\\\"\"}]},\n  2\n]\n{\"a\":\n{\"a\":1e999}", "a=1 b=\"x\\u001b\\n\" c\r",
+]
+
+private let redisText = [
+    "*1\r\n$5\r\nMULTI\r\n*3\r\n$6\r\nCONFIG\r\n$3\r\nset\r\n$1\r\nx\r\nflushall \"a\\x41\" 'b'\r\n*1\r\n$4\r\nEXEC\r\n",
+    "*1\r\n*3\r\n$3\r\nget\r\n:2\r\n*1\r\n+readonly\r\n", "%1\r\n+a\r\n~2\r\n_\r\n,1.5\r\n$-1\r\n",
+    "$11\r\nrole:master\r\n",
+]
 
 // MARK: - Datagrams
 
