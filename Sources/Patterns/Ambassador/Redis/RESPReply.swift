@@ -172,7 +172,8 @@ indirect enum RESPValue: Equatable {
 
     private static func parse(_ bytes: [UInt8], _ at: inout Int, depth: Int) throws(RESPError) -> RESPValue {
         guard depth < 32 else { throw RESPError(message: "a reply nested too deeply") }
-        guard at < bytes.count, let cr = bytes[at...].firstIndex(of: 13), cr + 1 < bytes.count, bytes[cr + 1] == 10
+        guard at < bytes.count, let cr = bytes[at...].firstIndex(of: 13), cr > at, cr + 1 < bytes.count,
+            bytes[cr + 1] == 10
         else {
             throw RESPError(message: "truncated reply")
         }
