@@ -90,7 +90,7 @@ final class RedisControl {
                 if let done = waiting.popFirst() { done(.success(value)) } else { onMessage?(value) }
             }
         } catch {
-            fail(CoterieError(.failed, "\(endpoint) does not speak Redis' protocol: \(error)"))
+            fail(CoterieError(.failed, "\(endpoint) does not speak Redis' protocol: \(error.description)"))
         }
     }
 
