@@ -7,8 +7,11 @@ public struct ManifestFile: Hashable, Sendable {
     public var name: String
     /// YAML or JSON.
     public var text: [UInt8]
+    /// Leave out, with a note, the kinds and fields that Coterie lacks.
+    public var skipsUnsupported: Bool
 
-    public init(name: String, text: [UInt8]) {
+    public init(name: String, text: [UInt8], skipsUnsupported: Bool = false) {
+        self.skipsUnsupported = skipsUnsupported
         self.name = name
         self.text = text
     }
@@ -21,6 +24,8 @@ extension [ManifestFile] {
     public func parse(cluster: [ConfigObject]? = nil, mayLackObjects: Bool = false) throws(ManifestFailure)
         -> ManifestSet
     {
-        try ManifestParser.parse(map { ($0.name, $0.text) }, cluster: cluster, mayLackObjects: mayLackObjects)
+        try ManifestParser.parse(
+            map { ($0.name, $0.text) }, cluster: cluster, mayLackObjects: mayLackObjects,
+            skippingUnsupportedIn: Set(filter(\.skipsUnsupported).map(\.name)))
     }
 }

@@ -24,14 +24,16 @@ struct ApplyCommand: ParsableCommand {
             coterie apply -f shop.yaml --wait --timeout 2m
             coterie apply -f shop.yaml --dry-run
             """)
-    @Option(name: [.short, .customLong("file")], help: "A manifest; - is standard input; may be repeated.") var file:
-        [String]
+    @Option(
+        name: [.short, .customLong("file")],
+        help: "A manifest or a directory of them; - is standard input; may be repeated.") var file: [String]
     @Flag(help: "Check and say what would be done.") var dryRun = false
     @Flag(help: "Wait until the pods are ready.") var wait = false
+    @Flag(help: "Leave out the kinds and fields that Coterie lacks, with a warning.") var skipUnsupported = false
     @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
 
     func run() throws {
-        let request = try ApplyRequest(files: ManifestFiles.read(file))
+        let request = try ApplyRequest(files: ManifestFiles.read(file, skipsUnsupported: skipUnsupported))
         let draft = request.draft
         for note in draft.notes { writeError("coterie: \(note)") }
         if dryRun {
@@ -77,9 +79,11 @@ struct DeleteCommand: ParsableCommand {
         discussion:
             "coterie delete -f shop.yaml\ncoterie delete pod shop cart\ncoterie delete workqueue images\ncoterie delete pvc data"
     )
-    @Option(name: [.short, .customLong("file")], help: "A manifest; - is standard input; may be repeated.") var file:
-        [String] = []
+    @Option(
+        name: [.short, .customLong("file")],
+        help: "A manifest or a directory of them; - is standard input; may be repeated.") var file: [String] = []
     @Argument(help: "KIND, and one NAME or more.", completion: .list(KindName.words)) var target: [String] = []
+    @Flag(help: "Leave out the kinds and fields that Coterie lacks, with a warning.") var skipUnsupported = false
     @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
 
     func run() throws {
@@ -99,7 +103,9 @@ struct DeleteCommand: ParsableCommand {
                 claimTimeout: Invocation.options.timeout)
         } else {
             guard target.isEmpty else { throw CoterieError(.badInput, "delete: either -f FILE or KIND and NAME") }
-            request = try DeleteRequest(files: ManifestFiles.read(file), claimTimeout: Invocation.options.timeout)
+            request = try DeleteRequest(
+                files: ManifestFiles.read(file, skipsUnsupported: skipUnsupported),
+                claimTimeout: Invocation.options.timeout)
         }
         try Invocation.withClientAndLoop { client, loop in
             let isJSON = Invocation.options.json
@@ -121,12 +127,14 @@ struct ValidateCommand: ParsableCommand {
 
             coterie validate -f shop.yaml
             """)
-    @Option(name: [.short, .customLong("file")], help: "A manifest; - is standard input; may be repeated.") var file:
-        [String]
+    @Option(
+        name: [.short, .customLong("file")],
+        help: "A manifest or a directory of them; - is standard input; may be repeated.") var file: [String]
+    @Flag(help: "Leave out the kinds and fields that Coterie lacks, with a warning.") var skipUnsupported = false
     @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
 
     func run() throws {
-        let set = try ManifestFiles.parse(file, mayLackObjects: true)
+        let set = try ManifestFiles.parse(file, mayLackObjects: true, skipsUnsupported: skipUnsupported)
         let pods = try Expansion.pods(of: set.objects)
         func item(_ kind: String, _ name: String) -> JSONValue { ["kind": .string(kind), "name": .string(name)] }
         let document: JSONValue = [
@@ -155,15 +163,19 @@ struct ExpandCommand: ParsableCommand {
 
             coterie expand --for kubernetes -f cluster-configs/work-queue.yaml | kubectl apply -f -
             """)
-    @Option(name: [.short, .customLong("file")], help: "A manifest; - is standard input; may be repeated.") var file:
-        [String]
+    @Option(
+        name: [.short, .customLong("file")],
+        help: "A manifest or a directory of them; - is standard input; may be repeated.") var file: [String]
     @Option(name: .customLong("for"), help: "Where the output will run: coterie (default) or kubernetes.")
     var platform = Platform.coterie
     @OptionGroup(title: "For Kubernetes") var kubernetes: KubernetesFlags
     @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
 
     func run() throws {
-        let objects = try ManifestFiles.parse(file).objects
+        let set = try ManifestFiles.parse(file)
+        // What has no effect here is missing in the output, too.
+        for note in set.notes { writeError("coterie: \(note)") }
+        let objects = set.objects
         switch platform {
         case .coterie:
             try kubernetes.refuse()

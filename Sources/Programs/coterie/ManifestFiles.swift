@@ -4,21 +4,42 @@ import Client
 import Glibc
 import Manifests
 import Model
+import PatternKit
 import Transport
 import Wire
 
 enum ManifestFiles {
-    /// Reads files; `-` means standard input.
-    static func read(_ paths: [String]) throws -> [ManifestFile] {
-        try paths.map { path in
+    /// Reads files, and the manifests in directories; `-` means standard input.
+    static func read(_ paths: [String], skipsUnsupported: Bool = false) throws -> [ManifestFile] {
+        try paths.flatMap(files).map { path in
             ManifestFile(
                 name: path == "-" ? "stdin" : path,
-                text: try readFile(path == "-" ? "/dev/stdin" : path, limit: Limits.manifestBytes))
+                text: try readFile(path == "-" ? "/dev/stdin" : path, limit: Limits.manifestBytes),
+                skipsUnsupported: skipsUnsupported)
         }
     }
 
-    static func parse(_ paths: [String], mayLackObjects: Bool = false) throws -> ManifestSet {
-        try read(paths).parse(mayLackObjects: mayLackObjects)
+    static func parse(_ paths: [String], mayLackObjects: Bool = false, skipsUnsupported: Bool = false) throws
+        -> ManifestSet
+    {
+        try read(paths, skipsUnsupported: skipsUnsupported).parse(mayLackObjects: mayLackObjects)
+    }
+
+    /// A file itself, or the manifests directly in a directory, by name.
+    private static func files(at path: String) throws -> [String] {
+        var info = stat()
+        guard path != "-", stat(path, &info) == 0, info.st_mode & S_IFMT == S_IFDIR else { return [path] }
+        if let problem = directoryProblem(path, mode: R_OK | X_OK) { throw CoterieError(.failed, problem) }
+        let names = PatternKit.directoryEntries(path).filter { name in
+            !name.hasPrefix(".") && [".yaml", ".yml", ".json"].contains { name.hasSuffix($0) }
+        }
+        guard !names.isEmpty else { throw CoterieError(.badInput, "\(path) has no .yaml, .yml or .json file") }
+        guard !names.contains(where: { $0.hasPrefix("kustomization.") || $0 == "Chart.yaml" }) else {
+            throw CoterieError(
+                .badInput, "\(path) must be rendered first",
+                hint: "pipe the output of kustomize build or helm template into -f -")
+        }
+        return names.map { path.hasSuffix("/") ? path + $0 : path + "/" + $0 }
     }
 }
 
