@@ -130,6 +130,11 @@ public enum StateFile {
         return head.bytes
     }
 
+    /// Whether a file that starts with these bytes can be a state file. Lets a stream be refused before it is stored.
+    public static func canBegin(with bytes: [UInt8]) -> Bool {
+        bytes.count >= 8 && bytes.withUnsafeBytes { $0.u64(0) } == magic
+    }
+
     /// Reads the file and checks every byte. Throws if anything is wrong, instead of returning a part of the data.
     public static func read(_ name: String, on disk: any Disk) throws(StateFileError) -> (
         header: StateFileHeader, state: [UInt8]

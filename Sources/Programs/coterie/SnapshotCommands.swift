@@ -233,9 +233,43 @@ struct SnapshotRestore: ParsableCommand {
     ) {
         let file = absolutePath(path) + ".received"
         try makeDirectory(String(file[..<(file.lastIndex(of: "/") ?? file.startIndex)]), mode: 0o700)
-        try writeFileDurably(file, try readFile("/dev/stdin", limit: 1 << 34), mode: 0o600)
-        defer { unlink(file) }
+        var piece = try nextPiece()
+        guard StateFile.canBegin(with: piece) else {
+            throw CoterieError(
+                .badInput, "standard input: \(StateFileError.unknownFormat)", hint: "use another snapshot")
+        }
+        unlink(file)
+        let descriptor = open(file, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0o600)
+        guard descriptor >= 0 else { throw CoterieError(.failed, "cannot write \(file): \(errnoMessage())") }
+        defer {
+            close(descriptor)
+            unlink(file)
+        }
+        var total = 0
+        while !piece.isEmpty {
+            total += piece.count
+            guard total <= 1 << 34 else { throw CoterieError(.tooLarge, "standard input is larger than 16 GiB") }
+            if let code = writeAll(descriptor, piece) {
+                throw CoterieError(.failed, "cannot write \(file): \(errnoText(code))")
+            }
+            piece = try nextPiece()
+        }
         return try readStateFile(file)
+    }
+
+    /// The next 64 KiB of standard input; fewer only at its end.
+    private static func nextPiece() throws(CoterieError) -> [UInt8] {
+        var piece = [UInt8](repeating: 0, count: 1 << 16)
+        var count = 0
+        while count < piece.count {
+            let n = piece.withUnsafeMutableBytes { read(0, $0.baseAddress.map { $0 + count }, $0.count - count) }
+            if n == 0 { break }
+            guard n > 0 || errno == EINTR else {
+                throw CoterieError(.failed, "cannot read standard input: \(errnoMessage())")
+            }
+            count += max(0, n)
+        }
+        return Array(piece[..<count])
     }
 
     func run() throws {
