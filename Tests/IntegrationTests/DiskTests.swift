@@ -80,7 +80,9 @@ extension Integration {
 
         @Test(.enabled(if: Programs.isRoot, "a small file system needs root"))
         func allDisksFullRefuseAndResumeByThemselves() async throws {
-            try await withCluster(3, small: [0: smallBytes, 1: smallBytes, 2: smallBytes]) { cluster in
+            // Without the check of free space, puts use up the journals' reserve.
+            let small = [0: smallBytes, 1: smallBytes, 2: smallBytes]
+            try await withCluster(3, extra: ["--min-free-disk", "0"], small: small) { cluster in
                 var resumed = 0.0
                 let addresses = cluster.nodes.map(\.socket)
                 let fillers = try cluster.nodes.map { try fill($0) }

@@ -4,7 +4,7 @@ import Model
 
 /// The addresses that a client was given, as text. Their names may stand for other addresses later, so they can be looked up again.
 public struct GivenAddresses: Sendable {
-    private let parts: [String]
+    public let parts: [String]
     /// The beginning of error messages, such as `--address`.
     public let origin: String
     /// Whether another lookup can have another result.

@@ -11,6 +11,8 @@ public struct ClusterPlace: Sendable {
     public var names: GivenAddresses?
     /// The name that the cluster at these addresses must have; nil if there is nothing to check.
     public private(set) var cluster: String?
+    /// The login whose key opens this place, if any.
+    public private(set) var login: SavedLogin?
 
     public init(addresses: [SocketAddress], origin: String) {
         self.addresses = addresses
@@ -46,13 +48,36 @@ public struct ClusterPlace: Sendable {
             }
         }
         var place = self
-        place.cluster = name
+        place.login = try ClusterPlace.login(named: name)
+        place.cluster = place.login?.cluster ?? name
         return place
     }
 
-    /// The place of a program that no address was given to. In this order: the cluster that this user started last with
+    /// A local cluster that runs hides a login of the same name.
+    private static func login(named name: String) throws(CoterieError) -> SavedLogin? {
+        guard let login = try SavedLogin.named(name) else { return nil }
+        return ClusterRegistry.read().contains { $0.name == name && $0.isAlive } ? nil : login
+    }
+
+    /// The login that `COTERIE_CLUSTER` names, or else that `coterie use` has chosen. Inside a pod, no choice counts.
+    public static func chosenLogin() throws(CoterieError) -> SavedLogin? {
+        let chosen = access(podSocket, F_OK) == 0 ? nil : ChosenCluster.name
+        guard let name = environmentVariable("COTERIE_CLUSTER") ?? chosen else { return nil }
+        return try login(named: name)
+    }
+
+    private static let podSocket = "/run/coterie/pod.sock"
+
+    /// The place of a program that no address was given to. In this order: the chosen login, the current cluster of
     /// `coterie up`, the socket of the pod in which the program runs, the agent of this machine, and the default port.
     public static func usual() throws(CoterieError) -> ClusterPlace {
+        if let login = try chosenLogin() {
+            let origin = "the login \(login.name)"
+            var place = try ClusterPlace(
+                (login.given + login.addresses).joined(separator: ","), for: origin, origin: origin)
+            place.login = login
+            return place
+        }
         let local = Result { () throws(CoterieError) in try ClusterRegistry.current() }
         if case .success(let cluster?) = local {
             let sockets = cluster.runningNodes.compactMap { SocketAddress(text: "unix:\($0.directory)/agent.sock") }
@@ -61,7 +86,7 @@ public struct ClusterPlace: Sendable {
             }
         }
         for (path, origin) in [
-            ("/run/coterie/pod.sock", "the pod's socket"),
+            (podSocket, "the pod's socket"),
             (DefaultPaths.dataDirectory + "/agent.sock", "the local agent"),
         ] where access(path, F_OK) == 0 {
             if let address = SocketAddress(text: "unix:" + path) {

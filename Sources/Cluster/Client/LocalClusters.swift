@@ -57,11 +57,12 @@ public enum ClusterRegistry {
         }.filter(\.directoryExists)
     }
 
-    /// The cluster that programs without an address use: the one that COTERIE_CLUSTER names, else the last started one
-    /// that still runs.
+    /// The cluster that programs without an address use: the one that COTERIE_CLUSTER names, else the chosen one if it
+    /// runs, else the last started one that still runs.
     public static func current() throws(CoterieError) -> ClusterRecord? {
         guard let name = environmentVariable("COTERIE_CLUSTER") else {
-            return read().last { !$0.runningNodes.isEmpty }
+            let (running, chosen) = (read().filter { !$0.runningNodes.isEmpty }, ChosenCluster.name)
+            return running.first { $0.name == chosen } ?? running.last
         }
         guard let record = read().first(where: { $0.name == name }), record.isAlive else {
             throw CoterieError(

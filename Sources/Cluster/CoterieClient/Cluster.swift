@@ -41,9 +41,9 @@ public actor Cluster {
     ///
     /// - Parameters:
     ///   - addresses: `HOST:PORT` or `unix:PATH`, several with commas. By default those of `COTERIE_ADDRESS`, else of the
-    ///     cluster that `coterie up` started last, the pod in which the program runs, or this machine's agent.
+    ///     cluster that `coterie login`, `use` or `up` chose last, the pod in which the program runs, or this machine's agent.
     ///   - keyFile: the cluster's key, for addresses that are no Unix socket. By default the file that `COTERIE_KEY_FILE`
-    ///     names.
+    ///     names, else the key of the login.
     ///   - timeout: how long a request may take. A wait for a job or an election is added to that.
     ///   - waitsForCluster: whether to try until the timeout if no node listens, instead of failing at once. For programs
     ///     that may start before their cluster.
@@ -55,7 +55,7 @@ public actor Cluster {
             try ClusterPlace(text, for: "the address", origin: "the program")
         }
         let place = try given ?? ClusterPlace.named() ?? ClusterPlace.usual()
-        let file = keyFile ?? environmentVariable("COTERIE_KEY_FILE")
+        let file = keyFile ?? environmentVariable("COTERIE_KEY_FILE") ?? place.login?.keyFile
         let cluster = try Cluster(
             place, key: try file.map { path throws(CoterieError) in try KeyFile.readAccess(path) },
             timeout: TimeSpan(timeout), givesUpOnNobody: !waitsForCluster)
@@ -73,6 +73,7 @@ public actor Cluster {
             timeout: timeout,
             givesUpOnNobody: givesUpOnNobody)
         client.expectCluster(named: place.cluster)
+        place.keepCurrent(through: client)
         try loop.runOnNewThread()
     }
 

@@ -75,7 +75,7 @@ extension NodeCore {
         case ("gathers", 2):
             guard let gather = state.scheduling.gather(parts[1]) else { return missing("gather", parts[1]) }
             return .success(state.scheduling.gatherDocument(gather))
-        case ("credentials", 1): return .success(state.credentials.listDocument)
+        case ("credentials", 1): return .success(state.credentials.listDocument(at: (minute ?? 0) * 60))
         case ("keys", 1):
             let keys = keyRegister.revision > 0 ? keyRegister : options.keys
             return .success(keys?.document ?? ["keys": []])
@@ -123,19 +123,25 @@ extension NodeCore {
         return .object(members)
     }
 
-    /// Which cluster this is, whatever its name: its founding, or the recovery with which its history began anew. Null before the
+    /// Which cluster this is, whatever its name: its founding, or the recovery with which its history began anew. Nil before the
     /// node belongs to one.
-    private var clusterID: JSONValue {
-        if lineage != .original { return .string(hexadecimal(lineage.rawValue)) }
-        return state.founding == 0 ? .null : .string(hexadecimal(state.founding))
+    public var clusterNumber: UInt64? {
+        if lineage != .original { return lineage.rawValue }
+        return state.founding == 0 ? nil : state.founding
     }
+
+    private var aliveVoters: Int {
+        raft?.configuration.voters.count { $0 == options.id || membership.member($0)?.state == .alive } ?? 0
+    }
+
+    /// How many more voters may fail before the cluster stops.
+    private var toleratedFailures: Int { max(0, aliveVoters - (raft?.configuration.voters.count ?? 0) / 2 - 1) }
 
     /// How many voters gossip knows to be alive, and how many of them it takes to decide anything.
     private var quorumDocument: JSONValue {
         let voters = raft?.configuration.voters ?? []
-        let alive = voters.count { $0 == options.id || membership.member($0)?.state == .alive }
         return [
-            "alive": JSONValue(alive), "voters": JSONValue(voters.count),
+            "alive": JSONValue(aliveVoters), "voters": JSONValue(voters.count),
             "needed": JSONValue(voters.isEmpty ? 0 : voters.count / 2 + 1),
         ]
     }
@@ -149,7 +155,8 @@ extension NodeCore {
         func names(_ ids: [NodeID]?) -> JSONValue { .array((ids ?? []).map { .string(displayName($0)) }) }
         return [
             "cluster": [
-                "name": .string(options.cluster), "id": clusterID, "epoch": JSONValue(lineage.epoch),
+                "name": .string(options.cluster), "id": JSONValue(clusterNumber.map { hexadecimal($0) }),
+                "epoch": JSONValue(lineage.epoch),
             ],
             "node": [
                 "id": .string(options.id.description), "name": .string(options.name),
@@ -159,6 +166,8 @@ extension NodeCore {
             "leader": leaderJSON, "term": JSONValue(raft?.term ?? 0), "commitIndex": JSONValue(raft?.commitIndex ?? 0),
             "appliedIndex": JSONValue(state.appliedIndex), "voters": names(configuration?.voters),
             "learners": names(configuration?.learners), "quorum": quorumDocument,
+            "toleratedFailures": JSONValue(toleratedFailures), "joining": joiningDocument,
+            "unhealthy": unhealthyDocument,
             "cordoned": names(membership.members.map(\.id).filter { state.scheduling.isCordoned($0) }.sorted()),
             "members": [
                 "alive": JSONValue(counts[.alive] ?? 0), "suspect": JSONValue(counts[.suspect] ?? 0),
@@ -308,6 +317,8 @@ extension NodeCore {
 
     /// All images that have names in the cluster; nil if this node does not know them yet.
     public var images: [ImageRecord]? { history.fence == nil && hasCaughtUp ? state.scheduling.images : nil }
+
+    public func credential(_ id: CredentialID) -> Credential? { state.credentials[id] }
 
     /// Why the credential opens no door at this time; nil if it does. `isKnown` is false if this node may only be behind.
     public func refusal(of credential: CredentialID, seconds: UInt64) -> (error: CoterieError, isKnown: Bool)? {

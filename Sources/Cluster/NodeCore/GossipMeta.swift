@@ -28,6 +28,8 @@ public struct GossipMeta: Hashable, Sendable {
     public var capacity: ResourceAmounts
     /// The highest feature level that the node can apply; 0 for releases before the first level. See ``FeatureLevel``.
     public var level: Int
+    /// Why the node should get no pods; nil if it is healthy, or does not say.
+    public var ailment: Ailment?
 
     public init(
         state: State, expect: UInt8, httpPort: UInt16 = 0, queuePort: UInt16 = 0, cordoned: Bool = false,
@@ -57,7 +59,7 @@ public struct GossipMeta: Hashable, Sendable {
         writer.u16(queuePort)
         writer.bool(cordoned)
         writer.u64(lineage.rawValue)
-        let hasCapacity = capacity != ResourceAmounts()
+        let hasCapacity = capacity != ResourceAmounts() || ailment != nil
         let isLater = level > 0 || keepsPods || hasCapacity
         if !architecture.isEmpty || queueMemory > 0 || connectionRun > 0 || isLater { writer.string(architecture) }
         if queueMemory > 0 || connectionRun > 0 || isLater { writer.varint(queueMemory) }
@@ -68,6 +70,7 @@ public struct GossipMeta: Hashable, Sendable {
             writer.varint(capacity.cpuMilli)
             writer.varint(capacity.memoryBytes)
         }
+        if let ailment { writer.u8(ailment.rawValue) }
         return writer.bytes
     }
 
@@ -89,5 +92,6 @@ public struct GossipMeta: Hashable, Sendable {
             level: (try? reader.natural(max: FeatureLevel.limit)) ?? 0, keepsPods: (try? reader.bool()) ?? false)
         capacity.cpuMilli = (try? reader.varint()) ?? 0
         capacity.memoryBytes = (try? reader.varint()) ?? 0
+        ailment = (try? reader.u8()).flatMap(Ailment.init(rawValue:))
     }
 }

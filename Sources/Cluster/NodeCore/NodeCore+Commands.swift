@@ -16,7 +16,7 @@ extension NodeCore {
         let possiblyCommitted = raft?.possiblyCommitted ?? 0
         return CommandRouter.Surroundings(
             leader: leader, isBehindAnswers: possiblyCommitted > state.appliedIndex, refusal: fullDisk,
-            queueMemory: queueMemory.limit, now: now)
+            queueMemory: queueMemory.limit, putRefusal: health.putRefusal, now: now)
     }
 
     // MARK: - From clients, and back

@@ -81,6 +81,7 @@ extension NodeCore {
         current.state = isMember ? .member : .virgin
         current.cordoned = cordoned
         current.lineage = lineage
+        current.ailment = ownAilment
         guard current != gossipMeta else { return }
         gossipMeta = current
         membership.handle(.update(tags: options.tags, meta: gossipMeta.encoded), now: now)

@@ -36,6 +36,8 @@ public struct NodeCore: Sendable {
     public internal(set) var raft: Raft?
     var raftDatagrams = RaftDatagrams()
     var bootstrap: Bootstrap?
+    var seedAnswers: [SeedAnswer]?
+    var health = NodeHealth()
     var state: ReplicatedState
     var router: CommandRouter
     var reconciler = Reconciler()
@@ -147,6 +149,8 @@ public struct NodeCore: Sendable {
         case .datagram(let bytes, let from): receive(datagram: bytes, from: from)
         case .refusedDatagram(let address): membership.handle(.refused(address), now: now)
         case .join(let seeds): membership.handle(.join(seeds), now: now)
+        case .seedAnswers(let answers): seedAnswers = answers
+        case .ailment(let ailment): health.observed = ailment
         case .peerFrame(let kind, let payload, let from): receive(kind, payload, from: from)
         case .peerLost(let peer, let crashed):
             if crashed {
@@ -284,6 +288,7 @@ public struct NodeCore: Sendable {
         freePurgedJobs()
         compareTermLeaders()
         watchQueueMemory()
+        watchVoterDisks()
         maybeMakeSnapshot()
         advanceShutdown()
         publishChanges()

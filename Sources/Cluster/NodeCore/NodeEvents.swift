@@ -31,6 +31,10 @@ public enum NodeInput: Sendable {
     /// The stream to a peer broke. `crashed`: the peer's port refuses connections, so its process has ended.
     case peerLost(NodeID, crashed: Bool)
     case join([SocketAddress])
+    /// What the seeds answered over TCP while ``NodeCore/isJoining``; nil once the node has joined.
+    case seedAnswers([SeedAnswer]?)
+    /// What the driver finds wrong with the host; nil if nothing.
+    case ailment(Ailment?)
     /// A member refuses this process, because another one has the same id or name and still runs, or because this one's release
     /// does not know the cluster's feature level.
     case refusedAsDouble(CoterieError, by: NodeID)

@@ -59,6 +59,8 @@ public struct NodeOptions: Sendable {
     /// A voter must have been dead for this long before a learner replaces it. At most one voter is replaced in this
     /// time.
     public var deadVoterGrace = TimeSpan.seconds(300)
+    /// How long work in progress stays with a node that is declared dead without evidence that its process has ended.
+    public var silentNodeGrace = TimeSpan.seconds(60)
 
     public init(
         cluster: String, id: NodeID, name: String, address: SocketAddress, tags: [String: String] = [:], expect: Int,

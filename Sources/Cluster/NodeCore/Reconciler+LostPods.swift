@@ -5,7 +5,7 @@
 //   has ended, and its pods go on without it      after ``agentPatience``, unless an agent is back by then
 //   says good-bye and ends its pods               one by one, as each has ended; after ``stopPatience`` at the latest
 //   has ended, and its pods with it               ``podGrace`` after its death was seen
-//   is silent, as its whole host                  the same
+//   is silent, as its whole host                  the same, but work in progress only after ``NodeOptions/silentNodeGrace``
 //
 // Pods of which there may be one only are also awaited until their lease has ended.
 import Membership
@@ -33,8 +33,10 @@ extension Reconciler {
             guard !pods.isEmpty, view.now - since >= patience(with: view.membership.member(id), id, pods),
                 toldDown[id].map({ view.now - $0 >= Reconciler.repeatNews }) ?? true
             else { continue }
+            let spared = spared(pods, of: id, downSince: since, view)
+            guard spared.count < pods.count || spared.contains(where: \.isReady) else { continue }
             toldDown[id] = view.now
-            news.append(.scheduling(.nodeDown(id)))
+            news.append(.scheduling(spared.isEmpty ? .nodeDown(id) : .nodeSilent(id, sparing: spared.map(\.name))))
             // Behind a partition, workers run on until their jobs' time to run has passed.
             guard hasEnded(id, view), !keepsPods(view.membership.member(id)) else { continue }
             for pod in pods where !pod.mustBeSingle { news += release(pod, view) }
@@ -46,6 +48,18 @@ extension Reconciler {
             if downSince[id] == nil { downSince[id] = view.now }
         }
         return news
+    }
+
+    /// The pods that stay with a silent node for now, because a replacement would start their work from the beginning:
+    /// those of Jobs, and workers with reserved jobs. A reservation still ends with its time to run.
+    private func spared(_ pods: [PodRecord], of id: NodeID, downSince: MonotonicTime, _ view: View) -> [PodRecord] {
+        guard view.levelToJoin >= 2, !hasEnded(id, view), view.now - downSince < view.options.silentNodeGrace else {
+            return []
+        }
+        return pods.filter { pod in
+            guard pod.canBeSpared, case .pattern(let kind, _) = pod.owner else { return false }
+            return kind == "Job" || pod.holders.contains { view.queues.holdsJobs($0) }
+        }
     }
 
     /// The members that are down, and since when. Gossip may know already that one is back, while that news has not got here yet.

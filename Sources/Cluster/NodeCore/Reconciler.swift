@@ -297,7 +297,10 @@ struct Reconciler: Sendable {
 extension Reconciler.View {
     /// The members as the scheduler sees them.
     fileprivate var nodes: [NodeView] {
-        membership.members.map { member in
+        let members = membership.members
+        // If no node can start pods, they are placed anyway, so that they fail with the host's own explanation.
+        let hasSandbox = members.contains { $0.state == .alive && $0.ailment != .noSandbox }
+        return members.map { member in
             let meta = GossipMeta(decoding: member.meta)
             var node = NodeView(
                 id: member.id, name: member.name, tags: member.tags, architecture: meta?.architecture ?? "",
@@ -305,6 +308,7 @@ extension Reconciler.View {
                 podCount: scheduling.pods(on: member.id).count,
                 isAlive: member.state == .alive && !(member.id == options.id && isStopping))
             node.capacity = meta?.capacity ?? ResourceAmounts()
+            node.ailment = meta?.ailment == .noSandbox && !hasSandbox ? nil : meta?.ailment?.text
             return node
         }
     }

@@ -151,7 +151,8 @@ struct ReplicatedState: Sendable {
         case .lease(let lease): result = .lease(leases.apply(lease, index: index, now: milliseconds))
         case .scheduling(let scheduling):
             result = .scheduling(self.scheduling.apply(scheduling, index: index, now: milliseconds, level: level))
-        case .credential(let credential): result = .credential(credentials.apply(credential, now: milliseconds))
+        case .credential(let credential):
+            result = .credential(credentials.apply(credential, now: milliseconds, level: level))
         case .level(.raise(let level)):
             // The operator's order may have come between the leader's decision and this entry.
             if !isLevelHeld, self.level == 0, level >= 2 { lastMigratedUID = scheduling.migrateLegacyPods() }

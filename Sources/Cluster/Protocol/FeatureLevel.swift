@@ -25,6 +25,7 @@ extension StateCommand {
     public var neededLevel: Int {
         switch self {
         case .scheduling(.reportVolumes): 2
+        case .scheduling(.nodeSilent): 2
         case .scheduling(.workload(.apply(let seed))) where seed.template.variableSources != nil: 2
         case .credential, .level, .scheduling(.workload), .scheduling(.applyClaim), .scheduling(.deleteClaim),
             .scheduling(.applyConfig), .scheduling(.deleteConfig), .scheduling(.nameImage), .scheduling(.removeImage),

@@ -18,7 +18,9 @@ extension Agent {
             case .query("queues"): otherLeader != nil
             case .query(let path):
                 SnapshotDownloads.serves(path) || path.hasPrefix("attempts/") || path.hasPrefix("reservations")
-            case .admin: ["attempts", "stop", "credential-key", "replacement-key", "log-level"].contains(verb)
+            case .admin:
+                ["attempts", "stop", "credential-key", "replacement-key", "log-level"].contains(verb)
+                    || TokenDesk.verbs.contains(verb ?? "")
             case .command: false
             }
         guard isServedHere else {
@@ -45,6 +47,7 @@ extension Agent {
             clients.respond(id, .success(reservationsDocument(path).utf8))
         case .query(let path): clients.respond(id, exports.piece(path))
         case .admin(let order):
+            if TokenDesk.verbs.contains(verb ?? "") { return tokenOrder(order, id, authority) }
             if verb == "credential-key" { return clients.respond(id, credentialKey(order)) }
             if verb == "log-level" { return clients.respond(id, logLevel(order)) }
             if verb == "attempts" { return clients.respond(id, recordAttempts(order)) }
@@ -97,7 +100,7 @@ extension Agent {
 
     // MARK: - Keys and credentials
 
-    private var seconds: UInt64 { UInt64(max(0, time(nil))) }
+    var seconds: UInt64 { UInt64(max(0, time(nil))) }
 
     /// Makes a new key for the cluster, sealed, as the command that the client sends into the log.
     private func replacementKey(_ order: JSONValue) -> ClientResponse {
@@ -127,7 +130,9 @@ extension Agent {
             return .failure(CoterieError(.badInput, "credential-key needs the id of a credential"))
         }
         do {
-            let document = JSONValue.object([.init("key", .string(try keys.keyring.credential(id).secretText))])
+            let document: JSONValue = [
+                "key": .string(try keys.keyring.credential(id).secretText), "seconds": JSONValue(seconds),
+            ]
             return .success(document.utf8)
         } catch {
             return .failure(CoterieError(.failed, "no key can be made: \(error)"))
@@ -155,9 +160,6 @@ extension Agent {
     /// Follows the cluster's keys, and ends the connections of credentials that were revoked or have expired.
     func followAccess() {
         keys.follow(core.keyRegister)
-        if core.membership.members.count == 1 {
-            keys.askWhetherKnown(at: options.join.filter { $0 != ready.address })
-        }
         clients.endStreams { core.refusal(of: $0, seconds: seconds)?.error }
     }
 

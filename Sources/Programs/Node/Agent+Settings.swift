@@ -27,9 +27,23 @@ extension Agent {
         settings.snapshotBytes = min(settings.snapshotBytes, max(options.queueMemory / 2, 8 << 20))
         settings.dataDirectory = absolutePath(options.dataDirectory)
         settings.deadVoterGrace = options.deadVoterGrace
+        settings.silentNodeGrace = options.silentNodeGrace
         settings.keepsPods = options.podsOnExit == .keep
         settings.capacity = ResourceAmounts(memoryBytes: UInt64(MachineMemory.bytes), cpuMilli: MachineCPU.milli)
         return settings
+    }
+
+    /// Tells the core whether this host is fit for pods.
+    func tellHealth() {
+        let ailment: Ailment? = disk.isLow ? .diskFull : pods.refusal != nil ? .noSandbox : nil
+        guard ailment != toldAilment else { return }
+        if ailment == .diskFull {
+            log(.warning, "the disk of \(directory.path) is full, so this node gets no new pods")
+        } else if toldAilment == .diskFull {
+            log(.info, "\(directory.path) has free space again, so this node gets pods again")
+        }
+        toldAilment = ailment
+        input(.ailment(ailment))
     }
 
     /// Tells the core the wall clock, and when it reaches another minute.

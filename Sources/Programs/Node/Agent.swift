@@ -34,6 +34,11 @@ public final class Agent {
     var attempts = AttemptRecords()
     let leaderDocuments: LeaderDocuments
     var admissions = Admissions()
+    var tokens = TokenDesk()
+    let joinWatch: JoinWatch
+    let knownPeers: KnownPeers
+    let disk: DiskWatch
+    var toldAilment: Ailment?
     /// The last read for the leases of pods. Numbered apart from those of the queue protocol, of snapshots and of admissions.
     private var podRead: UInt64 = 1 << 61
     private let audit: AuditLog
@@ -113,6 +118,9 @@ public final class Agent {
         queueServer = QueueServer(loop: loop, nodeID: directory.id, version: options.version, holders: holders)
         watches = Watches(loop: loop, node: options.name, key: keyring.oldest)
         leaderDocuments = LeaderDocuments(loop: loop)
+        joinWatch = JoinWatch(loop: loop)
+        knownPeers = KnownPeers(loop: loop, directory: directory.path, id: directory.id)
+        disk = DiskWatch(loop: loop, path: directory.path, minimum: options.minimumFreeDisk)
         audit = AuditLog(loop: loop, path: directory.auditPath)
         timer = LoopTimer(loop: loop)
         streamTimer = LoopTimer(loop: loop)
@@ -203,6 +211,8 @@ public final class Agent {
         keys.onLog = { [weak self] level, text in self?.log(level, text) }
         clients.levelRefusal = { [weak self] level in self?.core.refusal(ofNodeAtLevel: level) }
         clients.consoleProcess = { [weak self] in self?.console?.processID }
+        knownPeers.onFailure = { [weak self] text in self?.log(.warning, text) }
+        disk.onChange = { [weak self] in self?.tellHealth() }
         audit.onFailure = { [weak self] text in self?.log(.error, text) }
         pods.onReports = { [weak self] reports in self?.input(.podReports(reports)) }
         pods.onConnection = { [weak self] pod, stream in self?.clients.serve(pod: pod, stream: stream) }
@@ -266,7 +276,8 @@ public final class Agent {
     public func start() {
         tellTime()
         socket.start()
-        if !options.join.isEmpty { input(.join(options.join)) }
+        beginJoining()
+        disk.measure()
         pods.start()
         // Check the streams to the voters regularly, because streams break and voters return.
         streamTimer.start(every: .milliseconds(500)) { [weak self] in
@@ -274,6 +285,10 @@ public final class Agent {
             self?.followAccess()
             self?.audit.tick()
             self?.tellTime()
+            self?.watchJoining()
+            self?.rememberPeers()
+            self?.disk.measure()
+            self?.tellHealth()
         }
         if let consoleSettings {
             let console = ConsoleProcess(
@@ -285,9 +300,19 @@ public final class Agent {
         flush()
     }
 
-    /// Adds addresses at which to look for the cluster.
-    public func join(_ addresses: [SocketAddress]) {
-        if stopping == nil { input(.join(addresses)) }
+    /// Adds the address that one of ``AgentOptions/joinNames`` has got.
+    public func join(_ address: SocketAddress, named name: String) {
+        guard stopping == nil else { return }
+        joinWatch.unresolved.removeAll { $0 == name }
+        if address != ready.address { joinWatch.add([address], origin: "--join") }
+        input(.join([address]))
+    }
+
+    private func rememberPeers() {
+        guard let configuration = core.raft?.configuration else { return }
+        knownPeers.follow(configuration.voters + configuration.learners, lineage: core.lineage) {
+            core.membership.member($0)?.address
+        }
     }
 
     // MARK: - Inputs
@@ -400,7 +425,8 @@ public final class Agent {
             }
         case .storeSnapshotChunk(let chunk): storage.storeChunk(chunk)
         case .respond(let id, let response): clients.respond(id, response)
-        case .localResult(let id, let result): queueServer.completed(id, result)
+        case .localResult(let id, let result):
+            if !tokenCommandEnded(id, result) { queueServer.completed(id, result) }
         case .localReadReady(let id, let error):
             if admitted(after: id, error) { return }
             if id == podRead { return pods.leasesAnswered(error == nil ? core.ownPods : nil) }
@@ -419,6 +445,7 @@ public final class Agent {
             if topics.contains(.members) { pods.membersChanged() }
             if topics.contains(.members) || topics.contains(.leader) {
                 keepStreams()
+                rememberPeers()
                 onSummary?(summary)
             }
         case .log(let level, let text): log(level, text)
@@ -446,7 +473,7 @@ public final class Agent {
     public var summary: String {
         guard case .success(let status) = core.document("status"), let role = status["node"]?["role"]?.stringValue,
             role != "none"
-        else { return "belongs to no cluster yet" }
+        else { return "belongs to no cluster yet" + (core.joinObstacle.map { ": \($0.message)" } ?? "") }
         let leader = status["leader"]?["name"]?.stringValue
         let standing = role == "leader" ? role : "\(role), \(leader.map { "led by \($0)" } ?? "no leader")"
         let members = ["alive", "suspect", "dead", "left"].compactMap { state -> String? in
@@ -516,7 +543,7 @@ public final class Agent {
         flush()
         stopped = true
         console?.stop()
-        keys.stop()
+        joinWatch.stop()
         queueServer.stop()
         watches.stop()
         leaderDocuments.close()

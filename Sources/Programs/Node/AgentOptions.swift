@@ -34,7 +34,7 @@ public struct AgentOptions: Sendable {
     public var bind: SocketAddress
     public var advertise: SocketAddress?
     public var join: [SocketAddress] = []
-    /// HOST:PORT of further members, whose names have no address yet: see ``Agent/join(_:)``.
+    /// HOST:PORT of further members, whose names have no address yet: see ``Agent/join(_:named:)``.
     public var joinNames: [String] = []
     /// Nil means 1 without `join`, and 0 (only join) with it.
     public var expect: Int?
@@ -59,6 +59,10 @@ public struct AgentOptions: Sendable {
     public var logFormat = AgentLog.Format.text
     /// See ``NodeOptions/deadVoterGrace``.
     public var deadVoterGrace = TimeSpan.seconds(300)
+    /// See ``NodeOptions/silentNodeGrace``.
+    public var silentNodeGrace = TimeSpan.seconds(60)
+    /// With fewer free bytes in the data directory, the node is unhealthy.
+    public var minimumFreeDisk: UInt64 = 32 << 20
     /// See ``NodeOptions/highestLevel``.
     public var highestLevel = FeatureLevel.highest
     /// How many bytes the jobs of all queues may take. See ``defaultQueueMemory``.

@@ -1,6 +1,5 @@
 // Keeps a node's keys equal to those of its cluster: learns new ones from the replicated register, writes them to the disk, and tells
 // all parts of the agent. `Credentials/KeyRegister.swift` says when a key begins and ends.
-import Client
 import Credentials
 import EventLoop
 import Model
@@ -10,8 +9,6 @@ import Wire
 
 final class KeyKeeper {
     private static let retryInterval = TimeSpan.seconds(10)
-    /// How long a node is alone before it asks why, and then how often it asks.
-    private static let silence = TimeSpan.seconds(10)
 
     private let loop: EventLoop
     private let directory: String
@@ -21,8 +18,6 @@ final class KeyKeeper {
     private var isWriting = false
     private var isWritten = true
     private var writeAfter = MonotonicTime.zero
-    private var askAfter: MonotonicTime
-    private var question: ClusterClient?
 
     var onChange: ((Keyring) -> Void)?
     var onLog: ((LogLevel, String) -> Void)?
@@ -33,29 +28,6 @@ final class KeyKeeper {
         self.loop = loop
         self.directory = directory
         self.keys = keys
-        askAfter = loop.now + KeyKeeper.silence
-    }
-
-    /// Finds out whether the nodes at these addresses refuse this node's key, because it was away while that was replaced. They do
-    /// not answer datagrams with such a key, so their silence alone tells nothing.
-    func askWhetherKnown(at addresses: [SocketAddress]) {
-        guard question == nil, !addresses.isEmpty, loop.now >= askAfter else { return }
-        let client = ClusterClient(
-            loop: loop, endpoints: addresses, key: keyring.newest, origin: "--join", timeout: .seconds(5))
-        question = client
-        client.query("version") { [weak self] answer in
-            self?.stop()
-            if case .failure(let error) = answer, error.code == .notAllowed {
-                self?.onLog?(.error, "the other nodes refuse this one: \(error)")
-            }
-        }
-    }
-
-    /// Ends a question that is not answered yet.
-    func stop() {
-        askAfter = loop.now + KeyKeeper.silence
-        question?.close()
-        question = nil
     }
 
     /// Called after each change of the register, and regularly.

@@ -17,7 +17,7 @@ final class PodAgent {
     private let seals: SecretSeals
     private var runtime: PodRuntime?
     /// Why this node cannot run pods; nil if it can.
-    private var refusal: CoterieError?
+    private(set) var refusal: CoterieError?
     private var isProbed = false
     private var hasTakenOver = false
     /// Nil until the cluster has told which pods this node must run.
@@ -90,7 +90,7 @@ final class PodAgent {
             initPath: options.programs.initProcess,
             supplied: options.programs.coterie, sandbox: options.sandbox, nodeName: options.name,
             nodeAddress: address.hostText,
-            maskedPaths: PodSecrets.secrets(options, directory.path))
+            maskedPaths: PodSecrets.secrets(options, directory.path) + [SavedLogin.directory])
         settings.volumesDirectory = directory.volumesPath
         settings.suppliedToImages = options.programs.staticCoterie
         settings.outlivesAgent = options.podsOnExit == .keep

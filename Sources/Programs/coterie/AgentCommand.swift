@@ -32,10 +32,13 @@ struct AgentCommand: ParsableCommand {
 
     @Option(help: "A YAML file with the same keys as the flags.") var config: String?
     @Option(help: "What people call this node (default: the host's name).") var name: String?
-    @Option(help: "HOST:PORT for gossip and streams (default 127.0.0.1:7630). Port 0 takes a free one.") var bind:
-        String?
+    @Option(
+        help:
+            "HOST:PORT for gossip and streams (default: the address on the route to --join, else 127.0.0.1; port 7630). Port 0 takes a free one."
+    )
+    var bind: String?
     @Option(help: "The HOST:PORT that others reach it by.") var advertise: String?
-    @Option(help: "HOST:PORT of a member; may be repeated.") var join: [String] = []
+    @Option(help: "HOST or HOST:PORT of a member; may be repeated.") var join: [String] = []
     @Option(help: "How many founders there will be: 1, 3 or 5.") var expect: Int?
     @Option(help: "The cluster's name (default coterie).") var cluster: String?
     @Option(help: "The data directory.") var data: String?
@@ -65,6 +68,10 @@ struct AgentCommand: ParsableCommand {
         String?
     @Option(help: "How each line of the log is written: text (default) or json.") var logFormat: String?
     @Option(help: "How long a voter is dead before a learner takes its place (default 5m).") var deadVoterGrace: String?
+    @Option(help: "How long Job pods and workers with reserved jobs stay with a node that is silent (default 60s).")
+    var silentNodeGrace: String?
+    @Option(help: "With less free disk space the node gets no new pods (default 32MiB; 0 turns the check off).")
+    var minFreeDisk: String?
     @Option(
         help:
             "How much memory the jobs of all queues may take, such as 200MiB (default: a fifth of what the agent has). Beyond it puts are refused."
@@ -82,7 +89,7 @@ struct AgentCommand: ParsableCommand {
         "key": .string,
         "log-level": .choice(LogLevel.allCases.map(\.rawValue)),
         "log-format": .choice(AgentLog.Format.allCases.map(\.rawValue)), "dead-voter-grace": .duration,
-        "queue-memory": .size,
+        "queue-memory": .size, "silent-node-grace": .duration, "min-free-disk": .string,
     ]
 
     @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
@@ -98,16 +105,14 @@ struct AgentCommand: ParsableCommand {
 
     func agentOptions() throws -> AgentOptions {
         let settings = try Settings(config: config, known: AgentCommand.keys)
-        let bind = try settings.address("bind", flag: self.bind, variable: "COTERIE_BIND") ?? .loopback(port: 7_630)
-        if case .unix = bind.host { throw CoterieError(.badInput, "--bind \(bind): a node needs HOST:PORT") }
         let given = settings.text("name", flag: name)
         var options = AgentOptions(
-            name: given?.value ?? hostName(), bind: bind,
+            name: given?.value ?? hostName(), bind: .loopback(port: NodeAddresses.defaultPort),
             dataDirectory: settings.text("data", flag: data)?.value ?? DefaultPaths.dataDirectory, programs: .found)
         try AgentCommand.checkName(options.name, what: given?.origin ?? "the host's name")
         options.version = programVersion
-        options.advertise = try settings.address("advertise", flag: advertise, variable: "COTERIE_ADVERTISE")
         try readCluster(settings, &options)
+        try readAddresses(settings, &options)
         try readDoors(settings, &options)
         let tags = settings.texts("tag", flags: tag, variable: "COTERIE_TAG")
         options.tags = try parsePairs(tags.values, for: tags.origin)
@@ -134,6 +139,12 @@ struct AgentCommand: ParsableCommand {
             }
             options.queueMemory = Int(size)
         }
+        if let (text, origin) = settings.text("min-free-disk", flag: minFreeDisk) {
+            guard let size = ByteSize.parse(text) else {
+                throw CoterieError(.badInput, "\(origin) \(text): not a size", hint: "use 0, 200MiB or 1GiB")
+            }
+            options.minimumFreeDisk = size
+        }
         try AgentCommand.readLevel(&options)
         options.keyFile = Invocation.options.keyFile ?? settings.text("key", flag: nil, variable: nil)?.value
         return options
@@ -153,7 +164,7 @@ struct AgentCommand: ParsableCommand {
     /// Which cluster the node belongs to, with whom it begins, and when a dead voter is replaced.
     private func readCluster(_ settings: Settings, _ options: inout AgentOptions) throws(CoterieError) {
         let joins = settings.texts("join", flags: join, variable: "COTERIE_JOIN")
-        for one in joins.values {
+        for one in joins.values.map(NodeAddresses.withPort) {
             switch try lookUpAddress(one, for: joins.origin) {
             case .success(let address): options.join.append(address)
             case .failure: options.joinNames.append(one)
@@ -179,6 +190,29 @@ struct AgentCommand: ParsableCommand {
             }
             options.deadVoterGrace = span
         }
+        if let (text, origin) = settings.text("silent-node-grace", flag: silentNodeGrace) {
+            guard let span = TimeSpan(text: text), span >= .zero, span <= .seconds(86_400) else {
+                throw CoterieError(.badInput, "\(origin) \(text): from 0s to 24h are possible", hint: "use 90s or 5m")
+            }
+            options.silentNodeGrace = span
+        }
+    }
+
+    /// The addresses that the node binds and advertises. Needs the seeds.
+    private func readAddresses(_ settings: Settings, _ options: inout AgentOptions) throws(CoterieError) {
+        let bind = try settings.address("bind", flag: self.bind, variable: "COTERIE_BIND")
+        if let bind, case .unix = bind.host { throw CoterieError(.badInput, "--bind \(bind): a node needs HOST:PORT") }
+        // A second node on the host of its seed cannot have the seed's address.
+        let seeds = options.join.filter { seed in
+            bind != nil || seed.port != NodeAddresses.defaultPort || !NodeAddresses.isOwn(seed.host)
+                || !PortProbe.answers(seed)
+        }
+        let advertised = settings.text("advertise", flag: advertise).map { NodeAddresses.withPort($0.value) }
+        let chosen = NodeAddresses.choose(
+            bind: bind, advertise: try settings.address("advertise", flag: advertise, variable: "COTERIE_ADVERTISE"),
+            advertisesName: advertised.map { SocketAddress(text: $0) == nil } ?? false,
+            route: NodeAddresses.route(to: seeds))
+        (options.bind, options.advertise) = (chosen.bind, chosen.advertise)
     }
 
     /// The addresses of the console and the queue protocol, and who may use them.
@@ -307,7 +341,7 @@ private final class SeedName {
         } then: { [weak self] address in
             guard let self else { return }
             guard let address else { return self.wait() }
-            self.agent.join([address])
+            self.agent.join(address, named: name)
         }
     }
 

@@ -8,10 +8,10 @@ import Wire
 
 struct ClustersCommand: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "clusters", abstract: "List the clusters that this user started with `up`.",
+        commandName: "clusters", abstract: "List this user's local clusters and logins.",
         discussion: """
-            Commands without --address reach the one marked *: the one started last that still runs. COTERIE_CLUSTER=NAME chooses \
-            another.
+            Commands without --address reach the one marked *: the one that `use` or `login` chose, else the one started last that \
+            still runs. COTERIE_CLUSTER=NAME chooses another.
 
             coterie clusters
             COTERIE_CLUSTER=shop coterie status
@@ -22,7 +22,7 @@ struct ClustersCommand: ParsableCommand {
     func run() throws {
         let records = ClusterRegistry.read()
         // List the clusters even if COTERIE_CLUSTER names one that does not exist.
-        var current = (try? ClusterRegistry.current())?.name
+        var current = (try? ClusterPlace.chosenLogin())?.name ?? (try? ClusterRegistry.current())?.name
         if let given = Invocation.options.given {
             let addresses = (try? given.lookUp()) ?? []
             current = records.first { addresses.contains(where: $0.owns) }?.name
@@ -43,8 +43,11 @@ struct ClustersCommand: ParsableCommand {
                 "data": .string(record.data), "temporary": .bool(cluster?.isTemporary ?? false),
             ]
         }
-        Invocation.show(["clusters": .array(items)]) { _ in
-            guard !items.isEmpty else {
+        let logins = try SavedLogin.names.compactMap(SavedLogin.named).map {
+            $0.document(isCurrent: $0.name == current)
+        }
+        Invocation.show(["clusters": .array(items), "logins": .array(logins)]) { _ in
+            guard !items.isEmpty || !logins.isEmpty else {
                 writeError("coterie: no cluster runs (start one with: coterie up)")
                 return ""
             }
@@ -55,6 +58,12 @@ struct ClustersCommand: ParsableCommand {
                     item["current"] == .bool(true) ? "*" : "", item.cell("name"),
                     Invocation.colored("\(alive) of \(nodes)", alive == nodes ? .green : alive == 0 ? .red : .yellow),
                     item.cell("address"), item.cell("console"), item.cell("data"))
+            }
+            for login in logins {
+                table.add(
+                    login["current"] == .bool(true) ? "*" : "", login.cell("name"), "remote",
+                    login.list("addresses").first?.stringValue ?? "-", "-",
+                    "\(login.cell("role")) until \(login.cell("expires"))")
             }
             return table.text()
         }
@@ -126,6 +135,11 @@ struct DownCommand: ParsableCommand {
                     hint: "name the cluster instead; see: coterie clusters")
             }
             return record
+        }
+        if let login = try ClusterPlace.chosenLogin() {
+            throw CoterieError(
+                .conflict, "down: commands reach \(login.name), which is a remote cluster",
+                hint: "name a local one; see: coterie clusters")
         }
         // If no cluster runs, choose the last one that has ended, to clean it up.
         guard let record = try ClusterRegistry.current() ?? records.last else {

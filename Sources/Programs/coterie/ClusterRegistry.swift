@@ -48,10 +48,11 @@ extension ClusterRegistry {
         removeDirectoryTree(data)
     }
 
-    /// Returns `wanted` if the name is free, else `wanted` with the first free number.
+    /// Returns `wanted` if no local cluster and no login has that name, else `wanted` with the first free number.
     static func freeName(_ wanted: String, among records: [ClusterRecord]) -> String {
         var (name, number) = (wanted, 1)
-        while records.contains(where: { $0.name == name }) {
+        let taken = Set(records.map(\.name) + SavedLogin.names)
+        while taken.contains(name) {
             number += 1
             name = "\(wanted)-\(number)"
         }

@@ -19,6 +19,12 @@ struct Coterie: ParsableCommand {
                 name: "Nodes:",
                 subcommands: [AgentCommand.self, UpCommand.self, ClustersCommand.self, DownCommand.self]),
             CommandGroup(
+                name: "Hosts and logins:",
+                subcommands: [
+                    InitCommand.self, JoinCommand.self, TokenGroup.self, LoginCommand.self, LogoutCommand.self,
+                    UseCommand.self,
+                ]),
+            CommandGroup(
                 name: "Cluster:",
                 subcommands: [
                     StatusCommand.self, MembersCommand.self, LeaderCommand.self, EventsCommand.self, RttCommand.self,
@@ -93,10 +99,10 @@ enum CommandNames {
     /// Names that other programs use for similar commands.
     private static let elsewhere: [String: [String]] = [
         "ps": ["get pods"], "pods": ["get pods"], "ls": ["clusters", "get pods"], "list": ["clusters", "get pods"],
-        "nodes": ["members"], "node": ["members"], "peers": ["members"], "start": ["up"], "init": ["up"],
+        "nodes": ["members"], "node": ["members"], "peers": ["members"], "start": ["up"],
         "create": ["up", "apply"], "stop": ["down"], "kill": ["down"], "info": ["status"], "health": ["status"],
         "cluster": ["clusters", "status"], "watch": ["top"], "server": ["agent"], "serve": ["agent"],
-        "join": ["agent --join"], "put": ["queue put"], "push": ["queue put"], "enqueue": ["queue put"],
+        "put": ["queue put"], "push": ["queue put"], "enqueue": ["queue put"],
         "tubes": ["queue list"], "queues": ["queue list"], "jobs": ["gather list"], "map": ["scatter"],
         "lock": ["elect"], "rm": ["delete"], "check": ["doctor"], "backup": ["snapshot save"],
         "restore": ["snapshot restore"],

@@ -86,26 +86,31 @@ struct CredentialCreate: ParsableCommand {
         return claims
     }
 
-    /// Makes the credential in the cluster.
+    /// Makes the credential in the cluster. Its lifetime counts by the node's clock, which also decides when it has ended.
     static func issue(_ credential: Credential, _ client: ClusterClient) async throws -> (
-        key: CredentialKey, text: String
+        key: CredentialKey, text: String, expires: UInt64
     ) {
         // The key comes first: it is worth nothing without the record, but a record without a key would stay for ever.
-        let (key, text) = try await key(of: credential.id, client)
+        let (key, text, seconds) = try await key(of: credential.id, client)
         var record = credential
         record.issuer = key.issuer
+        if let seconds {
+            (record.created, record.expires) = (seconds, seconds + (credential.expires - credential.created))
+        }
         try await changeAccess(.create(record), client)
-        return (key, text)
+        return (key, text, record.expires)
     }
 
-    /// The key that a credential with this id has, or would have.
-    static func key(of id: CredentialID, _ client: ClusterClient) async throws -> (key: CredentialKey, text: String) {
+    /// The key that a credential with this id has, or would have, and the time of the node if it tells.
+    static func key(of id: CredentialID, _ client: ClusterClient) async throws -> (
+        key: CredentialKey, text: String, seconds: UInt64?
+    ) {
         let answer = try await client.admin(["verb": "credential-key", "credential": .string(id.description)])
         let text = answer.string("key")
         guard let key = CredentialKey(text: text) else {
             throw CoterieError(.failed, "the node's answer is no key", hint: "is it of an earlier version?")
         }
-        return (key, text)
+        return (key, text, answer["seconds"]?.intValue.flatMap { UInt64(exactly: $0) })
     }
 
     func run() throws {
@@ -127,13 +132,13 @@ struct CredentialCreate: ParsableCommand {
             id: CredentialID(system.next()), name: name, allow: claims.map(\.description), created: created,
             expires: created + UInt64(seconds))
         try Invocation.withClient { client in
-            let (key, text) = try await CredentialCreate.issue(credential, client)
+            let (key, text, expires) = try await CredentialCreate.issue(credential, client)
             if platform == .kubernetes {
                 let secret = KubernetesObjects.Credential(secret: name, claims: claims)
                 return Invocation.show(secret.document(key: text)) { YAMLWriter.text($0) }
             }
             if let file { try KeyFile.write(key, to: file) }
-            let end = LogTime.seconds(milliseconds: credential.expires * 1_000)
+            let end = LogTime.seconds(milliseconds: expires * 1_000)
             var document: [JSONValue.Member] = [
                 .init("id", .string(credential.id.description)), .init("name", .string(name)),
                 .init("allow", .array(credential.allow.map { .string($0) })), .init("expires", .string(end)),

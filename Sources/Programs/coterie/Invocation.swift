@@ -93,7 +93,7 @@ enum Invocation {
     static func returnCommand() throws(CoterieError) -> ReturnCommand {
         let addresses = try endpoints().addresses.map(\.description).joined(separator: ",")
         var environment: [String: String] = [:]
-        environment["COTERIE_KEY_FILE"] = options.keyFile.map(absolutePath)
+        environment["COTERIE_KEY_FILE"] = keyFile.map(absolutePath)
         return ReturnCommand([AgentOptions.Programs.ownProgram, "--address", addresses], environment: environment)
     }
 
@@ -128,10 +128,11 @@ enum Invocation {
         }
         try runLoop { loop in
             let client = ClusterClient(
-                loop: loop, endpoints: addresses, names: options.given, key: key, origin: origin,
+                loop: loop, endpoints: addresses, names: options.given ?? place.names, key: key, origin: origin,
                 timeout: options.timeout,
                 givesUpOnNobody: givesUpOnNobody)
             client.expectCluster(named: place.cluster)
+            place.keepCurrent(through: client)
             // A container may wait long for its node, and no person reads its output.
             let notice = givesUpOnNobody ? LeaderNotice(client, loop: loop) : nil
             defer {
@@ -141,6 +142,10 @@ enum Invocation {
             let trace = options.trace ? try await CommandTrace(client, loop) : nil
             do { try await body(client, loop) } catch {
                 await trace?.report()
+                if let login = place.login, var failure = error as? CoterieError, failure.code == .noCluster {
+                    failure.hint = "check the network and the nodes of \(login.name), or switch with: coterie use NAME"
+                    throw failure
+                }
                 throw error
             }
             await trace?.report()
@@ -164,7 +169,7 @@ enum Invocation {
         var endpoints = try endpoints().addresses.filter {
             if case .unix(let path) = $0.host { path.contains("/\(member.string("name"))/") } else { false }
         }
-        if let address = member["address"]?.stringValue.flatMap({ SocketAddress(text: $0) }), options.keyFile != nil {
+        if let address = member["address"]?.stringValue.flatMap({ SocketAddress(text: $0) }), keyFile != nil {
             endpoints.append(address)
         }
         guard !endpoints.isEmpty else {
@@ -178,9 +183,16 @@ enum Invocation {
         return try await ask(other)
     }
 
-    /// The cluster's key; nil if none was given.
+    /// The file that was given, else that of the login which commands reach.
+    private static var keyFile: String? {
+        if let given = options.keyFile { return given }
+        guard options.given == nil || environment("COTERIE_CLUSTER") != nil else { return nil }
+        return (try? ClusterPlace.chosenLogin())?.keyFile
+    }
+
+    /// The cluster's key or a credential; nil if there is none.
     static func clientKey() throws(CoterieError) -> (any AccessKey)? {
-        guard let path = options.keyFile else { return nil }
+        guard let path = keyFile else { return nil }
         return try KeyFile.readAccess(path)
     }
 

@@ -27,7 +27,8 @@ final class LeaderNotice {
         client.query("status", deadline: .seconds(2)) { [weak self] result in
             guard let self else { return }
             if case .success(let status) = result, status["leader"]?.isNull ?? false {
-                let why = LeaderNotice.reason(status)
+                let obstacle = status["joining"]?["reason"]?.stringValue
+                let why = LeaderNotice.reason(status) + (obstacle.map { "; \($0)" } ?? "")
                 if why != told { writeError("coterie: waiting for a leader: \(why)") }
                 told = why
             }

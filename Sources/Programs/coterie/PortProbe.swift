@@ -34,6 +34,37 @@ enum PortProbe {
         return getsockopt(descriptor, SOL_SOCKET, SO_ERROR, &failure, &length) == 0 && failure == 0
     }
 
+    /// The address from which this host would send to that one; nil without a route. Sends nothing.
+    static func source(toward address: SocketAddress) -> SocketAddress.Host? {
+        let family = if case .v4 = address.host { AF_INET } else { AF_INET6 }
+        let descriptor = socket(family, datagram | Int32(SOCK_CLOEXEC.rawValue), 0)
+        guard descriptor >= 0 else { return nil }
+        defer { close(descriptor) }
+        guard withSystemAddress(address, { connect(descriptor, $0, $1) }) == 0 else { return nil }
+        var own = sockaddr_storage()
+        var length = socklen_t(MemoryLayout<sockaddr_storage>.size)
+        return withUnsafeMutablePointer(to: &own) { pointer in
+            pointer.withMemoryRebound(to: sockaddr.self, capacity: 1) {
+                getsockname(descriptor, $0, &length) == 0 ? host(of: $0) : nil
+            }
+        }
+    }
+
+    /// Nil for other families than IPv4 and IPv6.
+    static func host(of address: UnsafePointer<sockaddr>) -> SocketAddress.Host? {
+        let raw = UnsafeRawPointer(address)
+        switch Int32(address.pointee.sa_family) {
+        case AF_INET: return .v4(UInt32(bigEndian: raw.loadUnaligned(as: sockaddr_in.self).sin_addr.s_addr))
+        case AF_INET6:
+            return withUnsafeBytes(of: raw.loadUnaligned(as: sockaddr_in6.self).sin6_addr) { bytes in
+                .v6(
+                    high: UInt64(bigEndian: bytes.loadUnaligned(as: UInt64.self)),
+                    low: UInt64(bigEndian: bytes.loadUnaligned(fromByteOffset: 8, as: UInt64.self)))
+            }
+        default: return nil
+        }
+    }
+
     private static func withSystemAddress<Result>(
         _ address: SocketAddress, _ body: (UnsafePointer<sockaddr>, socklen_t) -> Result
     ) -> Result {

@@ -115,7 +115,7 @@ private final class LocalPod {
             podsDirectory: directory + "/pods", imageDirectory: DefaultPaths.dataDirectory + "/images",
             initPath: programs.initProcess,
             supplied: programs.coterie, sandbox: sandbox, nodeName: hostName(),
-            maskedPaths: [DefaultPaths.dataDirectory])
+            maskedPaths: [DefaultPaths.dataDirectory, SavedLogin.directory])
         options.suppliedToImages = programs.staticCoterie
         runtime = try PodRuntime(loop: loop, options: options)
     }

@@ -10,6 +10,9 @@ struct Settings {
     private let file: [String: ConfigValue]
     private let path: String?
 
+    /// Settings without a configuration file.
+    init() { (file, path) = ([:], nil) }
+
     /// Reads the configuration file, if one is named by the flag or by `COTERIE_CONFIG`.
     init(config: String?, known: [String: ValueKind]) throws {
         path = config ?? environment("COTERIE_CONFIG")
@@ -69,8 +72,9 @@ struct Settings {
         return number
     }
 
+    /// The address of a node, whose port may be left out.
     func address(_ key: String, flag: String?, variable: String?) throws(CoterieError) -> SocketAddress? {
         guard let (text, origin) = text(key, flag: flag, variable: variable) else { return nil }
-        return try resolveAddress(text, for: origin)
+        return try resolveAddress(NodeAddresses.withPort(text), for: origin)
     }
 }

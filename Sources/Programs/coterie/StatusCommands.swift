@@ -33,6 +33,10 @@ struct StatusCommand: ParsableCommand {
             table.add("leader", Invocation.colored("none: \(LeaderNotice.reason(status))", .red))
         }
         if let hint = status["fenced"]?["hint"]?.stringValue { table.add("to do", hint) }
+        if let joining = status["joining"], !joining.isNull {
+            table.add("joining", Invocation.colored(joining.cell("reason"), .red))
+            table.add("to do", joining.cell("hint"))
+        }
         table.add("log", "applied \(status.cell("appliedIndex")) of \(status.cell("commitIndex"))")
         let quorum = status["quorum"] ?? .null
         let missing = quorum.int("voters") - quorum.int("alive")
@@ -40,7 +44,8 @@ struct StatusCommand: ParsableCommand {
             "voters",
             status.cell("voters")
                 + (missing > 0
-                    ? Invocation.colored("  \(missing) not alive, \(quorum.int("needed")) needed", .yellow) : ""))
+                    ? Invocation.colored("  \(missing) not alive, \(quorum.int("needed")) needed", .yellow) : "")
+                + (quorum.int("voters") > 0 && missing * 2 < quorum.int("voters") ? "  " + tolerance(status) : ""))
         let learners = status.list("learners")
         if !learners.isEmpty { table.add("learners", status.cell("learners")) }
         func counts(_ key: String) -> String {
@@ -49,6 +54,9 @@ struct StatusCommand: ParsableCommand {
         table.add("members", counts("members"))
         if !status.list("cordoned").isEmpty {
             table.add("cordoned", Invocation.colored(status.cell("cordoned"), .yellow))
+        }
+        for node in status.list("unhealthy") {
+            table.add("unhealthy", Invocation.colored("\(node.cell("name")): \(node.cell("reason"))", .red))
         }
         table.add("queues", counts("queues"))
         if let memory = status["queueMemory"], memory["state"] != "ok", memory["state"] != nil {
@@ -65,6 +73,12 @@ struct StatusCommand: ParsableCommand {
         let more = FeatureLevelText.more(level).map { Invocation.colored(": \($0)", .yellow) } ?? ""
         table.add("version", "\(status.cell("version"))  feature level \(level.cell("cluster"))\(more)")
         return table.text()
+    }
+
+    /// How many more voters may fail, such as `tolerates 1 failure`.
+    static func tolerance(_ status: JSONValue) -> String {
+        let count = (status["quorum"]?.int("alive") ?? 0) - (status["quorum"]?.int("needed") ?? 0)
+        return "tolerates " + (count <= 0 ? "no failure" : count == 1 ? "1 failure" : "\(count) failures")
     }
 }
 

@@ -74,6 +74,11 @@ struct UpCommand: ParsableCommand {
         wish.hasHTTP = settings.text("http", flag: nil, variable: nil)?.value != "off"
         wish.hasQueue = settings.text("queue", flag: nil, variable: nil)?.value != "off"
         let plan = try UpPlan.make(wish)
+        // The commands that follow are meant for this cluster, not for a remote one.
+        if let chosen = ChosenCluster.name {
+            try ChosenCluster.choose(nil)
+            if chosen != plan.name { writeError("coterie: commands now reach \(plan.name) instead of \(chosen)") }
+        }
         if environment("COTERIE_ADDRESS") != nil {
             writeError("coterie: COTERIE_ADDRESS decides which cluster commands reach; unset it to use \(plan.name)")
         }

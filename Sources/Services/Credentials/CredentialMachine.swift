@@ -1,6 +1,6 @@
 // The cluster's credentials as a deterministic state machine: which there are, what each may do, and until when. A
 // credential is revoked by removing its record. Nodes compare the end with their own clocks when they are asked, so
-// credentials need no time here; old records are only forgotten when a new one is made. The keys of the cluster, which end by
+// credentials need no time here; old records are only forgotten when their room is needed. The keys of the cluster, which end by
 // log time, are in ``KeyRegister``.
 import Model
 import Wire
@@ -18,15 +18,23 @@ public struct CredentialMachine: Sendable {
 
     public subscript(id: CredentialID) -> Credential? { credentials[id] }
 
-    /// `milliseconds` is log time.
-    public mutating func apply(_ command: CredentialCommand, now milliseconds: UInt64) -> CredentialResult {
+    /// `milliseconds` is log time, and `level` the cluster's feature level.
+    public mutating func apply(_ command: CredentialCommand, now milliseconds: UInt64, level: Int = .max)
+        -> CredentialResult
+    {
         switch command {
         case .create(let credential):
             let now = credential.created
             guard max(now, credential.expires) <= CredentialLimits.latestSeconds else {
                 return .refused(.badInput, "the end of the credential is too far away")
             }
-            credentials = credentials.filter { $0.value.expires + CredentialLimits.rememberedSeconds > now }
+            if level < 2 {
+                credentials = credentials.filter { $0.value.expires + CredentialLimits.rememberedSeconds > now }
+            } else if credentials.count >= CredentialLimits.count {
+                // `now` comes from one clock, which may be wrong. So it removes a single record, and only to make room.
+                let oldest = credentials.values.min { ($0.expires, $0.id) < ($1.expires, $1.id) }
+                if let oldest, oldest.isExpired(at: now) { credentials[oldest.id] = nil }
+            }
             guard credentials[credential.id] == nil else {
                 return .refused(.conflict, "there is a credential \(credential.id) already")
             }
@@ -80,9 +88,11 @@ public struct CredentialMachine: Sendable {
         return hasChanged
     }
 
-    /// `{"credentials":[{"id","name","allow":[claim],"created","expires"}]}`, oldest first.
-    public var listDocument: JSONValue {
-        let sorted = credentials.values.sorted { ($0.created, $0.id) < ($1.created, $1.id) }
+    /// `{"credentials":[{"id","name","allow":[claim],"created","expires"}]}`, oldest first, without those that expired long before
+    /// this time.
+    public func listDocument(at seconds: UInt64) -> JSONValue {
+        let listed = credentials.values.filter { $0.expires + CredentialLimits.rememberedSeconds > seconds }
+        let sorted = listed.sorted { ($0.created, $0.id) < ($1.created, $1.id) }
         return [
             "credentials": .array(
                 sorted.map { credential in

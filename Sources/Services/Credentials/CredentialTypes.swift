@@ -5,7 +5,7 @@ import Wire
 public enum CredentialLimits {
     public static let count = 10_000
     public static let nameBytes = Limits.nameBytes
-    /// How long an expired credential stays in the list. After that its holder is told that the credential is unknown.
+    /// How long an expired credential stays in the list.
     public static let rememberedSeconds: UInt64 = 30 * 86_400
     /// The latest time of a record, in the year 2540: nanoseconds since 1970 still fit into 64 bits.
     public static let latestSeconds: UInt64 = 18_000_000_000
@@ -19,7 +19,7 @@ public struct Credential: Hashable, Sendable {
     /// The claims as text, as they were written. A later version may know claims that this one does not; they stay in
     /// the record, but allow nothing here.
     public var allow: [String]
-    /// Seconds since 1970, by the clock of the client that made the credential.
+    /// Seconds since 1970, by the clock of the node that made the key. Clients of earlier releases use their own.
     public var created: UInt64
     public var expires: UInt64
     /// The name of the issuing key that made the credential's key. Empty in records of earlier builds, until that key is replaced.

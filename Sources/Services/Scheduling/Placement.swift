@@ -18,6 +18,8 @@ public struct NodeView: Hashable, Sendable {
     public var podLimit: Int
     /// The memory and CPU of the node. Zero if the node does not say: then there is no limit.
     public var capacity = ResourceAmounts()
+    /// Why the node gets no pods although it is alive, such as "the disk is full".
+    public var ailment: String?
 
     public init(
         id: NodeID, name: String, tags: [String: String] = [:], architecture: String = "", isCordoned: Bool = false,
@@ -190,6 +192,7 @@ private struct PlacementRound {
         case name
         case selector(String, String)
         case dead
+        case unhealthy(String)
         case cordoned
         case affinity(Neighbourhoods.Reason)
         case full
@@ -203,6 +206,7 @@ private struct PlacementRound {
             if node.label(key) != value { found.append(.selector(key, value)) }
         }
         if !node.isAlive { found.append(.dead) }
+        if let ailment = node.ailment { found.append(.unhealthy(ailment)) }
         if node.isCordoned { found.append(.cordoned) }
         if load >= node.podLimit { found.append(.full) }
         return found
@@ -225,6 +229,7 @@ private struct PlacementRound {
             case .selector(let key, let value):
                 reasons.append("\(who) \(isOne ? "has" : "have") no tag \(key)=\(value)")
             case .dead: reasons.append("\(who) \(isOne ? "is" : "are") not alive")
+            case .unhealthy(let ailment): reasons.append("\(who) \(isOne ? "is" : "are") unhealthy: \(ailment)")
             case .cordoned: reasons.append("\(who) \(isOne ? "is" : "are") cordoned")
             case .affinity(let reason): reasons.append("\(who) \(reason.text(isOne: isOne))")
             case .full:

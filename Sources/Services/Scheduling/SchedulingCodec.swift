@@ -159,6 +159,10 @@ extension SchedulingCommand {
         case .nodeDown(let node):
             writer.u8(17)
             writer.nodeID(node)
+        case .nodeSilent(let node, let spared):
+            writer.u8(40)
+            writer.nodeID(node)
+            writer.strings(spared)
         case .workload(let command):
             writer.u8(18)
             command.encode(into: &writer)
@@ -239,6 +243,10 @@ extension SchedulingCommand {
         case 15: self = .drain(try reader.nodeID())
         case 16: self = .retire(try reader.nodeID(), forget: try reader.bool())
         case 17: self = .nodeDown(try reader.nodeID())
+        case 40:
+            self = .nodeSilent(
+                try reader.nodeID(),
+                sparing: try reader.strings(maxCount: SchedulingLimits.pods, bytes: Limits.nameBytes))
         case 18: self = .workload(try WorkloadCommand(decoding: &reader))
         case 19: self = .applyClaim(try VolumeClaimSpec(decoding: &reader), seconds: try reader.varint())
         case 20: self = .deleteClaim(try reader.string(max: Limits.nameBytes))

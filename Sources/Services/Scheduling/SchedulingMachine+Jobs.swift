@@ -107,9 +107,30 @@ extension SchedulingMachine {
         if workloadTable[job.name] != nil { return .unchanged }
         return create(seed, parent: id.name, index: index, now: now)
     }
+
+    /// Continues a CronJob from this minute, after a clock that was ahead has been corrected. Starts no Job.
+    mutating func rewind(_ cronJob: WorkloadRecord, to minute: UInt64) -> SchedulingResult {
+        var record = cronJob
+        record.lastStart = minute
+        record.seed.seconds = min(record.seed.seconds, minute * 60)
+        store(record)
+        // Jobs from the future would stay the newest of the history for ever.
+        for var job in jobs(of: record.name) where job.seed.seconds > minute * 60 {
+            job.seed.seconds = minute * 60
+            store(job)
+        }
+        return .done
+    }
 }
 
 extension WorkloadRecord {
+    /// Whether this CronJob last started, or was applied, more than an hour after this minute. A smaller step back is waited
+    /// out, so that clocks that differ a little repeat no Job.
+    func isAhead(ofMinute minute: UInt64) -> Bool {
+        guard case .schedule = seed.rules else { return false }
+        return lastStart > minute && lastStart - minute > 60
+    }
+
     /// The log time at which something happens to a Job by itself.
     fileprivate var jobDeadline: UInt64? {
         guard let job, case .job(let rules) = seed.rules else { return nil }

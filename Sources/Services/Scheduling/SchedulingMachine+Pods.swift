@@ -199,6 +199,19 @@ extension SchedulingMachine {
         }
     }
 
+    /// Takes the pods from a silent node, except those that are spared. If the node returns, it reports their real state.
+    mutating func silence(_ node: NodeID, sparing spared: Set<String>) {
+        for record in pods(on: node) {
+            guard spared.contains(record.name), record.canBeSpared else {
+                lose(record, mayReturn: true, isPinned: record.isPinned)
+                continue
+            }
+            change(record.name) { pod in
+                for i in pod.status.containers.indices { pod.status.containers[i].ready = false }
+            }
+        }
+    }
+
     /// Takes a pod from a node that no longer has its claim.
     mutating func detach(_ record: PodRecord) {
         if record.deleting {
@@ -277,6 +290,11 @@ extension SchedulingMachine {
         precondition(removed != nil, "the index by node lists the pod")
         if byNode[node]?.isEmpty == true { byNode[node] = nil }
     }
+}
+
+extension PodRecord {
+    /// Whether the pod may stay with a silent node. Single pods follow their lease instead.
+    public var canBeSpared: Bool { status.phase == .running && !shouldStop && !mustBeSingle }
 }
 
 extension PodOwner {

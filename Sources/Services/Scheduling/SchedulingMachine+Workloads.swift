@@ -84,7 +84,11 @@ extension SchedulingMachine {
             guard var record = workload(id), record.step == step, record.replicas != replicas else { return .unchanged }
             record.seed.replicas = replicas
             return keep(record, isByClient: false, index: index, now: now)
-        case .start(let id, let minute): return start(id, minute: minute, index: index, now: now)
+        case .start(let id, let minute):
+            if level >= 2, let record = workload(id), record.isAhead(ofMinute: minute) {
+                return rewind(record, to: minute)
+            }
+            return start(id, minute: minute, index: index, now: now)
         }
     }
 

@@ -163,6 +163,9 @@ public struct SchedulingMachine: Sendable {
         case .nodeDown(let node):
             for record in pods(on: node) { lose(record, mayReturn: true, isPinned: level >= 2 && record.isPinned) }
             return .done
+        case .nodeSilent(let node, let spared):
+            silence(node, sparing: Set(spared))
+            return .done
         case .createGather(let seed, let pods): return createGather(seed, pods, index: index, now: now)
         case .updateGather(let id, let progress): return updateGather(id, .running, progress, now: now)
         case .finishGather(let id, let state, let progress):

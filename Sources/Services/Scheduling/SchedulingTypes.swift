@@ -239,6 +239,8 @@ public enum SchedulingCommand: Hashable, Sendable {
     /// Sent by the leader when a node is dead or was stopped. Pods with an owner are placed elsewhere. Pods without one
     /// wait for the node, except pods that may run only once and were running: they have failed.
     case nodeDown(NodeID)
+    /// Like ``nodeDown(_:)`` for a node that may only be cut off. The named pods stay with it, but count as not ready.
+    indirect case nodeSilent(NodeID, sparing: [String])
     /// Indirect, so that a template does not enlarge every command, also those of queues.
     indirect case workload(WorkloadCommand)
     /// Creates a PersistentVolumeClaim, or changes its size. The time is that of the client's clock, in seconds since 1970.

@@ -87,6 +87,8 @@ public struct WorkloadKeeper: Sendable {
             let command: WorkloadCommand
             if let number = number(for: workload, sight, surroundings, now: now), number != workload.replicas {
                 command = .adjust(workload.id, replicas: number, step: workload.step)
+            } else if let minute, isNewMinute, workload.isAhead(ofMinute: minute) {
+                command = .start(workload.id, minute: minute)
             } else if let minute, isNewMinute, let due = workload.dueStart(at: minute, scheduling) {
                 command = .start(workload.id, minute: due)
             } else if let step = WorkloadPlan.next(workload, sight) {

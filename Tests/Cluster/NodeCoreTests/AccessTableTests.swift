@@ -185,11 +185,12 @@ private struct Facts: AccessFacts {
             add("nodes", "", .command(.scheduling(command)))
         }
         for command: SchedulingCommand in [
-            .bind([]), .explain([]), .report([]), .nodeGone(node), .nodeDown(node), .retire(node, forget: false),
+            .bind([]), .explain([]), .report([]), .nodeGone(node), .nodeDown(node), .nodeSilent(node, sparing: []),
+            .retire(node, forget: false),
             .workload(.take(WorkloadStep(id: workload, number: 1))),
         ] { add("admin", "", .command(.scheduling(command))) }
         for verb in ["transfer", "remove", "leave", "stop", "cordon", "drain", ""] { add("nodes", "", .order(verb)) }
-        for verb in ["credential-key", "replacement-key"] { add("admin", "", .order(verb)) }
+        for verb in ["credential-key", "replacement-key", "login-token"] { add("admin", "", .order(verb)) }
         add("admin", "", .command(.credential(.revoke(CredentialID(1)))))
         add("admin", "", .command(.lease(.renew(key: "other/boss", token: 1))))
         add("tick", "", .command(.tick))

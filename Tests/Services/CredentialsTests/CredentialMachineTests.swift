@@ -44,14 +44,34 @@ import Wire
         #expect(machine.isEmpty && !machine.takeChanged())
     }
 
-    /// Nobody removes credentials by hand, so the list would grow for ever.
-    @Test func credentialsThatEndedLongAgoAreForgotten() {
+    @Test func belowLevelTwoCredentialsThatEndedLongAgoAreForgotten() {
+        var machine = CredentialMachine()
+        _ = machine.apply(.create(credential(1)), now: 0, level: 1)
+        _ = machine.apply(.create(credential(2, created: 20 * CredentialMachineTests.day)), now: 0, level: 1)
+        #expect(machine[CredentialID(1)] != nil)
+        _ = machine.apply(.create(credential(3, created: 40 * CredentialMachineTests.day)), now: 0, level: 1)
+        #expect(machine[CredentialID(1)] == nil && machine[CredentialID(2)] != nil)
+    }
+
+    @Test func aClockThatIsAYearAheadDeletesNoCredential() {
+        let year = 365 * CredentialMachineTests.day
         var machine = CredentialMachine()
         _ = machine.apply(.create(credential(1)), now: 0)
-        _ = machine.apply(.create(credential(2, created: 20 * CredentialMachineTests.day)), now: 0)
-        #expect(machine[CredentialID(1)] != nil)
-        _ = machine.apply(.create(credential(3, created: 40 * CredentialMachineTests.day)), now: 0)
-        #expect(machine[CredentialID(1)] == nil && machine[CredentialID(2)] != nil)
+        for id: UInt64 in [2, 3] { #expect(machine.apply(.create(credential(id, created: year)), now: 0) == .done) }
+        #expect(machine[CredentialID(1)] == credential(1))
+        #expect(machine.listDocument(at: year)["credentials"]?.arrayValue?.count == 2)
+        #expect(machine.listDocument(at: 2_000)["credentials"]?.arrayValue?.count == 3)
+    }
+
+    /// Nobody removes credentials by hand, so the table would fill up.
+    @Test func aFullTableGivesUpTheCredentialThatExpiredFirst() {
+        var machine = CredentialMachine()
+        for id in 1...UInt64(CredentialLimits.count) {
+            _ = machine.apply(.create(credential(id, days: id == 7 ? 1 : 2)), now: 0)
+        }
+        #expect(machine.apply(.create(credential(0)), now: 0).error?.code == .busy)
+        #expect(machine.apply(.create(credential(0, created: 9 * CredentialMachineTests.day)), now: 0) == .done)
+        #expect(machine[CredentialID(7)] == nil && machine[CredentialID(1)] != nil)
     }
 
     /// A node of this version keeps what a later one wrote, so that all snapshots are equal. But it allows nothing by it.

@@ -241,6 +241,32 @@ import Testing
         #expect(jobs(web) == expected)
     }
 
+    @Test func aCronJobGoesOnAfterAClockThatWasAheadIsCorrected() throws {
+        var web = try hourly { $0.keptComplete = 2 }
+        web.apply(1, image: "ok")
+        for minute: UInt64 in [1_001 * 60, 9_761 * 60, 1_001 * 60 + 2] {
+            web.minute = minute
+            work(&web)
+        }
+        #expect(jobs(web) == ["web-585660", "web-60060"])
+        for hour: UInt64 in [1_002, 1_003] {
+            web.minute = hour * 60
+            work(&web)
+        }
+        #expect(jobs(web) == ["web-60120", "web-60180"], "the Job from the future has left the history")
+    }
+
+    @Test func aSmallStepBackRepeatsNoJob() throws {
+        var web = try hourly { $0.keptComplete = 0 }
+        web.apply(1, image: "ok")
+        for minute: UInt64 in [1_001 * 60, 1_001 * 60 - 30] {
+            web.minute = minute
+            work(&web)
+        }
+        web.minute = 1_001 * 60
+        #expect(web.plan().isEmpty)
+    }
+
     @Test func aSuspendedOrLateCronJobMakesNone() throws {
         for edit: (inout ScheduleRules) -> Void in [{ $0.isSuspended = true }, { $0.startingSeconds = 120 }] {
             var web = try hourly(edit)

@@ -106,6 +106,11 @@ public enum AccessTable {
         case (_, .command(.level(.raise))):
             return .refused(
                 CoterieError(.notAllowed, "only a leader knows when every node is ready for a feature level"))
+        case (_, .order("join-token")) where authority != .operator:
+            return .refused(
+                CoterieError(
+                    .notAllowed, "a credential cannot make a join token, because that leads to the cluster key",
+                    hint: "ask on a member, as the user of its agent"))
         case (.operator, .command), (.queuePort, .command(.queue)): return .allowed
         default: break
         }
@@ -176,7 +181,9 @@ public enum AccessTable {
         case .command(let command): need(of: command, facts)
         // Tells a client about its own commands.
         case .order("trace"), .order("traces"): .claims([])
-        case .order("credential-key"), .order("replacement-key"): .claims([.admin])
+        // The agent checks that the client's credential is a token.
+        case .order("redeem-token"): .claims([])
+        case .order("credential-key"), .order("replacement-key"), .order("login-token"): .claims([.admin])
         case .order: .claims([.nodes])
         case .attempts(let gather): .claims([.gather(gather, reports: true)])
         case .queueQuery(let query): need(of: query, facts)
@@ -288,7 +295,7 @@ public enum AccessTable {
         case .workload(.apply(let seed)): .claims([.pods] + seed.template.claims)
         case .workload(.scale), .workload(.undo), .workload(.revert), .workload(.restart): .claims([.pods])
         // Nodes say these about themselves, and leaders about nodes and workloads.
-        case .bind, .explain, .report, .reportVolumes, .nodeGone, .nodeDown, .retire, .workload(.take),
+        case .bind, .explain, .report, .reportVolumes, .nodeGone, .nodeDown, .nodeSilent, .retire, .workload(.take),
             .workload(.adjust),
             .workload(.start):
             .claims([.admin])

@@ -140,7 +140,8 @@ public struct AuditFact: Hashable, Sendable {
         case .workload(.scale(let id, _)): ("workload.scale", id.name, true)
         case .workload(.undo(let id)), .workload(.revert(let id, _, _)): ("workload.undo", id.name, true)
         case .workload(.restart(let id)): ("workload.restart", id.name, true)
-        case .bind, .explain, .report, .nodeGone, .nodeDown, .workload(.take), .workload(.adjust), .workload(.start):
+        case .bind, .explain, .report, .nodeGone, .nodeDown, .nodeSilent, .workload(.take), .workload(.adjust),
+            .workload(.start):
             ("pod.report", "", true)
         }
     }

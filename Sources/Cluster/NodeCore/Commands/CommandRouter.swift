@@ -50,6 +50,8 @@ struct CommandRouter: Sendable {
         var refusal: CoterieError?
         /// How many bytes of jobs the cluster has memory for; nil for no limit.
         var queueMemory: Int?
+        /// The error with which puts are refused, to keep the journals' reserve.
+        var putRefusal: CoterieError?
         var now: MonotonicTime
     }
 
@@ -203,7 +205,7 @@ struct CommandRouter: Sendable {
     ) {
         let answer = leading.take(
             command, from: origin, waitUntil: waitUntil, state, isBehindAnswers: around.isBehindAnswers,
-            queueMemory: around.queueMemory, now: around.now)
+            queueMemory: around.queueMemory, putRefusal: around.putRefusal, now: around.now)
         if let answer { deliver(answer, now: around.now) }
     }
 

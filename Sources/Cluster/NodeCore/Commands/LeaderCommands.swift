@@ -91,7 +91,7 @@ struct LeaderCommands: Sendable {
     /// wrong. Then the command goes through the log instead. `queueMemory` limits the bytes of all jobs.
     mutating func take(
         _ command: ClientCommand, from origin: LeaderOrigin, waitUntil: MonotonicTime?, _ state: ReplicatedState,
-        isBehindAnswers: Bool, queueMemory: Int?, now: MonotonicTime
+        isBehindAnswers: Bool, queueMemory: Int?, putRefusal: CoterieError? = nil, now: MonotonicTime
     ) -> Answer? {
         let key = CommandKey(command)
         if held[key] != nil {
@@ -122,6 +122,7 @@ struct LeaderCommands: Sendable {
         if added > 0, let queueMemory, state.queues.memoryBytes + bodyBytes >= queueMemory {
             return Answer(origins: [origin], result: .failure(QueueMemory.refusal(limit: queueMemory)))
         }
+        if added > 0, let putRefusal { return Answer(origins: [origin], result: .failure(putRefusal)) }
         bodyBytes += added
         held[key] = Held(origins: [origin], stage: .proposed(waitUntil: waitUntil), addedBytes: added, since: since)
         gathered.add(command)

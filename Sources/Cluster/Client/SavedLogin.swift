@@ -1,0 +1,129 @@
+// The clusters that this user has logged in to, and the one that `coterie use` has chosen. In the state directory:
+//
+//     logins/NAME.json   {"cluster","id","role","expires","given":[address],"addresses":[address]}
+//     logins/NAME.key    the credential
+//     current            the name of the chosen cluster, local or remote
+import EventLoop
+import Glibc
+import Model
+import Transport
+import Wire
+
+/// A remote cluster with a credential for it.
+public struct SavedLogin: Equatable, Sendable {
+    private static let addressLimit = 16
+
+    /// The name that commands use. Unique among this user's clusters.
+    public var name: String
+    /// The name and id that the cluster's nodes know.
+    public var cluster: String
+    public var id: String
+    public var role: String
+    public var expires: String
+    /// Addresses that the user gave, for example those of a NAT gateway. Tried first, and never replaced.
+    public var given: [String]
+    /// The addresses of the members, those that were alive first.
+    public var addresses: [String]
+
+    public init(
+        name: String, cluster: String, id: String, role: String, expires: String, given: [String], addresses: [String]
+    ) {
+        (self.name, self.cluster, self.id, self.role, self.expires) = (name, cluster, id, role, expires)
+        (self.given, self.addresses) = (given, addresses)
+    }
+
+    public static var directory: String { DefaultPaths.stateDirectory + "/logins" }
+    public var keyFile: String { "\(SavedLogin.directory)/\(name).key" }
+    private var file: String { "\(SavedLogin.directory)/\(name).json" }
+
+    /// The names of all logins, sorted.
+    public static var names: [String] {
+        guard let stream = opendir(directory) else { return [] }
+        defer { closedir(stream) }
+        var names: [String] = []
+        while let entry = readdir(stream) {
+            let name = entryName(entry)
+            if name.hasSuffix(".json") { names.append(String(name.dropLast(5))) }
+        }
+        return names.sorted()
+    }
+
+    /// Nil if there is no such login. Throws if its file is damaged, because a command must not reach another cluster instead.
+    public static func named(_ name: String) throws(CoterieError) -> SavedLogin? {
+        guard names.contains(name) else { return nil }
+        let path = "\(directory)/\(name).json"
+        let document = try? JSONValue(parsing: try readFile(path, limit: 1 << 16))
+        func text(_ key: String) -> String { document?[key]?.stringValue ?? "" }
+        func list(_ key: String) -> [String] { document?[key]?.arrayValue?.compactMap(\.stringValue) ?? [] }
+        guard !text("cluster").isEmpty, !list("addresses").isEmpty else {
+            throw CoterieError(.failed, "\(path) is damaged or unreadable", hint: "remove it, and log in again")
+        }
+        return SavedLogin(
+            name: name, cluster: text("cluster"), id: text("id"), role: text("role"), expires: text("expires"),
+            given: list("given"), addresses: list("addresses"))
+    }
+
+    public func write() throws(CoterieError) {
+        let document: JSONValue = [
+            "cluster": .string(cluster), "id": .string(id), "role": .string(role), "expires": .string(expires),
+            "given": .array(given.map { .string($0) }), "addresses": .array(addresses.map { .string($0) }),
+        ]
+        // Concurrent commands would share the temporary file.
+        let lock = open(SavedLogin.directory, O_RDONLY | O_DIRECTORY | O_CLOEXEC)
+        guard lock >= 0 else { throw CoterieError(.failed, "cannot open \(SavedLogin.directory): \(errnoText())") }
+        defer { close(lock) }
+        guard flock(lock, LOCK_EX | LOCK_NB) == 0 else {
+            throw CoterieError(.busy, "another command is changing \(SavedLogin.directory)", hint: "try again")
+        }
+        try writeFileDurably(file, Array((document.text() + "\n").utf8), mode: 0o600)
+    }
+
+    public func remove() throws(CoterieError) {
+        try removeFileDurably(file)
+        try removeFileDurably(keyFile)
+    }
+
+    /// The addresses to store for this `members` document; nil if they are stored already.
+    func newAddresses(in document: JSONValue) -> [String]? {
+        let members = document["members"]?.arrayValue ?? []
+        let ordered = members.filter { $0["state"] == "alive" } + members.filter { $0["state"] != "alive" }
+        var found = ordered.compactMap { $0["address"]?.stringValue }
+        // A node without a leader may have started a moment ago, and know only a part of its cluster.
+        if !members.contains(where: { $0["role"] == "leader" }) { found += addresses }
+        var seen: Set<String> = []
+        let current = Array(found.filter { seen.insert($0).inserted }.prefix(SavedLogin.addressLimit))
+        return current.isEmpty || current == addresses ? nil : current
+    }
+}
+
+/// The cluster that `coterie use` or `coterie login` chose last.
+public enum ChosenCluster {
+    private static var path: String { DefaultPaths.stateDirectory + "/current" }
+
+    public static var name: String? {
+        let bytes: [UInt8]? = try? readFile(path, limit: 4_096)
+        return bytes.flatMap { String(decoding: $0, as: UTF8.self).split(separator: "\n").first.map(String.init) }
+    }
+
+    /// Nil returns to the usual search for a cluster.
+    public static func choose(_ name: String?) throws(CoterieError) {
+        guard name != self.name else { return }
+        guard let name else { return try removeFileDurably(path) }
+        try writeFileDurably(path, Array((name + "\n").utf8), mode: 0o600)
+    }
+}
+
+extension ClusterPlace {
+    /// If this place is a login, stores the addresses that the cluster's nodes have now. Does not delay other requests.
+    public func keepCurrent(through client: ClusterClient) {
+        guard let login else { return }
+        client.query("members") { answer in
+            guard case .success(let members) = answer, let addresses = login.newAddresses(in: members),
+                var stored = try? SavedLogin.named(login.name), stored.id == login.id
+            else { return }
+            stored.addresses = addresses
+            // The old addresses have just worked, and the next command tries again.
+            try? stored.write()
+        }
+    }
+}

@@ -1,0 +1,64 @@
+// What keeps a live node from doing work. Each node gossips its own ailment, and the leader places no pods on it.
+import Consensus
+import Membership
+import Model
+import Wire
+
+/// The raw values are gossiped.
+public enum Ailment: UInt8, Sendable {
+    case diskFull = 1
+    case diskFailed = 2
+    /// The host cannot start pods, for example because it does not allow user namespaces.
+    case noSandbox = 3
+
+    /// Completes "node NAME is unhealthy:".
+    var text: String {
+        switch self {
+        case .diskFull: "the disk is full"
+        case .diskFailed: "the disk has failed"
+        case .noSandbox: "pods cannot start there"
+        }
+    }
+}
+
+extension Member {
+    var ailment: Ailment? { state.isPresent ? GossipMeta(decoding: meta)?.ailment : nil }
+}
+
+/// The health of this node and of the voters' disks.
+struct NodeHealth: Sendable {
+    /// What the driver has found.
+    var observed: Ailment?
+    /// Set while a majority of the voters is short of disk space. Their journals then write into segments that were
+    /// allocated in advance. Refusing puts keeps that reserve for the commands that free space.
+    var putRefusal: CoterieError?
+    var nextLook = MonotonicTime.zero
+}
+
+extension NodeCore {
+    var ownAilment: Ailment? {
+        if storageFailure != nil { return .diskFailed }
+        return fullDisk != nil ? .diskFull : health.observed
+    }
+
+    mutating func watchVoterDisks() {
+        guard now >= health.nextLook else { return }
+        health.nextLook = now + .milliseconds(100)
+        let voters = raft?.configuration.voters ?? []
+        let full = voters.filter { membership.member($0)?.ailment == .diskFull }
+        guard full.count * 2 > voters.count else {
+            health.putRefusal = nil
+            return
+        }
+        health.putRefusal = CoterieError(
+            .busy, "the disk is full on \(full.map(displayName).sorted().joined(separator: ", ")), so puts are refused",
+            hint: "free disk space, for example by deleting the pods that fill it")
+    }
+
+    var unhealthyDocument: JSONValue {
+        .array(
+            membership.members.sorted { $0.name < $1.name }.compactMap { member -> JSONValue? in
+                member.ailment.map { ["name": .string(member.name), "reason": .string($0.text)] }
+            })
+    }
+}

@@ -1,0 +1,75 @@
+// Stores the addresses of a node's peers in `DIR/peers`, so that restarted nodes find each other without their seeds:
+//
+//     OWN-ID LINEAGE
+//     PEER-ID HOST:PORT      one line for each peer, voters first
+//
+// The first line ties the file to one node and one history. A node that was reset, recovered or restored must not
+// contact its former cluster by itself: a later history stops the nodes of an earlier one.
+import EventLoop
+import Model
+import NodeCore
+import Transport
+
+final class KnownPeers {
+    private static let limit = 16
+    private static let retryInterval = TimeSpan.seconds(30)
+
+    let path: String
+    private let loop: EventLoop
+    private let id: NodeID
+    private var addresses: [NodeID: SocketAddress] = [:]
+    private var written = ""
+    private var writeAfter = MonotonicTime.zero
+    var onFailure: ((String) -> Void)?
+
+    init(loop: EventLoop, directory: String, id: NodeID) {
+        self.loop = loop
+        self.id = id
+        path = directory + "/peers"
+    }
+
+    private func header(_ lineage: Lineage) -> String { "\(id) \(hexadecimal(lineage.rawValue))" }
+
+    /// The stored addresses. The file is only a hint, so lines that cannot be read are skipped.
+    func load(lineage: Lineage) -> [SocketAddress] {
+        let text = String(decoding: (try? readFile(path, limit: 16_384)) ?? [], as: UTF8.self)
+        let lines = text.split(separator: "\n")
+        guard lines.first.map(String.init) == header(lineage) else { return [] }
+        written = text
+        return lines.dropFirst().compactMap { line in
+            let words = line.split(separator: " ")
+            guard words.count == 2, let peer = NodeID(text: String(words[0])),
+                let address = SocketAddress(text: words[1])
+            else { return nil }
+            addresses[peer] = address
+            return address
+        }
+    }
+
+    /// Stores the addresses of these members if they have changed. A member that gossip has not met since the start
+    /// keeps its stored address.
+    func follow(_ members: [NodeID], lineage: Lineage, address: (NodeID) -> SocketAddress?) {
+        guard !members.isEmpty, loop.now >= writeAfter else { return }
+        let peers = members.filter { $0 != id }.prefix(KnownPeers.limit)
+        var current: [NodeID: SocketAddress] = [:]
+        var text = header(lineage) + "\n"
+        for peer in peers {
+            guard let known = address(peer) ?? addresses[peer] else { continue }
+            current[peer] = known
+            text += "\(peer) \(known)\n"
+        }
+        guard text != written, !current.isEmpty || !written.isEmpty else { return }
+        addresses = current
+        writeAfter = .distantFuture
+        loop.blocking { [path, text] () -> CoterieError? in
+            do throws(CoterieError) {
+                try writeFileDurably(path, Array(text.utf8), mode: 0o600)
+                return nil
+            } catch { return error }
+        } then: { [weak self, text] error in
+            guard let self else { return }
+            writeAfter = loop.now + (error == nil ? .zero : KnownPeers.retryInterval)
+            if let error { onFailure?("the addresses of the peers are not stored: \(error)") } else { written = text }
+        }
+    }
+}

@@ -1,0 +1,198 @@
+// From installed programs to a cluster: init, join, login and use, and the reasons of joins that fail. Hosts are network
+// namespaces, and a script stands in for systemd.
+import Foundation
+import Glibc
+import TestSupport
+import Testing
+import Wire
+
+/// Knows the verbs that `coterie init` and `coterie join` use. The unit's files are in $UNIT.
+private let systemctl = """
+    #!/bin/sh
+    echo "$*" >>"$UNIT/calls"
+    case $1 in
+    show) echo "ExecStart={ path=/usr/bin/coterie ; argv[]=/usr/bin/coterie agent --config $UNIT/agent.yaml ; pid=0 }" ;;
+    start | restart)
+        if [ -e "$UNIT/pid" ]; then
+            kill "$(cat "$UNIT/pid")"
+            flock "$COTERIE_DATA/lock" true
+        fi
+        : >"$UNIT/out"
+        env -u COTERIE_NAME -u COTERIE_DATA -u COTERIE_CONFIG setsid coterie agent --config "$UNIT/agent.yaml" \\
+            --pods-on-exit end </dev/null >>"$UNIT/out" 2>>"$UNIT/log" &
+        echo $! >"$UNIT/pid"
+        until grep -q ready "$UNIT/out"; do
+            kill -0 $! 2>/dev/null || { echo "Job for coterie.service failed" >&2; exit 1; }
+            sleep 0.05
+        done ;;
+    esac
+
+    """
+
+extension NamespaceHosts {
+    fileprivate func unit(_ host: String) -> String { "\(directory)/hosts/\(host)" }
+
+    /// Starts `coterie` on a host that has a home, a service and a name of its own.
+    fileprivate func begin(_ host: String, _ words: [String]) throws -> ChildProgram {
+        let variables = [
+            "UNIT=\(unit(host))", "HOME=\(unit(host))", "COTERIE_NAME=\(host)", "COTERIE_DATA=\(unit(host))/data",
+            "COTERIE_CONFIG=\(unit(host))/agent.yaml", "PATH=\(directory)/tmp:" + (environment["PATH"] ?? ""),
+        ]
+        return try launch(
+            on: host, ["env", "-u", "COTERIE_ADDRESS", "-u", "COTERIE_KEY_FILE"] + variables + ["coterie"] + words)
+    }
+
+    @discardableResult
+    fileprivate func on(_ host: String, _ words: String..., code: Int32 = 0) async throws -> Outcome {
+        let outcome = try await finish(try begin(host, words), within: 90)
+        guard outcome.code == code else { throw TestFailure("\(outcome)") }
+        return outcome
+    }
+}
+
+extension TestBench {
+    /// Waits until the agent's status and log give a reason with these words.
+    fileprivate func untilExplained(_ agent: ChildProgram, data: String, _ words: String) async throws {
+        try await eventually("the log says \(words)", within: 30) {
+            guard agent.errors.contains(words) else { throw TestFailure(agent.errors) }
+            return true
+        }
+        #expect(agent.errors.contains("cannot join: "))
+        let status = try await run(["status", "--address", "unix:\(data)/agent.sock"])
+        #expect(status.lines.contains { $0.hasPrefix("joining") && $0.contains(words) }, "\(status)")
+    }
+}
+
+extension Integration {
+    @Suite struct Setup {
+        @Test(.enabled(if: NamespaceHosts.obstacle == nil, "\(NamespaceHosts.obstacle ?? "")"))
+        func fourCommandsMakeAClusterThatSurvivesItsFirstHost() async throws {
+            try await withHosts(4, flags: ["--no-agents"]) { hosts in
+                chmod(try hosts.file("tmp/systemctl", systemctl), 0o755)
+                for host in hosts.names {
+                    try FileManager.default.createDirectory(atPath: hosts.unit(host), withIntermediateDirectories: true)
+                }
+                let first = try await hosts.on("h1", "init")
+                func token(after command: String) throws -> String {
+                    let line = try #require(first.lines.first { $0.contains(command) }, "\(first)")
+                    return String(line.split(separator: " ").last ?? "")
+                }
+                let (join, login) = (try token(after: "sudo coterie join "), try token(after: "coterie login "))
+                #expect(first.stdout.hasPrefix("h1 at 10.20.0.11:7630 is a member"), "\(first)")
+                let calls = try String(contentsOfFile: hosts.unit("h1") + "/calls", encoding: .utf8)
+                #expect(calls.hasSuffix("enable coterie.service\nrestart coterie.service\n"))
+
+                let second = try await hosts.on("h2", "join", join)
+                #expect(second.stdout.hasSuffix("has 1 voter and tolerates no failure.\n"), "\(second)")
+                // The laptop logs in while it can learn of two hosts only.
+                try await hosts.on("h4", "login", login)
+                let third = try await hosts.on("h3", "join", join)
+                #expect(third.stdout.hasSuffix("has 3 voters and tolerates 1 failure.\n"), "\(third)")
+                #expect(try await hosts.on("h4", "--json", "status").json()["toleratedFailures"] == 1)
+                let saved = try await hosts.on("h4", "--json", "clusters").json()["logins"]?.arrayValue?.first
+                #expect(saved?["addresses"] == ["10.20.0.11:7630", "10.20.0.12:7630", "10.20.0.13:7630"])
+                try await hosts.on("h4", "queue", "put", "t", try hosts.file("job", "kept"))
+
+                try await hosts.tell("cut", "h1")
+                let job = try await hosts.on("h4", "--json", "queue", "reserve", "t")
+                #expect(try job.json()["body"] == "kept")
+            }
+        }
+
+        @Test(.enabled(if: NamespaceHosts.obstacle == nil, "\(NamespaceHosts.obstacle ?? "")"))
+        func addressesFollowTheRouteAndLoopbackIsExplained() async throws {
+            try await withHosts(2, flags: ["--no-agents"]) { hosts in
+                let key = hosts.directory + "/key"
+                #expect(try await hosts.run(["keygen", key]).code == 0)
+                func agent(_ host: String, _ name: String, _ flags: String...) throws -> ChildProgram {
+                    let data = "\(hosts.directory)/\(name)"
+                    return try hosts.launch(
+                        on: host, ["coterie", "agent", "--name", name, "--data", data, "--key", key] + flags)
+                }
+                _ = try agent("h1", "seed", "--bind", "10.20.0.11")
+                let routed = try agent("h2", "routed", "--join", "10.20.0.11")
+                let hidden = try agent(
+                    "h2", "hidden", "--join", "10.20.0.11", "--bind", "0.0.0.0:7640", "--advertise", "127.0.1.1:7640")
+                try await hosts.untilExplained(hidden, data: hosts.directory + "/hidden", "advertises 127.0.1.1:7640")
+                try await eventually("the node without --bind is a member") {
+                    let address = "unix:\(hosts.directory)/routed/agent.sock"
+                    let status = try await hosts.run(["--json", "status", "--address", address]).json()
+                    return status["leader"]?["name"] == "seed" && status["joining"] == .null
+                }
+                #expect(routed.output.contains("10.20.0.12:7630"))
+            }
+        }
+
+        @Test func everyFailedJoinSaysWhy() async throws {
+            try await withCluster(1) { cluster in
+                let other = cluster.directory + "/other.key"
+                try await cluster.ok(["keygen", other])
+                let (seed, closed) = (cluster.nodes[0].address, "127.0.0.1:\(try PortHolder.freePort())")
+                let cases = [
+                    ("different cluster keys", ["--key", other, "--join", seed]),
+                    ("belongs to the cluster coterie", ["--key", cluster.keyFile, "--join", seed, "--cluster", "x"]),
+                    ("no cluster answers at \(closed)", ["--key", cluster.keyFile, "--join", closed]),
+                    ("1 of 3 are present", ["--key", cluster.keyFile, "--expect", "3"]),
+                ]
+                let agents = try cases.indices.map { index in
+                    let own = [
+                        "--name", "a\(index)", "--data", "\(cluster.directory)/a\(index)", "--bind", "127.0.0.1:0",
+                    ]
+                    return try cluster.start(["agent"] + own + cases[index].1)
+                }
+                for (index, agent) in agents.enumerated() {
+                    try await cluster.untilExplained(agent, data: "\(cluster.directory)/a\(index)", cases[index].0)
+                }
+                #expect(!cluster.nodes[0].process.errors.contains("cannot join"))
+            }
+        }
+
+        @Test func tokensGrantWhatTheySayUntilTheyAreRevoked() async throws {
+            try await withCluster(1) { cluster in
+                func run(_ words: [String], input: String? = nil, code: Int32 = 0) async throws -> Outcome {
+                    let outcome = try await cluster.run(words, input: input)
+                    #expect(outcome.code == code, "\(outcome)")
+                    return outcome
+                }
+                let brief = try await cluster.json(["token", "login", "--expires", "1s"])["token"]?.stringValue ?? ""
+                let reader = try await cluster.ok(["token", "login", "--role", "reader"]).stdout
+                let admin = try await cluster.ok(["token", "login", "--role", "admin"]).stdout
+                let join = try await cluster.json(["token", "join"])
+                let config = try cluster.file("agent.yaml", "queue-memory: 9MiB\ntag: {zone: a}\ncluster: old\n")
+                let host = [
+                    "--config", config, "--data", cluster.directory + "/new", "--advertise",
+                    "127.0.0.1:\(try PortHolder.freePort())",
+                ]
+
+                _ = try await run(["login", "--name", "boss", "-"], input: admin)
+                #expect(try await run(["token", "join"], code: 5).stderr.contains("cannot make a join token"))
+                _ = try await run(["login", "--name", "guest", "-"], input: reader)
+                _ = try await run(["queue", "put", "t"], input: "x", code: 5)
+                _ = try await run(["use", "boss"])
+                let library = try await cluster.run(program: Programs.directory + "/invoices", [])
+                #expect(library.lines.last == "no invoices are left", "\(library)")
+                // Another prefix does not make a login token a join token.
+                let renamed = admin.replacing("coterie-login-", with: "coterie-join-")
+                let refused = try await run(["join", "-", "--name", "new"] + host, input: renamed, code: 5)
+                #expect(!FileManager.default.fileExists(atPath: cluster.directory + "/new"), "\(refused)")
+
+                let token = join["token"]?.stringValue ?? ""
+                #expect(try await run(["join", token, "--name", "n0"] + host, code: 1).stderr.contains("--name"))
+                // No service uses this file.
+                let manual = try await run(["join", token, "--name", "new"] + host)
+                #expect(manual.stdout.contains("    coterie agent --config \(config)\n"), "\(manual)")
+                _ = try cluster.start(["agent", "--config", config])
+                try await eventually("the node has joined, with its settings") {
+                    let members = try await cluster.json(["members"])["members"]?.arrayValue ?? []
+                    return members.contains { $0["role"] == "learner" && $0["tags"] == ["zone": "a"] }
+                }
+
+                _ = try await run(["credential", "revoke", join["id"]?.stringValue ?? ""])
+                #expect(try await run(["join", token] + host, code: 5).stderr.contains("revoked"))
+                #expect(try await run(["login", brief], code: 5).stderr.contains("expired"))
+                _ = try await run(["logout", "boss"])
+                _ = try await run(["use", "boss"], code: 4)
+            }
+        }
+    }
+}
