@@ -123,6 +123,23 @@ extension Integration {
             }
         }
 
+        /// The limit of a user namespace concerns only the processes inside it.
+        @Test(.enabled(if: Programs.canRunPods, "pods need root and namespaces"))
+        func upNamesTheRemedyWhenPodsCannotStart() async throws {
+            try await withBench { bench in
+                let script = """
+                    for kind in user pid; do echo 0 >/proc/sys/user/max_${kind}_namespaces || exit; done
+                    coterie up --detach --nodes 1 --data \(bench.directory)/c && coterie down
+                    """
+                let outcome = try await bench.run(
+                    program: try #require(Programs.find("unshare")),
+                    ["--map-root-user", "--net", "sh", "-c", "ip link set lo up\n" + script])
+                #expect(
+                    outcome.code == 0 && outcome.stderr.contains("raise the sysctl user.max_user_namespaces"),
+                    "\(outcome)")
+            }
+        }
+
         @Test func everyFailedJoinSaysWhy() async throws {
             try await withCluster(1) { cluster in
                 let other = cluster.directory + "/other.key"

@@ -20,8 +20,9 @@ from fresh_system import ROOT, Failure, System, debian, new_layer, note, remove,
 from tally import Tally
 
 APT_INSTALL = "apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -qq -y --no-install-recommends"
-# What the manual tells users of the tarball to install, and uidmap for images without root.
-TARBALL_PACKAGES = "xz-utils libuv1 libssl3 libyaml-0-2 libslirp0 libstdc++6 nftables uidmap"
+# What the manual tells users of the tarball to install for egress, Services and images without root.
+TARBALL_PACKAGES = "xz-utils libslirp0 nftables uidmap"
+SOURCE_BUILD_PACKAGES = "libuv1 libssl3 libyaml-0-2 libslirp0 libstdc++6 nftables uidmap"
 # A failing check may wait for a timeout, so a fault that all share would take hours to report.
 FAILURE_LIMIT = 6
 STATIC_LIBRARIES = ["glibc", "libarchive", "libuv1", "libyaml", "libzstd", "openssl", "zlib"]
@@ -100,12 +101,13 @@ def run(work: Path, build: Path, tally: Tally) -> None:
     note("== Acceptance checks")
     record(tally, "licence notices", lambda: check_notices(build / "package"))
     server_layers = with_packages(debian(), "servers", acceptance_patterns.SERVER_PACKAGES)
-    libraries = with_packages(debian(), "tarball", TARBALL_PACKAGES)
+    bare = with_packages(debian(), "tarball", TARBALL_PACKAGES)
+    libraries = with_packages(debian(), "libraries", SOURCE_BUILD_PACKAGES)
     make_images(work / "images", server_layers)
     unpack = "tar -xf /mnt/build/package/*.tar.xz -C /usr/local --strip-components=1 && useradd user"
     installations = [
         ("package", "root", installed(debian(), build, f"{APT_INSTALL} /mnt/build/package/*.deb nftables >/dev/null")),
-        ("tarball", "user", installed(libraries, build, unpack)),
+        ("tarball", "user", installed(bare, build, unpack)),
         ("Dockerfile", "root", dockerfile.build(str(work), ROOT, str(build / "package"))),
         ("source build", "root", installed(libraries, build, "ln -s /mnt/build/release/coterie /usr/local/bin")),
     ]

@@ -5,6 +5,7 @@ import EventLoop
 import Glibc
 import Model
 import Node
+import Pods
 import Wire
 
 final class ClusterRun {
@@ -51,9 +52,16 @@ final class ClusterRun {
         do {
             for index in nodes.indices where !plan.running.contains(index) { try start(index) }
             try await untilAllListen()
+            // Meanwhile the nodes elect their leader.
+            let mode = plan.cluster.flags.value(of: "--sandbox").flatMap(SandboxMode.init) ?? .auto
+            let refusal = try await HostTrial.pod(sandbox: mode, loop: loop).refusal
             let leader = try await untilAllAgree()
             isReady = true
             report.agreed(leader)
+            // A timeout says nothing about the host.
+            if let refusal, refusal.code != .deadline {
+                writeError("coterie: queues and elections work, but pods and scatter jobs do not: \(refusal)")
+            }
         } catch {
             report.clear()
             await stopAll()

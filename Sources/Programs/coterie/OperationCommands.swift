@@ -165,18 +165,8 @@ struct DoctorCommand: ParsableCommand {
         _ = getrlimit(__rlimit_resource_t(RLIMIT_NOFILE.rawValue), &limit)
         findings.add("open files", limit.rlim_max >= 4_096, "up to \(limit.rlim_max)")
         if access(programs.initProcess, X_OK) == 0 {
-            let directory = try makeTemporaryDirectory()
-            defer { removeDirectoryTree(directory) }
             try Invocation.runLoop { loop in
-                let options = PodRuntimeOptions(
-                    podsDirectory: directory + "/pods", imageDirectory: directory + "/images",
-                    initPath: programs.initProcess,
-                    supplied: programs.coterie, nodeName: hostName())
-                _ = mkdir(directory + "/pods", 0o700)
-                let report = await withCheckedContinuation {
-                    (continuation: CheckedContinuation<SandboxReport, Never>) in
-                    PodRuntime.probeSandbox(loop: loop, options: options) { continuation.resume(returning: $0) }
-                }
+                let report = try await HostTrial.pod(loop: loop)
                 let text =
                     report.sandbox.map { "\($0.rawValue), trial pod in \(report.trial.milliseconds) ms" } ?? report
                     .refusal?.description ?? ""
@@ -194,10 +184,11 @@ struct DoctorCommand: ParsableCommand {
         }
         let nft = ["/usr/sbin/nft", "/sbin/nft"].first { (path: String) in access(path, X_OK) == 0 }
         findings.add("Services", nft != nil, nft ?? "need the program nft (apt install nftables)", isNeeded: false)
+        let obstacle = HostTrial.imageObstacle(in: existing)
         let users =
             geteuid() == 0
-            ? "each pod has users of its own" : SubordinateUsers.first.map { "subordinate users from \($0) on" }
-        findings.add("images", users != nil, users ?? SubordinateUsers.remedy, isNeeded: false)
+            ? "each pod has users of its own" : "subordinate users from \(SubordinateUsers.first ?? 0) on"
+        findings.add("images", obstacle == nil, obstacle ?? users, isNeeded: false)
         let failed = findings.items.contains { $0["ok"] == .bool(false) && $0["needed"] == .bool(true) }
         Invocation.show(["ok": .bool(!failed), "checks": .array(findings.items)]) { document in
             var table = Table("CHECK", "", "")

@@ -39,6 +39,7 @@ struct UpCommand: ParsableCommand {
             "A YAML file with the keys name, nodes, data, sandbox, tag, http, http-users, queue, queue-users, log-level, log-format."
     )
     var config: String?
+    @Option(help: "How pods are isolated: auto, namespaces or none.") var sandbox: String?
     @Flag(help: "Return once the cluster is ready.") var detach = false
 
     static let keys: [String: ValueKind] = [
@@ -66,8 +67,12 @@ struct UpCommand: ParsableCommand {
         var wish = UpPlan.Wish(
             name: name?.value,
             data: settings.text("data", flag: data, variable: "COTERIE_DATA").map { absolutePath($0.value) },
-            nodes: nodes, detach: detach, hasSettings: config != nil || environment("COTERIE_CONFIG") != nil)
-        for key in ["sandbox", "log-level", "log-format", "http-users", "queue-users"] {
+            nodes: nodes, detach: detach,
+            hasSettings: sandbox != nil || config != nil || environment("COTERIE_CONFIG") != nil)
+        if let mode: SandboxMode = try settings.choice("sandbox", flag: sandbox) {
+            wish.flags += ["--sandbox", mode.rawValue]
+        }
+        for key in ["log-level", "log-format", "http-users", "queue-users"] {
             if let (value, _) = settings.text(key, flag: nil, variable: nil) { wish.flags += ["--\(key)", value] }
         }
         for tag in settings.texts("tag", flags: [], variable: nil).values { wish.flags += ["--tag", tag] }
