@@ -23,6 +23,22 @@ extension Integration {
             return (Int(outcome.stdout[end...].filter(\.isNumber)) ?? 0, String(outcome.stdout[..<end]))
         }
 
+        @Test func consoleListsJobsAndSettingsWithoutBodiesOrOutput() async throws {
+            try await withCluster(1, http: true) { cluster in
+                try await cluster.ok(["queue", "put", "t", "--keep-result"], input: "secret")
+                try await cluster.ok(["work", "t", "--until-empty", "--", "cat >&2; exit 65"])
+                try await eventually("the console is healthy", within: 20) {
+                    try await get(cluster, "/healthz").code == 200
+                }
+                let jobs = try await get(cluster, "/v1/queues/t/jobs/buried/10").body
+                #expect(jobs.contains(#""exitCode":65"#) && !jobs.contains("secret"), "\(jobs)")
+                #expect(try await get(cluster, "/v1/queues/t/settings").body.contains("max-attempts"))
+                for path in ["/v1/queues/t/peek", "/v1/jobs/1/outcome"] {
+                    #expect(try await get(cluster, path).code == 404)
+                }
+            }
+        }
+
         @Test func consoleAnswersWhatTheContractSays() async throws {
             try await withCluster(1, http: true) { cluster in
                 try await eventually("the console is healthy", within: 20) {

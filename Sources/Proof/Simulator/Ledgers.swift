@@ -67,7 +67,8 @@ struct JobLedger {
             try mustHold(id, lease, time)
             guard gone.insert(id).inserted else { throw Violation("job \(id) was deleted twice") }
             held[id] = nil
-        case (.release(let id, let lease, _, _), .done), (.release(let id, let lease, _, _), .buried):
+        case (.release(let id, let lease, _, _), .done), (.release(let id, let lease, _, _), .buried),
+            (.giveBack(let id, let lease, _), .done):
             try mustHold(id, lease, time)
             held[id] = nil
         case (.touch(let id, let lease), .done):

@@ -47,7 +47,7 @@ extension World {
         case .queue(.reserve(let tubes, _, let count)): return .jobs(.reserve(tubes: tubes, count: count))
         case .queue(.delete(let id, let lease?)):
             return numberOfID[id].map { .jobs(.delete(job: $0, lease: lease)) }
-        case .queue(.release(let id, let lease, _, let delay)):
+        case .queue(.release(let id, let lease, _, let delay)), .queue(.giveBack(let id, let lease, let delay)):
             return numberOfID[id].map { .jobs(.release(job: $0, lease: lease, delayMilliseconds: delay)) }
         case .queue(.touch(let id, let lease)): return numberOfID[id].map { .jobs(.touch(job: $0, lease: lease)) }
         default: return nil

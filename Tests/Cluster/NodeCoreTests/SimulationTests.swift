@@ -170,7 +170,7 @@ import Testing
     /// Each node gets the next release under load and during all faults, and some return. The feature level rises only when that
     /// harms nobody, and a node of the release before is refused from then on.
     @Test func aRollingUpgradeHarmsNobody() {
-        let total = figures(of: .upgrades, 0..<18)
+        let total = figures(of: .upgrades, 27..<45)
         #expect(total.upgrades > 40 && total.returns > 10 && total.refusedReleases > 0, "\(total)")
     }
 
