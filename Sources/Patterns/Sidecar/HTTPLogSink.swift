@@ -86,8 +86,9 @@ final class HTTPLogSink: LogSink {
 
     private func body(_ lines: ArraySlice<ArraySlice<UInt8>>) -> [UInt8] {
         if target.isOTLP {
-            return OTLP.request(
-                lines, attributes: options.attributes.merging(["k8s.pod.name": options.pod]) { own, _ in own })
+            // Outside a pod, the name is syslog's sign for an unknown value.
+            let pod = options.pod == "-" ? [:] : ["k8s.pod.name": options.pod]
+            return OTLP.request(lines, attributes: options.attributes.merging(pod) { own, _ in own })
         }
         var body: [UInt8] = []
         for line in lines {
