@@ -127,6 +127,19 @@ private struct Alone {
         #expect(release(&node, 5) == "b")
     }
 
+    @Test func aWaiterWhoseSessionHasMovedOnHoldsNobodyUp() throws {
+        var node = try Alone()
+        acquire(&node, 1, "holder", wait: .zero)
+        acquire(&node, 2, "gone", wait: .seconds(60))
+        acquire(&node, 3, "b", wait: .seconds(60))
+        let later = ClientCommand(
+            session: SessionID(high: 7, low: 2), sequence: 2, firstOutstanding: 2,
+            command: .lease(.check(key: "k", token: 0)))
+        node.ask(id(4), .command(later))
+        node.run(.milliseconds(20))
+        #expect((5...6).map { release(&node, $0) } == ["holder", "b"])
+    }
+
     @Test func aWaitNeverEndsWithHeldWhileTheLeaseIsFree() throws {
         var node = try Alone()
         acquire(&node, 1, "holder", wait: .zero)

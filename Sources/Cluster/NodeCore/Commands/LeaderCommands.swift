@@ -191,6 +191,10 @@ struct LeaderCommands: Sendable {
         guard !held.isEmpty, var known = held.removeValue(forKey: key) else { return nil }
         bodyBytes -= known.addedBytes
         known.addedBytes = 0
+        // The turn of an acquire that its session had given up passes to the next waiter.
+        if case .stale = applied.result, let lease = applied.command.command.waitedLease, state.leases.isFree(lease) {
+            leaseFreed(lease, now: now)
+        }
         guard case .proposed(let waitUntil) = known.stage else {
             // An earlier leader has logged this command. If it found something, the wait here is over.
             if case .parked(let id) = known.stage, !applied.result.isEmptyHanded {
