@@ -5,6 +5,10 @@
 // Followers then ask for votes at once. Voters grant them if they have such evidence too, or no longer hear the leader.
 // Such an election uses pre-vote like any other, and safety never depends on time, so false evidence costs one refused
 // pre-vote. (An early election would break leases on reads, which is why reads use ReadIndex.)
+//
+// An election waits for two disks in a row, which may take longer than any timeout. Three rules let it finish: a node's
+// timeout does not run while it stores a vote, it supports no other campaign meanwhile, and a candidate still counts the
+// votes of its term while it asks for pre-votes again.
 import Model
 import Wire
 
@@ -14,10 +18,26 @@ extension Raft {
     var canCampaign: Bool { !storageFailed && isVoter && !isDiskStalled && recovery == nil }
 
     mutating func resetElectionTimer() {
-        let range = options.electionTimeoutMax.nanoseconds - options.electionTimeoutMin.nanoseconds
+        let range = timing.electionMax.nanoseconds - timing.electionMin.nanoseconds
         let extra = range > 0 ? Int64(generator.next() % UInt64(range)) : 0
-        electionTimeout = TimeSpan(nanoseconds: options.electionTimeoutMin.nanoseconds + extra)
+        electionTimeout = TimeSpan(nanoseconds: timing.electionMin.nanoseconds + extra)
         electionDeadline = now + electionTimeout
+    }
+
+    /// Tells the round-trip time to a majority of the voters, which the timeouts then allow for.
+    public mutating func noteRoundTrip(_ span: TimeSpan) { timing.noteRoundTrip(span) }
+
+    /// Whether this node's vote in this term, for itself or another, is on its way to the disk.
+    var isStoringVote: Bool { held.contains { isVote($0.message) } }
+
+    func isVote(_ message: RaftMessage) -> Bool {
+        if case .voteResponse(let response) = message { response.term == term } else { false }
+    }
+
+    /// The others learn of a vote only now, so the time for their answer begins. Their disks are probably like ours.
+    mutating func voteWasStored() {
+        guard leader == nil else { return }
+        electionDeadline = now + (role == .candidate ? campaignTimeout + timing.lastSync : electionTimeout)
     }
 
     /// Whether a leader was heard within the shortest election timeout, and there is no evidence of its death. In that
@@ -25,7 +45,7 @@ extension Raft {
     var leaderSeemsAlive: Bool {
         if role == .leader { return true }
         guard let leader, let lastLeaderContact, leader != deadLeader else { return false }
-        return now - lastLeaderContact < options.electionTimeoutMin
+        return now - lastLeaderContact < timing.electionMin
     }
 
     /// Starts an early election if the dead process was the leader.
@@ -37,7 +57,7 @@ extension Raft {
         // Survivors ask one after another, in the order of their ids, so that the first one usually wins.
         let survivors = configuration.members.filter { configuration.isVoter($0) && $0 != peer }
         let rank = survivors.firstIndex(of: id) ?? 0
-        let slot = options.evidenceWindow.nanoseconds / Int64(max(survivors.count, 1))
+        let slot = options.evidenceWindow.nanoseconds / Int64(max(survivors.count, 1)) + timing.distance.nanoseconds
         let jitter = slot > 1 ? Int64(generator.next() % UInt64(slot / 2)) : 0
         // The first survivor waits a little too: the others need their own evidence before they can grant a vote.
         let delay = slot * Int64(rank) + slot / 8 + jitter / 2
@@ -51,7 +71,7 @@ extension Raft {
     private mutating func answerDeferredPreVotes() {
         let waiting = deferredPreVotes
         deferredPreVotes = []
-        for ask in waiting where now - ask.at < options.electionTimeoutMin {
+        for ask in waiting where now - ask.at < timing.electionMin {
             receivePreVote(ask.request, from: ask.from)
         }
     }
@@ -94,7 +114,7 @@ extension Raft {
 
     mutating func electionTimedOut() {
         if isTermLost { return askForTerms() }
-        guard canCampaign else {
+        guard canCampaign, !isStoringVote else {
             setLeader(nil)
             resetElectionTimer()
             // A node that is no voter has nothing to do until a leader contacts it. A voter whose disk hangs
@@ -106,6 +126,7 @@ extension Raft {
     }
 
     mutating func startPreVote() {
+        if role == .follower { ballots = nil }
         role = .preCandidate
         firstQuestionDue = .distantFuture
         setLeader(nil)
@@ -122,7 +143,7 @@ extension Raft {
         resetElectionTimer()
         if fastAttempts > 0 {
             fastAttempts -= 1
-            let window = max(options.evidenceWindow.nanoseconds, 1)
+            let window = max((options.evidenceWindow + timing.distance * 2).nanoseconds, 1)
             electionDeadline = now + TimeSpan(nanoseconds: window + Int64(generator.next() % UInt64(window)))
         }
     }
@@ -135,7 +156,9 @@ extension Raft {
         hardStateChanged = true
         setLeader(nil)
         votesFor = []
+        ballots = []
         if isTransfer { resetElectionTimer() } else { resetCampaignTimer() }
+        campaignTimeout = electionDeadline - now
         // Store the vote before anyone learns of it, including this node itself. Otherwise the node could restart with
         // a shorter log, and collect votes in the same term that were given to its longer log.
         sendWhenDurable(id, .voteResponse(VoteResponse(term: term, granted: true)))
@@ -146,7 +169,7 @@ extension Raft {
     var otherVoters: [NodeID] { configuration.members.filter { configuration.isVoter($0) && $0 != id } }
 
     mutating func receivePreVote(_ request: VoteRequest, from: NodeID) {
-        let couldBe = request.term > term && mayElect(request.last)
+        let couldBe = request.term > term && mayElect(request.last) && !isStoringVote
         let granted = couldBe && !leaderSeemsAlive
         if couldBe && !granted && role == .follower {
             deferredPreVotes.removeAll { $0.from == from }
@@ -202,9 +225,11 @@ extension Raft {
 
     mutating func receiveVoteResponse(_ response: VoteResponse, from: NodeID) {
         if response.term > term { return becomeFollower(term: response.term, leader: nil) }
-        guard role == .candidate, response.term == term, response.granted else { return }
-        record(from)
-        if configuration.hasQuorum({ votesFor.contains($0) }) { becomeLeader() }
+        guard role == .candidate || role == .preCandidate, var voters = ballots, response.term == term, response.granted
+        else { return }
+        if !voters.contains(from) { voters.append(from) }
+        ballots = voters
+        if configuration.hasQuorum({ voters.contains($0) }) { becomeLeader() }
     }
 
     private mutating func record(_ voter: NodeID) {
@@ -215,6 +240,7 @@ extension Raft {
 
     private mutating func becomeLeader() {
         role = .leader
+        ballots = nil
         votesFor = []
         deadLeader = nil
         fastAttempts = 0
@@ -260,7 +286,7 @@ extension Raft {
             return
         }
         if let transfer, transfer.to != target { effects.append(.transferFailed(to: transfer.to)) }
-        transfer = Transfer(to: target, deadline: now + options.electionTimeoutMax, isSent: false)
+        transfer = Transfer(to: target, deadline: now + timing.transferLimit, isSent: false)
         continueTransfer()
     }
 
@@ -275,7 +301,7 @@ extension Raft {
 
     func mostAdvancedVoter() -> NodeID? {
         var best: Progress?
-        for peer in peers where configuration.isVoter(peer.id) && now - peer.lastContact < options.electionTimeoutMin {
+        for peer in peers where configuration.isVoter(peer.id) && now - peer.lastContact < timing.electionMin {
             if let current = best, current.match >= peer.match { continue }
             best = peer
         }

@@ -43,7 +43,7 @@ extension Raft {
     /// Whether the learner answers, but has left something unacknowledged for longer than a heartbeat. Its answer to a
     /// heartbeat shows whether the message was lost, see ``receiveHeartbeatResponse(_:peer:)``.
     private func owesAnswer(_ i: Int) -> Bool {
-        guard now - peers[i].lastContact <= learnerRound * 2 + options.electionTimeoutMax else { return false }
+        guard now - peers[i].lastContact <= learnerRound * 2 + timing.electionMax else { return false }
         return switch peers[i].state {
         case .replicate: peers[i].inflightCount > 0 && now - peers[i].lastProgress >= options.heartbeat
         case .probe, .snapshot: true

@@ -236,7 +236,7 @@ extension Raft {
             if member == id { return now }
             return peerIndex(member).map { peers[$0].lastContact } ?? .zero
         }
-        if let contact, now - contact > options.electionTimeoutMax, now >= quorumGraceUntil {
+        if let contact, now - contact > timing.electionMax, now >= quorumGraceUntil {
             becomeFollower(term: term, leader: nil, reason: .lostQuorum)
             return
         }

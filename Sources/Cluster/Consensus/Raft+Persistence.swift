@@ -73,11 +73,13 @@ extension Raft {
             durableIndex = max(durableIndex, outstanding[done].lastIndex)
             done += 1
         }
+        if done > 0 { timing.noteSync(now - outstanding[done - 1].since) }
         outstanding.removeFirst(done)
         var released = 0
         while released < held.count, held[released].ticket <= ticket { released += 1 }
         let ready = Array(held[..<released])
         held.removeFirst(released)
+        if ready.contains(where: { isVote($0.message) }) { voteWasStored() }
         for item in ready { release(item) }
         if role == .leader { advanceCommit() } else { commitByTwoCopies() }
     }
@@ -85,7 +87,7 @@ extension Raft {
     /// Whether this node's disk is so late that the node should not lead.
     var isDiskStalled: Bool {
         guard let oldest = outstanding.first else { return false }
-        return now - oldest.since > options.diskStallLimit
+        return now - oldest.since > timing.diskStallLimit
     }
 
     // MARK: Changes to the log that the disk must follow

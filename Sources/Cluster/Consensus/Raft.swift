@@ -118,6 +118,7 @@ public struct Raft: Sendable {
 
     var generator: SeededGenerator
     var now: MonotonicTime
+    var timing: RaftTiming
     var log: RaftLog
     /// Configurations in ascending order of index, beginning with the snapshot's. Truncating an entry removes its
     /// configuration.
@@ -167,7 +168,12 @@ public struct Raft: Sendable {
     var firstQuestionDue: MonotonicTime = .distantFuture
     /// Whether this node already used its grace period for a stalled process. A leader's message allows a new one.
     var stallGraceUsed = false
+    /// Who has granted the current pre-vote.
     var votesFor: [NodeID] = []
+    /// Who has voted for this node in this term; nil if it is no candidate of this term, or has followed or led since.
+    var ballots: [NodeID]?
+    /// How long this candidate waits for votes, apart from the time of the disks.
+    var campaignTimeout: TimeSpan = .zero
     /// For each peer, the last pre-vote request that was refused only because the leader seemed alive.
     var deferredPreVotes: [(from: NodeID, request: VoteRequest, at: MonotonicTime)] = []
     var incoming: IncomingSnapshot?
@@ -201,6 +207,7 @@ public struct Raft: Sendable {
     ) {
         self.id = id
         self.options = options
+        timing = RaftTiming(options)
         self.generator = generator
         self.now = now
         let log = RaftLog(base: recovered.base, entries: recovered.entries)
@@ -355,6 +362,8 @@ public struct Raft: Sendable {
             return
         }
         switch message {
+        // An answer would depose the leader before this candidate can ask for votes, and others would start campaigns.
+        case .append where isOvertaking(message), .heartbeat where isOvertaking(message): break
         case .preVote(let request): receivePreVote(request, from: from)
         case .vote(let request): receiveVote(request, from: from)
         case .preVoteResponse(let response): receivePreVoteResponse(response, from: from)
@@ -413,6 +422,10 @@ public struct Raft: Sendable {
         }
     }
 
+    private func isOvertaking(_ message: RaftMessage) -> Bool {
+        role == .candidate && message.term < term && isStoringVote
+    }
+
     /// Handles the term of a leader's message. A message of this or a newer term makes this node a follower of the
     /// sender. Returns false for an older term. The caller must then reply with the newer term, otherwise a deposed
     /// leader would never learn of it.
@@ -464,6 +477,7 @@ public struct Raft: Sendable {
         }
         role = .follower
         votesFor = []
+        ballots = nil
         setLeader(newLeader)
     }
 

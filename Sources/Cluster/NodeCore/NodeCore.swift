@@ -145,6 +145,7 @@ public struct NodeCore: Sendable {
         switch input {
         case .timer:
             membership.handle(.timer, now: now)
+            noteRoundTrip()
             raftInput(.timer)
         case .datagram(let bytes, let from): receive(datagram: bytes, from: from)
         case .refusedDatagram(let address): membership.handle(.refused(address), now: now)

@@ -10,6 +10,7 @@ extension World {
         if settings.slowOutgoing, !isPeaceful, isSlowAsOutgoing(i) {
             delay = .microseconds(Int64(2_000 + laterGenerator.next() % 60_000))
         }
+        if i >= settings.fastDisks { delay = delay + settings.syncTime }
         schedule(after: delay, .disk(i, life: life, thread))
         if let doom = hosts[i].doom, doom.life == life, hosts[i].storage?.isWritingLog ?? false {
             hosts[i].doom = nil

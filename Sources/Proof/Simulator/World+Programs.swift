@@ -70,6 +70,8 @@ extension World {
     func put(_ client: SimulatedClient, count: Int, then: @escaping (Bool) throws -> Void) {
         var jobs: [NewJob] = []
         var numbers: [UInt64] = []
+        // A worker needs several writes to reserve and delete a job.
+        let leastTTR = 200 + UInt64(settings.syncTime.milliseconds) * 12
         for _ in 0..<count {
             let number = nextJob
             nextJob += 1
@@ -81,7 +83,7 @@ extension World {
                 NewJob(
                     tube: World.tubes[Int(client.generator.next() % 3)], priority: UInt32(client.generator.next() % 4),
                     delayMilliseconds: client.generator.chance(0.15) ? client.generator.next() % 500 : 0,
-                    ttrMilliseconds: 200 + client.generator.next() % 1_000, body: body))
+                    ttrMilliseconds: leastTTR + client.generator.next() % 1_000, body: body))
         }
         figures.jobs += count
         ask(client, .queue(.put(jobs))) { [weak self] ending in

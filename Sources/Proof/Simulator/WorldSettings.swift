@@ -82,6 +82,9 @@ public struct WorldSettings: Sendable, CustomStringConvertible {
     public var singlePods = false
     /// The length of the leases of single pods.
     public var podLease = TimeSpan.seconds(3)
+    /// The least time that each write takes, also after the last fault, on all nodes but the first `fastDisks`.
+    public var syncTime = TimeSpan.zero
+    public var fastDisks = 0
     /// Slow down the disks of outgoing voters now and then.
     public var slowOutgoing = false
     /// Fraction of jobs with bodies of up to 3 KB, which take several sectors of the log.

@@ -17,6 +17,8 @@ public enum WorldTheme: String, Sendable, CaseIterable {
     case singlePods = "single-pods"
     /// Locks whose holders are asked to resign, while nodes freeze and the network splits.
     case locks
+    /// Disks whose writes take about as long as an election timeout, for good.
+    case slowDisks = "slow-disks"
 }
 
 extension WorldSettings {
@@ -36,6 +38,12 @@ extension WorldSettings {
         case .copies: copyNodes()
         case .strangers: reflections = 0.5
         case .workloads, .singlePods: break
+        case .slowDisks:
+            self = withoutLaterFaults()
+            (syncTime, fastDisks) = (.milliseconds(seed % 2 == 0 ? 200 : 400), seed % 3 == 0 ? 1 : 0)
+            (nodes, expect, founders, clients) = (3, 3, 3, 2)
+            (crashes, diskFaults, loss, snapshotEntries) = (true, false, min(loss, 0.02), 200)
+            (chaos, faultPause, patience) = (.seconds(15), .seconds(6), .seconds(150))
         case .locks:
             self = withoutLaterFaults()
             (resignations, vanishing, clockDrift) = (true, 0.1, 20_000)

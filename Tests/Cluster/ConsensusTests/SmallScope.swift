@@ -393,6 +393,7 @@ struct SmallScope {
                     return hasher.finalize()
                 }))
         hasher.combine(Set(raft.votesFor))
+        hasher.combine(raft.ballots.map(Set.init))
         for peer in raft.peers {
             if case .replicate = peer.state { hasher.combine(true) } else { hasher.combine(peer.state) }
             hasher.combine(peer.match)

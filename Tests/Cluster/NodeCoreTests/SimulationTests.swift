@@ -192,6 +192,11 @@ import Testing
         #expect(total.grants > 50 && total.revocations > 30, "\(total)")
     }
 
+    @Test func slowDisksStillElectLeaders() {
+        let total = figures(of: .slowDisks, 0..<6)
+        #expect(total.leaders > 6 && total.reservations > 6, "\(total)")
+    }
+
     /// Full queues refuse puts and nothing else, and what is refused is in no log.
     @Test func fullQueuesLoseNothing() {
         let total = figures(of: .fullQueues, 0..<10)

@@ -1,0 +1,16 @@
+// Raft measures no round trips itself, so it gets those of the gossip's probes.
+import Consensus
+import Membership
+import Model
+
+extension NodeCore {
+    /// Tells Raft how far away the nearest majority of the voters is. Voters that seem dead do not count.
+    mutating func noteRoundTrip() {
+        guard let voters = raft?.configuration.voters, voters.count > 1 else { return }
+        let times = voters.compactMap { id -> TimeSpan? in
+            guard id != options.id, let member = membership.member(id), member.state == .alive else { return nil }
+            return member.rtt
+        }
+        if let farthest = times.sorted().prefix(voters.count / 2).last { raft?.noteRoundTrip(farthest) }
+    }
+}
