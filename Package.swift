@@ -20,6 +20,7 @@ let ground = inFolder(
         .target(name: "Security", dependencies: ["COpenSSL", "Model", "Wire"]),
         .target(name: "EventLoop", dependencies: ["CPlatform", "CUV", "Model"]),
         .target(name: "Transport", dependencies: ["Model", "Wire", "Security", "EventLoop"]),
+        .target(name: "Content", dependencies: ["Model", "Security", "EventLoop", "Transport"]),
     ])
 
 /// What a cluster does for its users, as state machines without input and output.
@@ -30,6 +31,7 @@ let services = inFolder(
         .target(name: "Leases", dependencies: ["Model", "Wire"]),
         .target(name: "Queues", dependencies: ["Model", "Wire"]),
         .target(name: "Scheduling", dependencies: ["Model", "Wire"]),
+        .target(name: "ScatterJobs", dependencies: ["Model", "Wire", "Scheduling"]),
     ])
 
 /// How nodes find each other and agree, and how programs talk to them.
@@ -39,16 +41,19 @@ let cluster = inFolder(
         .target(name: "Membership", dependencies: ["Model", "Wire"]),
         .target(name: "Consensus", dependencies: ["Model", "Wire"]),
         .target(name: "Journal", dependencies: ["Model", "Wire", "Consensus"]),
-        .target(name: "Protocol", dependencies: ["Model", "Wire", "Credentials", "Leases", "Queues", "Scheduling"]),
+        .target(
+            name: "Protocol",
+            dependencies: ["Model", "Wire", "Credentials", "Leases", "Queues", "Scheduling", "ScatterJobs"]),
         .target(
             name: "NodeCore",
             dependencies: [
                 "Model", "Wire", "Credentials", "Leases", "Queues", "Scheduling", "Membership", "Consensus", "Protocol",
+                "ScatterJobs",
             ]),
         .target(
             name: "Client",
             dependencies: [
-                "Model", "Wire", "Security", "EventLoop", "Transport", "Leases", "Queues", "Protocol",
+                "Model", "Wire", "Security", "EventLoop", "Transport", "Leases", "Queues", "Protocol", "ScatterJobs",
             ]),
         .target(
             name: "CoterieClient",
@@ -62,7 +67,7 @@ let pods = inFolder(
     "Sources/Pods",
     [
         .target(name: "Manifests", dependencies: ["CYAML", "Model", "Wire"]),
-        .target(name: "Images", dependencies: ["Model", "Wire", "Security", "EventLoop", "Transport"]),
+        .target(name: "Images", dependencies: ["Model", "Wire", "Security", "EventLoop", "Transport", "Content"]),
         .target(name: "Pods", dependencies: ["CPlatform", "Model", "Wire", "EventLoop", "Images"]),
         .target(name: "CSubordinateUsers"),
         .executableTarget(
@@ -89,15 +94,21 @@ let patterns = inFolder(
             name: "LeaderElection",
             dependencies: ["Model", "Wire", "EventLoop", "Transport", "Leases", "Client", "PatternKit"]),
         .target(name: "WorkQueue", dependencies: ["Model", "EventLoop", "Queues", "Client", "PatternKit"]),
-        .target(name: "ScatterCore", dependencies: ["Model", "Wire"]),
+        .target(
+            name: "ScatterClient",
+            dependencies: [
+                "Model", "Wire", "Security", "EventLoop", "Scheduling", "ScatterJobs", "Protocol", "Client",
+                "ScatterCore", "JobFiles",
+            ]),
+        .target(name: "ScatterCore", dependencies: ["Model", "Wire", "ScatterJobs"]),
         .target(
             name: "JobFiles",
             dependencies: ["CCompression", "Model", "Wire", "Security", "EventLoop", "Transport", "ScatterCore"]),
         .target(
             name: "ScatterGather",
             dependencies: [
-                "Model", "Wire", "Security", "EventLoop", "Transport", "Scheduling", "Protocol", "Client",
-                "ScatterCore", "PatternKit",
+                "Model", "Wire", "EventLoop", "Transport", "Scheduling", "Protocol", "Client", "ScatterCore",
+                "PatternKit", "ScatterJobs", "ScatterClient", "JobFiles",
             ]),
     ])
 
@@ -105,7 +116,12 @@ let patterns = inFolder(
 let operations = inFolder(
     "Sources/Operations",
     [
-        .target(name: "API", dependencies: ["Model", "Wire", "EventLoop", "Scheduling", "Client", "Manifests"])
+        .target(
+            name: "API",
+            dependencies: [
+                "Model", "Wire", "EventLoop", "Scheduling", "Client", "Manifests", "ScatterJobs", "Protocol",
+                "ScatterClient", "ScatterCore", "JobFiles",
+            ])
     ])
 
 /// The agent and the command line, and the console.
@@ -117,15 +133,16 @@ let programs = inFolder(
             dependencies: [
                 "CPlatform", "Model", "Wire", "Security", "EventLoop", "Transport", "Credentials", "Queues",
                 "Scheduling", "Membership", "Consensus", "Journal", "Protocol", "NodeCore", "Client", "Images", "Pods",
+                "Content", "ScatterJobs", "PatternKit", "ScatterCore",
             ]),
         .executableTarget(
             name: "coterie",
             dependencies: [
                 "CPlatform", "Model", "Wire", "Security", "EventLoop", "Transport", "Credentials", "Leases", "Queues",
-                "Scheduling", "Consensus", "Journal", "Protocol", "NodeCore", "Client", "Manifests",
-                "Images", "Pods", "JobFiles", "API",
-                "PatternKit", "Sidecar", "Ambassador", "Adapter", "LeaderElection", "WorkQueue", "ScatterGather",
-                "Node", .product(name: "ArgumentParser", package: "swift-argument-parser"),
+                "Scheduling", "Consensus", "Journal", "Protocol", "NodeCore", "Client", "Manifests", "Images", "Pods",
+                "JobFiles", "API", "PatternKit", "Sidecar", "Ambassador", "Adapter", "LeaderElection", "WorkQueue",
+                "ScatterGather", "Node", "Content", "ScatterJobs", "ScatterClient", "ScatterCore",
+                .product(name: "ArgumentParser", package: "swift-argument-parser"),
             ]),
         .target(name: "CConsolePage", exclude: ["Page"]),
         .executableTarget(
@@ -171,6 +188,7 @@ let tests = [
             .testTarget(name: "LeasesTests", dependencies: ["Model", "Wire", "Leases"]),
             .testTarget(name: "QueuesTests", dependencies: ["Model", "Wire", "Queues"]),
             .testTarget(name: "SchedulingTests", dependencies: ["Model", "Wire", "Scheduling"]),
+            .testTarget(name: "ScatterJobsTests", dependencies: ["Model", "Wire", "Scheduling", "ScatterJobs"]),
         ]),
     inFolder(
         "Tests/Cluster",
@@ -207,9 +225,9 @@ let tests = [
                 dependencies: [
                     "Model", "Wire", "Security", "EventLoop", "Transport", "Leases", "Queues", "Scheduling", "Client",
                     "ScatterCore", "PatternKit", "Sidecar", "Ambassador", "Adapter", "LeaderElection", "WorkQueue",
-                    "ScatterGather",
+                    "ScatterGather", "ScatterClient", "ScatterJobs",
                 ]),
-            .testTarget(name: "ScatterCoreTests", dependencies: ["Model", "Wire", "ScatterCore"]),
+            .testTarget(name: "ScatterCoreTests", dependencies: ["Model", "Wire", "ScatterCore", "ScatterJobs"]),
             .testTarget(name: "JobFilesTests", dependencies: ["Model", "Wire", "ScatterCore", "JobFiles"]),
         ]),
     inFolder(
@@ -274,7 +292,7 @@ let small: Set = ["coterie", "coterie-console", "Manifests"]
 let simulated: Set = [
     "Model", "Wire", "Credentials", "Leases", "Queues", "Scheduling", "Membership", "Consensus", "Journal", "Protocol",
     "NodeCore",
-    "ScatterCore", "Linearizability", "Simulator", "ConsensusTests",
+    "ScatterCore", "Linearizability", "Simulator", "ConsensusTests", "ScatterJobs",
 ]
 for target in sources + [benchmark] + tests.flatMap({ $0 }) where !isDependency {
     var settings: [SwiftSetting] = []

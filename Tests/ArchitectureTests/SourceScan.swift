@@ -16,11 +16,13 @@ struct SourceScan {
     private(set) var names: [UInt64: Int] = [:]
     private(set) var declarations: [Declaration] = []
 
-    private enum Keyword { case declaration, enumeration, enumerationCase, modifier, wide, narrow }
+    private enum Keyword { case declaration, requirements, enumeration, enumerationCase, modifier, wide, narrow }
 
     private static let keywords: [UInt64: Keyword] = {
-        var keywords: [UInt64: Keyword] = [key("enum"): .enumeration, key("case"): .enumerationCase]
-        for word in ["func", "var", "let", "struct", "class", "actor", "protocol", "typealias"] {
+        var keywords: [UInt64: Keyword] = [
+            key("enum"): .enumeration, key("case"): .enumerationCase, key("protocol"): .requirements,
+        ]
+        for word in ["func", "var", "let", "struct", "class", "actor", "typealias"] {
             keywords[key(word)] = .declaration
         }
         for word in ["public", "package", "open"] { keywords[key(word)] = .wide }
@@ -41,6 +43,8 @@ struct SourceScan {
     /// For each open brace: the reach of the cases, if the brace belongs to an enumeration.
     private var braces: [Reach?] = []
     private var reach = Reach.target
+    /// The protocol that is being declared, whose requirements have its reach, and the number of open braces in its body.
+    private var requirements: (reach: Reach, depth: Int)?
     private var isNameNext = false
     /// The reach of an enumeration whose brace comes next.
     private var enumeration: Reach?
@@ -137,6 +141,7 @@ struct SourceScan {
         isNameNext = false
         switch keyword {
         case .declaration: isNameNext = true
+        case .requirements: (isNameNext, requirements) = (true, (reach, braces.count + 1))
         case .enumeration:
             isNameNext = true
             enumeration = reach
@@ -155,6 +160,7 @@ struct SourceScan {
 
     private mutating func declare(_ name: String, _ key: UInt64) {
         var own = reach
+        if let requirements, requirements.depth == braces.count { own = requirements.reach }
         if caseList != nil, case .some(.some(let ofEnumeration)) = braces.last { own = ofEnumeration }
         declarations.append(Declaration(name: name, key: key, line: line, reach: own))
     }
@@ -169,6 +175,7 @@ struct SourceScan {
             enumeration = nil
             caseList = nil
         case UInt8(ascii: "}"):
+            if requirements?.depth == braces.count { requirements = nil }
             _ = braces.popLast()
             caseList = nil
         case UInt8(ascii: ",") where caseList == parentheses:

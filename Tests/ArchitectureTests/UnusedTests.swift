@@ -7,6 +7,7 @@ struct UnusedTests {
     /// Names that look unused, and why each stays.
     static let exceptions = [
         "hash": "Hashable calls it",
+        "callAsFunction": "Swift calls it for a call of the value",
         "enqueue": "the Swift runtime calls it",
         "checkIsolated": "the Swift runtime calls it",
         "isIsolatingCurrentContext": "the Swift runtime calls it",

@@ -37,7 +37,7 @@ extension Integration {
                     try await bench.run(["agent", "--queue-memory", "much", "--data", bench.directory + "/x"]),
                     code: 2, says: "--queue-memory much")
                 expect(try await bench.run(["status", "--timeout", "0"]), code: 2, says: "--timeout")
-                expect(try await bench.run(["scatter", "--leaf", "cat"], input: "x"), code: 2)
+                expect(try await bench.run(["scatter", "--leaf", "cat", "--csv", "-0"], input: "x"), code: 2)
                 expect(
                     try await bench.run(["scatter", "--leaf", "cat", "--lines", "1", "--shards", "2"], input: "x"),
                     code: 2)

@@ -71,10 +71,9 @@ extension NodeCore {
             return state.scheduling.serviceDocument(parts[1], address: addressOfNode).map { .success($0) }
                 ?? missing("Service", parts[1])
         case ("images", 1): return .success(state.scheduling.imageListDocument)
-        case ("gathers", 1): return .success(state.scheduling.gatherListDocument)
-        case ("gathers", 2):
-            guard let gather = state.scheduling.gather(parts[1]) else { return missing("gather", parts[1]) }
-            return .success(state.scheduling.gatherDocument(gather))
+        case ("gathers", 1): return .success(gatherListDocument)
+        case ("gathers", 2): return gatherDocument(parts[1]).map { .success($0) } ?? missing("gather", parts[1])
+        case ("scatter", 2...4): return scatterRecord(Array(parts.dropFirst()))
         case ("credentials", 1): return .success(state.credentials.listDocument(at: (minute ?? 0) * 60))
         case ("keys", 1):
             let keys = keyRegister.revision > 0 ? keyRegister : options.keys

@@ -114,14 +114,14 @@ extension NodeCore {
 
     private var gatherCounts: JSONValue {
         var counts: [GatherState: Int] = [:]
-        for gather in state.scheduling.gathers { counts[gather.state, default: 0] += 1 }
+        for gather in gatherStates { counts[gather.state, default: 0] += 1 }
         return .object(GatherState.allCases.map { .init($0.rawValue, JSONValue(counts[$0] ?? 0)) })
     }
 
     /// The shards of all gathers that the cluster remembers.
     private var shardCounts: JSONValue {
         var sum = GatherProgress()
-        for gather in state.scheduling.gathers {
+        for gather in gatherStates {
             sum.successful += gather.progress.successful
             sum.failed += gather.progress.failed + gather.progress.timedOut
             sum.cancelled += gather.progress.cancelled

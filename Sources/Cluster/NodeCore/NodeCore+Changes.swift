@@ -13,6 +13,9 @@ struct ChangeNotes: Sendable {
     /// more.
     fileprivate var queues = false
     var pods = true
+    /// Scatter jobs whose progress has changed since it was last published, and when that was.
+    var untoldJobs: Set<String> = []
+    var jobsToldAt: MonotonicTime?
     /// Nil before the first time: a node that has pods of an earlier process must hear that it has none.
     fileprivate var assignments: [PodRecord]?
     /// What was last told of each pod, so that an event says what changed and nothing is told twice.
@@ -33,7 +36,7 @@ struct ChangeNotes: Sendable {
             case .queue: queues = true
             case .lease: topics.insert(.elections)
             case .level: topics.insert(.members)
-            case .scheduling, .credential, .tick, .endSession: break
+            case .scheduling, .scatter, .credential, .tick, .endSession: break
             }
         }
     }
@@ -85,6 +88,7 @@ extension NodeCore {
                     .event(NodeEvent(kind: "gather.change", subject: state.scheduling.gatherDocument(gather))))
             }
         }
+        publishScatterChanges()
         for key in state.leases.takePassed() where key.hasPrefix(LeaseMachine.electionPrefix) {
             changes.topics.insert(.elections)
             let election = state.leases.document(key, now: state.milliseconds)

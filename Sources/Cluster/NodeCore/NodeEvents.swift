@@ -127,6 +127,8 @@ public enum NodeEffect: Sendable {
 /// Groups of documents that a watch can follow.
 public enum ChangeTopic: String, Hashable, Sendable, CaseIterable {
     case pods, gathers, elections, queues, members, leader, credentials
+    /// Every change of a scatter job, while `gathers` changes at most twice a second for its progress.
+    case scatterRecords
 }
 
 public enum LogLevel: String, Sendable, Comparable, CaseIterable {

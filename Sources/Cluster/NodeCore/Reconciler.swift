@@ -5,6 +5,7 @@ import Membership
 import Model
 import Protocol
 import Queues
+import ScatterJobs
 import Scheduling
 import Wire
 
@@ -22,6 +23,7 @@ struct Reconciler: Sendable {
         var lineage: Lineage
         var raft: Raft
         var scheduling: SchedulingMachine
+        var scatter: ScatterJobMachine
         var queues: QueueMachine
         var membership: Membership
         /// See ``NodeCore/levelToJoin``.
@@ -67,6 +69,7 @@ struct Reconciler: Sendable {
     /// Bindings that were already proposed, by pod.
     private var proposedBindings: [String: UInt64] = [:]
     private var workloads = WorkloadKeeper()
+    private var scatterPods = ScatterPods()
 
     mutating func memberChanged(_ event: MemberEvent, now: MonotonicTime) {
         let id = event.member.id
@@ -105,6 +108,7 @@ struct Reconciler: Sendable {
     mutating func stopLeading() {
         proposedBindings = [:]
         workloads = WorkloadKeeper()
+        scatterPods = ScatterPods()
         keptUpSince = [:]
         lastRemoval = nil
         goneHolders = [:]
@@ -128,6 +132,7 @@ struct Reconciler: Sendable {
         effects += tendWorkloads(view).map { .submit(.scheduling(.workload($0))) }
         effects += placePods(view, using: &generator).map { .submit(.scheduling($0)) }
         effects += tendGathers(view).map { .submit(.scheduling($0)) }
+        effects += tendScatterJobs(view).map { .submit($0) }
         effects += returnJobs(view).map { .submit(.queue($0)) }
         return effects
     }
@@ -264,6 +269,16 @@ struct Reconciler: Sendable {
         return commands
     }
 
+    private mutating func tendScatterJobs(_ view: View) -> [StateCommand] {
+        let nodes = { view.nodes.map { ScatterNode($0, member: view.membership.member($0.id)) } }
+        return scatterPods.steps(view.scatter, view.scheduling, nodes: nodes, now: view.now).map { step in
+            switch step {
+            case .pods(let command): .scheduling(command)
+            case .job(let command): .scatter(command)
+            }
+        }
+    }
+
     /// Fails a gather whose root pod has failed. After a gather has ended, deletes its root pod, but only once the pod
     /// has ended too: until then it delivers the result.
     private mutating func tendGathers(_ view: View) -> [SchedulingCommand] {
@@ -271,7 +286,7 @@ struct Reconciler: Sendable {
         var commands: [SchedulingCommand] = []
         var done: [String] = []
         for pod in scheduling.pods where !pod.deleting {
-            guard case .gather(let id) = pod.owner else { continue }
+            guard case .gather(let id) = pod.owner, view.scatter[id] == nil else { continue }
             let isEnded = scheduling.gather(id)?.state.isTerminal ?? true
             if isEnded && (pod.status.phase.isTerminal || pod.node == nil) { done.append(pod.name) }
         }
@@ -370,7 +385,8 @@ extension NodeCore {
             return []
         }
         let view = Reconciler.View(
-            options: options, lineage: lineage, raft: raft, scheduling: state.scheduling, queues: state.queues,
+            options: options, lineage: lineage, raft: raft, scheduling: state.scheduling, scatter: state.scatter,
+            queues: state.queues,
             membership: membership, levelToJoin: levelToJoin,
             isStopping: shutdown != nil, minute: minute, now: now)
         return reconciler.run(view, using: &generator)

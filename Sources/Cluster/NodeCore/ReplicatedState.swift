@@ -6,6 +6,7 @@ import Leases
 import Model
 import Protocol
 import Queues
+import ScatterJobs
 import Scheduling
 import Wire
 
@@ -66,6 +67,7 @@ struct ReplicatedState: Sendable {
     var leases = LeaseMachine()
     var scheduling = SchedulingMachine()
     var credentials = CredentialMachine()
+    var scatter = ScatterJobMachine()
     private(set) var sessions = SessionTable()
     /// Log time of the last command entry.
     private(set) var milliseconds: UInt64 = 0
@@ -125,6 +127,7 @@ struct ReplicatedState: Sendable {
         leases.expire(now: milliseconds)
         scheduling.expire(now: milliseconds)
         credentials.expire(now: milliseconds)
+        scatter.expire(now: milliseconds)
         // Once per second only, because this visits every session.
         if isNewSecond { sessions.expire(milliseconds: milliseconds) }
     }
@@ -150,7 +153,12 @@ struct ReplicatedState: Sendable {
             result = .queue(queues.apply(queue, index: index, now: milliseconds, payload: payload))
         case .lease(let lease): result = .lease(leases.apply(lease, index: index, now: milliseconds))
         case .scheduling(let scheduling):
-            result = .scheduling(self.scheduling.apply(scheduling, index: index, now: milliseconds, level: level))
+            result = .scheduling(
+                scatter.apply(onBehalfOf: scheduling, now: milliseconds)
+                    ?? self.scheduling.apply(scheduling, index: index, now: milliseconds, level: level))
+        case .scatter(let command):
+            let isTaken = scheduling.gather(command.id) != nil
+            result = .scheduling(scatter.apply(command, index: index, now: milliseconds, isNameTaken: isTaken))
         case .credential(let credential):
             result = .credential(credentials.apply(credential, now: milliseconds, level: level))
         case .level(.raise(let level)):
@@ -189,8 +197,11 @@ struct ReplicatedState: Sendable {
 
     /// The next log time at which a job, a lease, a key or a batch Job expires.
     var nextDeadline: UInt64? {
-        [queues.nextDeadline, leases.nextDeadline, credentials.nextDeadline, scheduling.nextDeadline]
-            .compactMap { $0 }.min()
+        [
+            queues.nextDeadline, leases.nextDeadline, credentials.nextDeadline, scheduling.nextDeadline,
+            scatter.nextDeadline,
+        ]
+        .compactMap { $0 }.min()
     }
 
     // MARK: - Snapshot
@@ -199,6 +210,7 @@ struct ReplicatedState: Sendable {
     private enum LaterPart: UInt8 {
         case credentials = 1
         case migratedPods = 2
+        case scatterJobs = 8
     }
 
     var encoded: [UInt8] {
@@ -239,6 +251,10 @@ struct ReplicatedState: Sendable {
             writer.u8(LaterPart.migratedPods.rawValue)
             writer.varint(lastMigratedUID)
         }
+        if !scatter.isEmpty {
+            writer.u8(LaterPart.scatterJobs.rawValue)
+            scatter.encode(into: &writer)
+        }
         try visit(writer.take())
     }
 
@@ -270,6 +286,7 @@ struct ReplicatedState: Sendable {
             switch LaterPart(rawValue: try reader.u8()) {
             case .credentials: credentials = try CredentialMachine(decoding: &reader)
             case .migratedPods: lastMigratedUID = try reader.varint()
+            case .scatterJobs: scatter = try ScatterJobMachine(decoding: &reader)
             case nil: throw .invalid(at: at, what: "part of the state")
             }
         }

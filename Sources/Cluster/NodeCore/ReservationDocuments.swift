@@ -2,6 +2,7 @@
 import Model
 import Queues
 import Scheduling
+import ScatterJobs
 import Wire
 
 extension NodeCore {
@@ -56,5 +57,7 @@ extension NodeCore {
     }
 
     /// The pod in which the root of a gather runs or ran; nil for an unknown gather.
-    public func rootPod(ofGather id: String) -> String? { state.scheduling.gather(id)?.pods.first }
+    public func rootPod(ofGather id: String) -> String? {
+        state.scatter[id].map { ScatterPods.rootName($0.id) } ?? state.scheduling.gather(id)?.pods.first
+    }
 }

@@ -50,7 +50,7 @@ public struct SavedState: Sendable {
             delayed: UInt64(jobs.delayed), buried: UInt64(jobs.buried))
         summary.leases = state.leases.heldCount
         summary.pods = state.scheduling.podCount
-        summary.gathers = state.scheduling.gathers.count
+        summary.gathers = state.scheduling.gathers.count + state.scatter.jobs.count
         summary.sessions = state.sessionCount
         summary.milliseconds = state.milliseconds
         return summary
@@ -82,6 +82,7 @@ public struct SavedState: Sendable {
         _ = state.leases.takePassed()
         _ = state.scheduling.takeChanged()
         _ = state.scheduling.takeChangedGathers()
+        _ = state.scatter.takeChanged()
         _ = state.scheduling.takeForgotten()
         _ = state.credentials.takeChanged()
         return applied.enumerated().map { place, item in

@@ -3,6 +3,7 @@ import Credentials
 import Leases
 import Model
 import Queues
+import ScatterJobs
 import Scheduling
 import Wire
 
@@ -31,6 +32,8 @@ public enum StateCommand: Sendable {
     case scheduling(SchedulingCommand)
     case credential(CredentialCommand)
     case level(LevelCommand)
+    /// Indirect, so that a job does not enlarge every command.
+    indirect case scatter(ScatterJobCommand)
     /// Advances log time, so that leases and delays expire. The leader writes it when something is due and no other
     /// command is.
     case tick
@@ -116,6 +119,9 @@ extension StateCommand {
         case .level(let command):
             writer.u8(7)
             command.encode(into: &writer)
+        case .scatter(let command):
+            writer.u8(8)
+            command.write(to: &writer)
         }
     }
 
@@ -129,6 +135,7 @@ extension StateCommand {
         case 5: self = .endSession
         case 6: self = .credential(try CredentialCommand(decoding: &reader))
         case 7: self = .level(try LevelCommand(decoding: &reader))
+        case 8: self = .scatter(try ScatterJobCommand(reading: &reader))
         default: throw .invalid(at: at, what: "command kind")
         }
     }

@@ -24,7 +24,7 @@ extension StateCommand {
     /// The lowest feature level at which the log may contain this command.
     public var neededLevel: Int {
         switch self {
-        case .scheduling(.reportVolumes): 2
+        case .scheduling(.reportVolumes), .scatter: 2
         case .scheduling(.nodeSilent): 2
         case .scheduling(.workload(.apply(let seed))) where seed.template.variableSources != nil: 2
         case .credential, .level, .scheduling(.workload), .scheduling(.applyClaim), .scheduling(.deleteClaim),

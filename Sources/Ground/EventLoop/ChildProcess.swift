@@ -74,6 +74,8 @@ public final class ChildProcess: LoopHandleOwner {
     private let pidfd: Int32
     private var onExit: ((ExitStatus) -> Void)?
     public private(set) var hasEnded = false
+    /// Once it has ended: the largest resident set of the process or of any descendant that it waited for, in bytes.
+    public private(set) var peakMemory: UInt64 = 0
     /// The ends of the pipes that belong to this process, if the options requested pipes. The streams do not read yet.
     public private(set) var input: ByteStream?
     public private(set) var output: ByteStream?
@@ -183,11 +185,13 @@ public final class ChildProcess: LoopHandleOwner {
 
     private func reap() {
         var status: Int32 = 0
-        let got = waitpid(pid, &status, WNOHANG)
+        var usage = rusage()
+        let got = wait4(pid, &status, WNOHANG, &usage)
         if got == 0 || (got < 0 && errno == EINTR) { return }
         // Another part of the process has already collected the child (ECHILD). The exit status is lost, and must not
         // look like success.
         if got < 0 { status = SIGKILL }
+        peakMemory = UInt64(clamping: usage.ru_maxrss) << 10
         hasEnded = true
         let report = onExit
         close()

@@ -192,8 +192,8 @@ extension PodSpec {
     /// commas: `coterie.internal/allow: "queue:pages:put,election:boss"`.
     public static let allowAnnotation = "coterie.internal/allow"
 
-    /// What the processes of the pod may do: the claims of the annotation, and what the workers and electors among its
-    /// containers need for the queue or election in their command.
+    /// What the processes of the pod may do: the claims of the annotation, and what the workers, electors, roots and
+    /// leaves among its containers need for the queue, election or scatter job in their command.
     public var claims: [Claim] {
         // The annotation was checked when the manifest was read. A pod from elsewhere with a wrong one may do nothing.
         var claims = annotations[PodSpec.allowAnnotation].flatMap { try? Claim.list($0) } ?? []
@@ -205,6 +205,8 @@ extension PodSpec {
                 claims.append(.queue(tube, .work))
             } else if words[1] == "elector", let election = PodSpec.name(after: "--election", in: options) {
                 claims.append(.election(election, .lead))
+            } else if ["root", "leaf"].contains(words[1]), let job = PodSpec.name(after: "--gather", in: options) {
+                claims.append(.gather(job, reports: true))
             }
         }
         return claims

@@ -69,7 +69,7 @@ public struct ScatterGatherSpec: Hashable, Sendable {
     /// Whether results are returned as they arrive instead of in the order of shards. Cannot be combined
     /// with ``merge``.
     public var unordered: Bool
-    /// Whether one leaf process handles many shards, which it receives as frames.
+    /// Whether one leaf process handles many shards, which it receives on its standard input.
     public var streamLeaf: Bool
     public var image: String
     /// Tags that a node must have to run leaf pods.
@@ -79,6 +79,26 @@ public struct ScatterGatherSpec: Hashable, Sendable {
     /// Input contained in the manifest. Nil if a client streams the input, or if there is none (``Sharder/index(_:)``).
     public var input: [UInt8]?
 
+    /// Use every core of every node, and share them with other jobs, instead of running ``parallel`` leaves.
+    public var sharesSlots = false
+    /// How many nodes must have synced the job's data before it counts. 0 means two, or one in a cluster of one node.
+    public var copies = 0
+    /// How long the job and its data are kept after it has ended.
+    public var keep = TimeSpan.seconds(7 * 86_400)
+    /// Variables for the leaf, setup and merge commands.
+    public var environment: [String: String] = [:]
+    /// Shell command that prepares the working directory of a leaf, once.
+    public var setup: String?
+    /// What one leaf may use. Zero means no limit.
+    public var resources = ResourceAmounts()
+    /// A stream leaf exchanges length-prefixed frames instead of lines.
+    public var streamFrames = false
+    /// Each shard is a file: its path, a zero byte, and its content. The sharder is ``Sharder/arguments``.
+    public var shardsAreFiles = false
+    /// Parameters such as `seed=1..5`, with one shard for each combination. The sharder is ``Sharder/index(_:)``.
+    public var grid: [String] = []
+
+    public static let copyLimit = 7
     public static let parallelLimit = 1_000
     public static let shardLimit = 1_000_000
     public static let retryLimit = 100

@@ -1,6 +1,7 @@
 // A byte stream with or without encryption. Between nodes it uses TLS with the cluster's key. Unix sockets need no
 // encryption, because the kernel identifies the peer.
 import EventLoop
+import Glibc
 import Model
 import Security
 
@@ -9,6 +10,12 @@ public final class EndNotice {
     private let end: () -> Void
     public init(_ end: @escaping () -> Void) { self.end = end }
     deinit { end() }
+}
+
+/// A connection between two loops. Sendable because the first loop has let go of it, and only one loop continues it.
+public struct DetachedStream: @unchecked Sendable {
+    fileprivate let descriptor: Int32
+    fileprivate let tls: TLSSession?
 }
 
 /// A stream in both directions on top of a ``ByteStream``. All data written in one turn of the loop leaves in one TLS
@@ -172,6 +179,24 @@ public final class SecureStream {
         closed = true
         clear()
         stream.close()
+    }
+
+    /// Gives up the connection so that another loop can continue it. Nil, and closed, if data is still on its way out.
+    public func detach() -> DetachedStream? {
+        flush()
+        let isQuiet = !closed && established && queuedBytes == 0
+        let copy: Int32 = isQuiet ? stream.descriptor.map { fcntl($0, F_DUPFD_CLOEXEC, 3) } ?? -1 : -1
+        closed = true
+        clear()
+        stream.close()
+        return copy < 0 ? nil : DetachedStream(descriptor: copy, tls: tls)
+    }
+
+    /// Continues a connection that another loop has detached.
+    public convenience init(loop: EventLoop, continuing detached: DetachedStream) throws(UVError) {
+        self.init(
+            loop: loop, stream: try ByteStream.adopt(loop: loop, descriptor: detached.descriptor), tls: detached.tls)
+        established = true
     }
 
     /// Ends the stream as if the connection had broken: ``onClose`` is called, unlike after ``close()``.

@@ -45,7 +45,7 @@ extension ClusterAPI {
     /// Resolves all ConfigMaps and Secrets before it changes anything, and then applies the objects one by one. If one is refused,
     /// those before it stay applied; applying them again is harmless.
     /// - Parameter onWarning: gets what an applied object cannot do in this cluster.
-    nonisolated(nonsending) public func apply(_ request: ApplyRequest, onWarning: (String) -> Void) async throws
+    public func apply(_ request: ApplyRequest, onWarning: (String) -> Void) async throws
         -> ApplyResponse
     {
         var response = ApplyResponse()
@@ -57,7 +57,7 @@ extension ClusterAPI {
     }
 
     /// The objects of the files, whose pods can also use the ConfigMaps and Secrets of the cluster.
-    nonisolated(nonsending) private func resolve(_ request: ApplyRequest) async throws -> [ManifestObject] {
+    private func resolve(_ request: ApplyRequest) async throws -> [ManifestObject] {
         guard !request.draft.absent.isEmpty else { return request.draft.objects }
         var stored: [ConfigObject] = []
         for reference in request.draft.absent {
@@ -67,7 +67,7 @@ extension ClusterAPI {
     }
 
     /// The values of a Secret are sealed. Nil if the cluster has no object of this name.
-    nonisolated(nonsending) private func config(_ reference: ConfigReference) async throws(CoterieError)
+    private func config(_ reference: ConfigReference) async throws(CoterieError)
         -> ConfigObject?
     {
         let path = "configs/\(reference.kind.rawValue)/\(percentEncoded(reference.name))/data"
@@ -86,14 +86,14 @@ extension ClusterAPI {
         return object
     }
 
-    nonisolated(nonsending) private func apply(_ object: ManifestObject, _ onWarning: (String) -> Void) async throws
+    private func apply(_ object: ManifestObject, _ onWarning: (String) -> Void) async throws
         -> ApplyResponse.Outcome
     {
         // Expanding also checks a workload's pods, which the cluster then makes itself.
         let pods: [PodSpec] = try Expansion.pods(of: [object]).map(\.spec)
         let command: SchedulingCommand
         switch object {
-        case .scatterGather(let spec): return try await applyScatterGather(spec, pods: pods)
+        case .scatterGather(let spec): return try await applyScatterGather(spec, pods: pods, onWarning)
         case .pod: return try await client.schedule(.applyPods(pods, owner: nil)) == .unchanged ? .unchanged : .created
         case .config(let config): command = .applyConfig(config, seconds: unixSeconds())
         case .volumeClaim(let spec): command = .applyClaim(spec, seconds: unixSeconds())
@@ -109,7 +109,7 @@ extension ClusterAPI {
     }
 
     /// The workload as the cluster keeps it.
-    nonisolated(nonsending) private func seed(of workload: Workload, _ id: WorkloadID, _ onWarning: (String) -> Void)
+    private func seed(of workload: Workload, _ id: WorkloadID, _ onWarning: (String) -> Void)
         async throws(CoterieError) -> WorkloadSeed
     {
         var seed = WorkloadSeed(

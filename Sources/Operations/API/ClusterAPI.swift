@@ -5,7 +5,7 @@ import EventLoop
 import Model
 import Scheduling
 
-/// Confined to its client's event loop, like the client.
+/// Confined to its client's event loop: call it from a task that prefers the loop's executor.
 ///
 ///     let api = ClusterAPI(client: client, loop: loop, caller: "laptop") { UInt64(time(nil)) }
 ///     let response = try await api.apply(ApplyRequest(files: [ManifestFile(name: "shop.yaml", text: bytes)])) { _ in }

@@ -55,7 +55,7 @@ private enum Deletion {
 extension ClusterAPI {
     /// Checks all kinds before it deletes anything, and stops at the first object that cannot be deleted.
     /// - Parameter onDeleted: gets each object at once, so that a caller knows what is gone if a later one fails.
-    nonisolated(nonsending) public func delete(_ request: DeleteRequest, onDeleted: (ObjectName) -> Void)
+    public func delete(_ request: DeleteRequest, onDeleted: (ObjectName) -> Void)
         async throws(CoterieError) -> DeleteResponse
     {
         var steps: [(object: ObjectName, deletion: Deletion)] = []
@@ -73,7 +73,7 @@ extension ClusterAPI {
         return DeleteResponse(deleted: steps.map(\.object))
     }
 
-    nonisolated(nonsending) private func deleteClaim(_ name: String, within timeout: TimeSpan)
+    private func deleteClaim(_ name: String, within timeout: TimeSpan)
         async throws(CoterieError)
     {
         let end: MonotonicTime = loop.now + timeout

@@ -1,27 +1,65 @@
 // What applying and deleting mean for a ScatterGather.
 import Client
+import EventLoop
 import Manifests
 import Model
+import ScatterClient
+import ScatterCore
+import ScatterJobs
 import Scheduling
 
 extension ClusterAPI {
     /// - Parameter pods: the expansion of `spec`.
-    nonisolated(nonsending) func applyScatterGather(_ spec: ScatterGatherSpec, pods: [PodSpec])
-        async throws(CoterieError)
-        -> ApplyResponse.Outcome
+    func applyScatterGather(_ spec: ScatterGatherSpec, pods: [PodSpec], _ onWarning: (String) -> Void)
+        async throws(CoterieError) -> ApplyResponse.Outcome
     {
+        if try await scatterSupport().isDurable {
+            if spec.input == nil, Sharder.readsInput(spec.sharder) {
+                onWarning(
+                    "ScatterGather \(spec.name) has no input, so it has nothing to do (add spec.input, or use coterie scatter)"
+                )
+            }
+            let job = try await submit(SubmitRequest(spec, input: .inline))
+            defer { job.handle.close() }
+            var obstacle: CoterieError?
+            job.handle.onObstacle = {
+                obstacle = job.handle.obstacle
+                if let obstacle { job.handle.close(obstacle) }
+            }
+            do {
+                for warning in try await job.upload.value() { onWarning("ScatterGather \(spec.name): \(warning)") }
+            } catch {
+                // A manifest is applied as a whole or not at all.
+                if obstacle != nil { try? await deleteScatterGather(spec.name) }
+                throw error
+            }
+            return .created
+        }
+        try spec.requireOnlyLegacyOptions()
         let seed: GatherSeed = GatherSeeds.seed(of: spec, id: spec.name, caller: caller)
         return try await client.schedule(.createGather(seed, pods: pods)) == .unchanged ? .unchanged : .created
     }
 
     /// Cancels the job and then deletes its record, so that the name is free again.
-    nonisolated(nonsending) func deleteScatterGather(_ name: String) async throws(CoterieError) {
+    func deleteScatterGather(_ name: String) async throws(CoterieError) {
         try await client.schedule(.cancelGather(id: name))
         try await client.schedule(.forgetGather(id: name))
     }
 }
 
 extension ScatterGatherSpec {
+    /// Throws if the job needs more than a cluster below feature level 2 offers.
+    package func requireOnlyLegacyOptions(needsMore: Bool = false) throws(CoterieError) {
+        let plain = ScatterGatherSpec(name: name, leaf: leaf, sharder: sharder)
+        let isPlain =
+            copies == 0 && keep == plain.keep && environment.isEmpty && setup == nil && resources == plain.resources
+            && !streamLeaf && !shardsAreFiles && grid.isEmpty
+        guard needsMore || !isPlain else { return }
+        throw CoterieError(
+            .conflict, "an option of this scatter job needs feature level 2",
+            hint: "run the newest release on every node; see: coterie status")
+    }
+
     /// The objects that the response to an apply lists for the job.
     var reportedNames: [ObjectName] {
         get throws(ManifestFailure) {
@@ -30,25 +68,14 @@ extension ScatterGatherSpec {
     }
 }
 
-/// Builds the description of a scatter-gather job that the cluster stores for people.
+/// Builds the description that the cluster stores of a job that is not replicated.
 public enum GatherSeeds {
     public static func seed(of spec: ScatterGatherSpec, id: String, caller: String) -> GatherSeed {
-        let sharder =
-            switch spec.sharder {
-            case .lines(let count): "lines \(count)"
-            case .shards(let count): "shards \(count)"
-            case .bytes(let count): "bytes \(count)"
-            case .index(let count): "index \(count)"
-            case .arguments: "args"
-            }
-        var options = ["retries": "\(spec.retries)", "hedge": spec.hedge.description]
-        if let deadline = spec.deadline { options["deadline"] = deadline.description }
-        if let timeout = spec.shardTimeout { options["shard-timeout"] = timeout.description }
-        if spec.unordered { options["unordered"] = "true" }
         return GatherSeed(
-            id: id, client: caller, leaf: clipped(spec.leaf), merge: spec.merge.map(clipped), sharder: sharder,
+            id: id, client: caller, leaf: clipped(spec.leaf), merge: spec.merge.map(clipped),
+            sharder: spec.sharder.text,
             parallel: spec.parallel,
-            minSuccess: spec.minSuccess, options: options)
+            minSuccess: spec.minSuccess, options: spec.shownOptions)
     }
 
     private static func clipped(_ text: String) -> String {

@@ -19,6 +19,11 @@ package struct TreeFile: Hashable, Sendable {
         self.entry = entry
         self.source = source
     }
+
+    package init(_ path: String, bytes: [UInt8], isExecutable: Bool) {
+        entry = TarEntry(path: path, kind: .file(bytes: UInt64(bytes.count)), mode: isExecutable ? 0o755 : 0o644)
+        source = .bytes(bytes)
+    }
 }
 
 /// The initializers block. Links are never followed below a directory that the user has named: one that stays inside it is kept,

@@ -8,7 +8,7 @@ package final class CommandErrors {
     private let stream: ByteStream?
     private let loop: EventLoop
     private var timer: LoopTimer?
-    private var tail = OutputTail(limit: GatherFailure.standardErrorBytes)
+    private var tail: OutputTail
     /// On its way to the log.
     private var pending: [UInt8] = []
     private let log: Int32
@@ -16,7 +16,10 @@ package final class CommandErrors {
     /// - Parameters:
     ///   - stream: our end of the command's standard error, not reading yet.
     ///   - log: our own standard error, which the pod's log takes.
-    package init(loop: EventLoop, stream: ByteStream?, log: Int32 = 2) {
+    package init(
+        loop: EventLoop, stream: ByteStream?, log: Int32 = 2, keeping limit: Int = GatherFailure.standardErrorBytes
+    ) {
+        tail = OutputTail(limit: limit)
         self.stream = stream
         self.log = log
         self.loop = loop

@@ -51,7 +51,6 @@ package final class StreamProcess {
     private var isFlushScheduled = false
     private var wasCongested = false
     private var isInputClosed = false
-    private var isPaused = false
     private var isKilled = false
     private var fault: CoterieError?
     /// Answers that were parsed but not delivered, because a callback killed the child.
@@ -95,7 +94,6 @@ package final class StreamProcess {
     }
 
     package var processID: Int32 { child.pid }
-    package var unansweredCount: Int { answers.pendingCount }
 
     // MARK: - Requests
 
@@ -177,17 +175,6 @@ package final class StreamProcess {
 
     // MARK: - Answers
 
-    /// Stops reading answers, so that the child blocks. Answers that were already read, or that precede its exit, still arrive.
-    package func pauseAnswers() {
-        isPaused = true
-        child.output?.pauseReading()
-    }
-
-    package func resumeAnswers() {
-        isPaused = false
-        child.output?.resumeReading()
-    }
-
     private func received(_ bytes: UnsafeRawBufferPointer) {
         guard !isKilled else { return }
         var consumed: UInt64 = writtenBytes
@@ -230,7 +217,7 @@ package final class StreamProcess {
     private func checkForStall() {
         defer { hadOutput = false }
         let hasNoOutput: Bool = child.output?.isClosed ?? true
-        guard answers.pendingCount > 0, !hadOutput, !isPaused, !isKilled, hasNoOutput || waitsForInput else {
+        guard answers.pendingCount > 0, !hadOutput, !isKilled, hasNoOutput || waitsForInput else {
             stalledChecks = 0
             return
         }

@@ -24,12 +24,12 @@ extension GatherMachine {
         guard counts.pending > 0 else { return nil }
         for (i, retry) in retries.prefix(GatherMachine.scanLimit).enumerated() {
             if retry.due > now { break }
-            if isHolding && retry.shard != firstOpen { continue }
             if isKept(retry.shard, from: leaf, now) { continue }
             retries.remove(at: i)
             return retry.shard
         }
-        guard nextFresh < shards.count, !isHolding || nextFresh == firstOpen else { return nil }
+        while nextFresh < shards.count, !shards[nextFresh].isFresh { nextFresh += 1 }
+        guard nextFresh < shards.count else { return nil }
         defer { nextFresh += 1 }
         return nextFresh
     }
@@ -140,7 +140,6 @@ extension GatherMachine {
     var nextRetry: MonotonicTime? {
         var next: MonotonicTime?
         for retry in retries.prefix(GatherMachine.scanLimit) {
-            if isHolding && retry.shard != firstOpen { continue }
             var time = retry.due
             for place in shards[retry.shard].avoid
             where waiting.contains(where: { $0 == place.leaf || node(of: $0) == place.node }) {

@@ -68,7 +68,7 @@ extension GatherMachine {
         putBack(shard, due: now)
     }
 
-    private mutating func cancelCopies(of shard: Int) {
+    mutating func cancelCopies(of shard: Int) {
         guard shards[shard].copies > 0 else { return }
         for other in attempts where other.shard == shard {
             _ = remove(other.id)
@@ -96,8 +96,7 @@ extension GatherMachine {
     private mutating func giveUp(
         _ shard: Int, node: String, _ outcome: AttemptOutcome, standardError: String = ""
     ) {
-        record(shard, node: node, error: outcome.text, standardError: standardError)
-        if let status = outcome.exitStatus, shard < failedExit?.shard ?? .max { failedExit = (shard, status) }
+        effects.append(.gaveUp(record(shard, node: node, error: outcome.text, standardError: standardError), outcome))
         settle(shard, as: outcome == .timedOut ? .timedOut : .failed)
         let hopeless = counts.failed + counts.timedOut >= options.hopelessAfter && counts.successful == 0
         if hopeless && state == .running {
@@ -106,20 +105,23 @@ extension GatherMachine {
         }
     }
 
-    private mutating func record(_ shard: Int, node: String, error: String, standardError: String = "") {
+    @discardableResult
+    private mutating func record(_ shard: Int, node: String, error: String, standardError: String = "") -> GatherFailure
+    {
         let failure = GatherFailure(
             shard: shard, node: node, attempts: Int(shards[shard].attempts),
             error: error.clipped(GatherFailure.errorBytes),
             standardError: standardError.ending(bytes: GatherFailure.standardErrorBytes))
         var at = counts.failures.count
         while at > 0, counts.failures[at - 1].shard ?? -1 > shard { at -= 1 }
-        guard at < GatherProgress.failureLimit else { return }
+        guard at < GatherProgress.failureLimit else { return failure }
         counts.failures.insert(failure, at: at)
         if counts.failures.count > GatherProgress.failureLimit { counts.failures.removeLast() }
+        return failure
     }
 
     /// `counts` of the state before are the caller's.
-    private mutating func settle(_ shard: Int, as state: ShardState) {
+    mutating func settle(_ shard: Int, as state: ShardState, isAnnounced: Bool = true) {
         shards[shard].state = state
         shards[shard].avoid = []
         switch state {
@@ -129,7 +131,7 @@ extension GatherMachine {
         case .cancelled: counts.cancelled += 1
         case .pending, .running: preconditionFailure("not a final state")
         }
-        effects.append(.settled(shard: shard, state))
+        if isAnnounced { effects.append(.settled(shard: shard, state)) }
         while firstOpen < shards.count, shards[firstOpen].state.isFinal { firstOpen += 1 }
     }
 

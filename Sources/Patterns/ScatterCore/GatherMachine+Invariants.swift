@@ -21,7 +21,7 @@ extension GatherMachine {
             precondition(Int(shard.copies) == copies && (shard.state == .running) == (copies > 0))
         }
         guard state == .running else { return precondition(attempts.isEmpty && waiting.isEmpty && retries.isEmpty) }
-        let fresh = shards.count - nextFresh
+        let fresh = shards[nextFresh...].count(where: \.isFresh)
         precondition(counts.pending == retries.count + fresh, "a shard that waits is fresh or to be tried again")
         precondition(Set(waiting) == Set(leaves.filter { $0.asks > 0 }.map(\.id)), "leaves that asked wait")
         precondition(Set(waiting).count == waiting.count)

@@ -11,6 +11,7 @@
 // blames a dead worker's whole queue, dask/distributed#5234). Exactly one attempt's result is accepted for each shard; what
 // else arrives is dropped and counted (Spark lost files where two attempts could commit, SPARK-4879).
 import Model
+import ScatterJobs
 
 public struct GatherMachine: Sendable {
     public let options: GatherOptions
@@ -25,6 +26,8 @@ public struct GatherMachine: Sendable {
         var losses: UInt16 = 0
         /// Where it failed, latest last; at most four.
         var avoid: [Place] = []
+
+        var isFresh: Bool { state == .pending && attempts == 0 }
     }
 
     struct Place: Hashable, Sendable {
@@ -74,16 +77,11 @@ public struct GatherMachine: Sendable {
     public internal(set) var deadlinePassed = false
     /// Results that came when the shard had one already.
     public internal(set) var duplicates = 0
-    /// Exit code of the failed shard of lowest number.
-    public internal(set) var failedExit: (shard: Int, status: Int32)?
     /// The first shard that is not final.
     public internal(set) var firstOpen = 0
     var counts = GatherProgress()
     /// How many shards each node has finished.
     var doneByNode: [String: Int] = [:]
-
-    /// While true, only the first open shard is given out: the results that wait for it fill the store.
-    public var isHolding = false
 
     public init(options: GatherOptions, now: MonotonicTime) {
         self.options = options
@@ -96,8 +94,6 @@ public struct GatherMachine: Sendable {
     public var leafCount: Int { leaves.count }
     /// Number of all shards; nil while input is still coming.
     public var total: Int? { inputEnded ? shards.count : nil }
-    /// A shard could be given to a leaf that asks.
-    public var hasPending: Bool { counts.pending > 0 }
 
     public func progress(now: MonotonicTime) -> GatherProgress {
         var progress = counts
@@ -121,14 +117,11 @@ public struct GatherMachine: Sendable {
 
     // MARK: - Inputs
 
-    /// Adds the next complete shard. Shards are numbered from 0 in the order of these calls. Ignored when the job is
-    /// over.
-    public mutating func addShard(bytes: UInt64, now: MonotonicTime) {
+    /// Adds the next shard, which the next input may dispatch. Shards are numbered from 0 in the order of these calls.
+    public mutating func addShard() {
         guard state == .running, !inputEnded else { return }
         shards.append(Shard())
         counts.pending += 1
-        counts.bytesIn += bytes
-        assign(now)
     }
 
     /// There are no more shards.
@@ -142,13 +135,6 @@ public struct GatherMachine: Sendable {
     /// Shards may be given out from now on.
     public mutating func open(now: MonotonicTime) {
         isOpen = true
-        assign(now)
-    }
-
-    /// Stops holding, or starts.
-    public mutating func setHolding(_ holding: Bool, now: MonotonicTime) {
-        guard isHolding != holding else { return }
-        isHolding = holding
         assign(now)
     }
 

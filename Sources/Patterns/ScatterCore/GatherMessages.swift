@@ -1,12 +1,16 @@
-// Messages between the root of a job and its client, and between the root and its leaves. Each message is one frame on
-// a raw stream.
+// Messages between the root of a job and its leaves. Each message is one frame on a raw stream.
 //
-//     client ─ clientHello file… filesEnd input… inputEnd consumed… done ─▶ root ─ leafWelcome file… filesEnd ┐
-//     client ◀─ clientWelcome result… resultEnd progress… final ────────── root ◀─ leafHello ask output… ended ┤
-//                                                                          root ─ shard input… inputEnd cancel stop ─▶ leaf
+//     root ─ durable ─▶ leaf ─ offer… ask… ─▶ root ─ adopted… shard input… inputEnd ─▶ leaf ─ output… finished ─▶ root ─ release ─▶ leaf
 //
 // Frames of a shard carry its attempt, so that late frames of an earlier attempt are recognised.
+//
+// A job of an older client is not replicated. That client exchanges input and result with the root, and the root's leaves
+// may be older too: they get `leafWelcome` and the files instead of `durable`, answer with `ended`, and keep no results.
+//
+//     client ─ clientHello file… filesEnd input… inputEnd consumed… done ─▶ root
+//     client ◀─ clientWelcome result… resultEnd progress… final ────────── root
 import Model
+import ScatterJobs
 import Wire
 
 /// Bounds of this protocol.
@@ -16,6 +20,8 @@ public enum GatherLimits {
     public static let chunkBytes = 128 << 10
     /// Largest message; more is refused by the receiver's decoder.
     public static let messageBytes = 512 << 10
+    /// The service that the leaves of a pool dial.
+    public static let poolService = "pool/leaf"
     public static let fileCount = 1_000
     public static let pathBytes = 1_024
     public static let errorBytes = 4_096
@@ -63,21 +69,6 @@ public struct GatherEnd: Hashable, Sendable {
             if progress.successful > 0 { return ExitCode.partial.rawValue }
             return deadlinePassed ? ExitCode.deadline.rawValue : ExitCode.failed.rawValue
         }
-    }
-}
-
-/// What one node does for a job.
-public struct GatherNodeShare: Hashable, Sendable {
-    /// Most nodes that are told of.
-    public static let limit = 1_000
-
-    public var node: String
-    /// Shards that it has finished.
-    public var done: Int
-    public var running: Int
-
-    public init(node: String, done: Int, running: Int) {
-        (self.node, self.done, self.running) = (node, done, running)
     }
 }
 
@@ -138,6 +129,12 @@ public enum GatherMessage: Hashable, Sendable {
     case ended(AttemptID, AttemptOutcome)
     /// Says that the leaf is there; answered by nothing.
     case alive
+    /// Ends an attempt of a replicated job. Its output was the standard error, the result and the files, in this order.
+    case finished(AttemptID, AttemptOutcome, AttemptFacts)
+    /// An attempt from an earlier connection, still running or with a result that is not committed yet.
+    case offer(AttemptID, shard: Int, number: Int)
+    /// The leaf cannot run any shard of this job, and no other will.
+    case giveUp(String, standardError: String)
 
     // Root to leaf.
     case leafWelcome(job: String)
@@ -150,6 +147,12 @@ public enum GatherMessage: Hashable, Sendable {
     case stop
     /// To a leaf of a pool, which has no job: the words of the container that it is from now on, until that job is over.
     case employ([String])
+    /// The job is replicated and open: the leaf finds its specification and files in the cluster.
+    case durable(epoch: Int)
+    /// An offered attempt continues under a new id. Otherwise it is cancelled.
+    case adopted(AttemptID, as: AttemptID)
+    /// These results are committed.
+    case release([AttemptID])
 
     private var kind: UInt8 {
         switch self {
@@ -172,6 +175,9 @@ public enum GatherMessage: Hashable, Sendable {
         case .output: 34
         case .ended: 35
         case .alive: 36
+        case .finished: 37
+        case .offer: 38
+        case .giveUp: 39
         case .leafWelcome: 48
         case .shard: 49
         case .shardInput: 50
@@ -179,6 +185,9 @@ public enum GatherMessage: Hashable, Sendable {
         case .cancel: 52
         case .stop: 53
         case .employ: 54
+        case .durable: 55
+        case .adopted: 56
+        case .release: 57
         }
     }
 
@@ -262,6 +271,24 @@ public enum GatherMessage: Hashable, Sendable {
             w.u64(attempt.number)
             w.timeSpan(max(grace, .zero))
         case .employ(let words): w.strings(words)
+        case .finished(let attempt, let outcome, let facts):
+            w.u64(attempt.number)
+            outcome.encode(into: &w)
+            facts.encode(into: &w)
+        case .offer(let attempt, let shard, let number):
+            w.u64(attempt.number)
+            w.natural(shard)
+            w.natural(number)
+        case .giveUp(let why, let standardError):
+            w.text(why, max: GatherLimits.errorBytes)
+            w.text(standardError, max: GatherLimits.errorBytes)
+        case .durable(let epoch): w.natural(epoch)
+        case .adopted(let old, let new):
+            w.u64(old.number)
+            w.u64(new.number)
+        case .release(let attempts):
+            w.count(attempts.count)
+            for attempt in attempts { w.u64(attempt.number) }
         case .filesEnd, .inputEnd, .done, .inputTaken, .ask, .alive, .stop: break
         }
     }
@@ -322,6 +349,21 @@ public enum GatherMessage: Hashable, Sendable {
         case 34: return .output(AttemptID(try r.u64()), Array(r.rest()))
         case 35: return .ended(AttemptID(try r.u64()), try AttemptOutcome(decoding: &r))
         case 36: return .alive
+        case 37:
+            return .finished(AttemptID(try r.u64()), try AttemptOutcome(decoding: &r), try AttemptFacts(decoding: &r))
+        case 38:
+            return .offer(
+                AttemptID(try r.u64()), shard: try r.natural(max: GatherProgress.shardLimit),
+                number: try r.natural(max: 1 << 20))
+        case 39:
+            return .giveUp(
+                try r.string(max: GatherLimits.errorBytes), standardError: try r.string(max: GatherLimits.errorBytes))
+        case 55: return .durable(epoch: try r.natural(max: 1 << 44))
+        case 56: return .adopted(AttemptID(try r.u64()), as: AttemptID(try r.u64()))
+        case 57:
+            var attempts: [AttemptID] = []
+            for _ in 0..<(try r.count(max: 1 << 16, itemBytes: 8)) { attempts.append(AttemptID(try r.u64())) }
+            return .release(attempts)
         case 48:
             try version(&r)
             return .leafWelcome(job: try r.string(max: Limits.nameBytes))

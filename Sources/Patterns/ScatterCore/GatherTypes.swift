@@ -35,6 +35,12 @@ public struct GatherOptions: Hashable, Sendable {
 
     public init() {}
 
+    public init(_ spec: ScatterGatherSpec) {
+        (retries, hedge, deadline, minSuccess) = (spec.retries, spec.hedge, spec.deadline, spec.minSuccess)
+        // A shard may wait at its leaf, for a slot or behind others. Only the leaf knows when it starts.
+        shardTimeout = spec.sharesSlots || spec.streamLeaf ? nil : spec.shardTimeout
+    }
+
     /// Shards that must succeed out of `total`.
     public func required(of total: Int) -> Int {
         let share = minSuccess * Double(total)
@@ -168,6 +174,8 @@ public enum GatherEffect: Hashable, Sendable {
     case accept(shard: Int, AttemptID)
     /// The attempt's bytes are worthless.
     case discard(AttemptID)
+    /// The shard has failed for good, with the outcome of its last attempt.
+    case gaveUp(GatherFailure, AttemptOutcome)
     /// The shard is final: its input is not needed any more. After ``accept(shard:_:)``, if there is a result.
     case settled(shard: Int, ShardState)
     /// All shards are final. Nothing follows.

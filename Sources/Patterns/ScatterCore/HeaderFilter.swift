@@ -14,12 +14,25 @@ public struct HeaderFilter: Sendable {
     private var held: [UInt8] = []
     private var isHolding: Bool
     private var first: [UInt8]?
+    private var columns: Set<[UInt8]>?
 
     /// - Parameter format: that of the input. Without header lines, all bytes pass.
     public init(_ format: RecordFormat) {
         self.format = format
         scanner = RecordScanner(format)
         isHolding = format.headerLines > 0
+    }
+
+    /// For results whose input had this header. A beginning counts as their header only if it names a column of the input's,
+    /// so that equal rows of data are never dropped.
+    public init(inputHeader: [UInt8]) {
+        let lines: Int = inputHeader.count { $0 == 10 }
+        self.init(lines > 1 ? RecordFormat(.lines, headerLines: lines) : .csv)
+        columns = HeaderFilter.fields(of: inputHeader)
+    }
+
+    private static func fields(of header: [UInt8]) -> Set<[UInt8]> {
+        Set(header.split { ",;\t|\r\n\"".utf8.contains($0) }.map { Array($0.drop { $0 == 32 }) })
     }
 
     /// Takes the next bytes of the current result, and returns the next bytes of the output.
@@ -52,7 +65,7 @@ public struct HeaderFilter: Sendable {
         }
         guard let first else {
             let isNumber: Bool = header.allSatisfy { "0123456789+-. ".utf8.contains($0) }
-            self.first = isNumber ? [] : header
+            self.first = isNumber || columns?.isDisjoint(with: HeaderFilter.fields(of: header)) == true ? [] : header
             return bytes
         }
         return !first.isEmpty && header == first ? Array(bytes[end...]) : bytes

@@ -139,56 +139,58 @@ final class SegmentedSpool {
     }
 }
 
-/// The result of one attempt at a shard.
+/// The input or the result of one attempt at a shard.
 final class ResultBuffer {
-    /// Larger results are kept on disk.
-    static let memoryLimit = 64 << 10
+    /// More is kept on disk.
+    static let memoryLimit = 1 << 20
 
-    private(set) var memory: [UInt8] = []
+    private var memory: [UInt8]
     private var file: SpoolFile?
     private let directory: String
 
-    init(directory: String) { self.directory = directory }
+    init(_ bytes: [UInt8] = [], directory: String) { (memory, self.directory) = (bytes, directory) }
+
+    /// A small file is read, so that many waiting results hold no descriptors.
+    convenience init(_ file: SpoolFile, directory: String) {
+        let small: [UInt8]? =
+            file.count > ResultBuffer.memoryLimit ? nil : try? file.read(at: 0, limit: ResultBuffer.memoryLimit)
+        self.init(small ?? [], directory: directory)
+        if small == nil { self.file = file }
+    }
 
     var count: UInt64 { file?.count ?? UInt64(memory.count) }
-    var bytesInMemory: Int { memory.count }
 
     func append(_ bytes: [UInt8]) throws(CoterieError) {
         if file == nil && memory.count + bytes.count <= ResultBuffer.memoryLimit {
-            memory.append(contentsOf: bytes)
-            return
+            return memory.append(contentsOf: bytes)
         }
-        try spill()
-        try file?.append(bytes)
+        try spilled().append(bytes)
     }
 
-    /// Moves the result from memory to disk.
-    func spill() throws(CoterieError) {
-        guard file == nil else { return }
+    func append(contentsOf other: ResultBuffer) throws(CoterieError) {
+        for offset in stride(from: 0, to: other.count, by: 1 << 20) {
+            try append(other.read(at: offset, limit: 1 << 20))
+        }
+    }
+
+    private func spilled() throws(CoterieError) -> SpoolFile {
+        if let file { return file }
         let file = try SpoolFile(in: directory)
         try file.append(memory)
-        memory = []
-        self.file = file
+        (memory, self.file) = ([], file)
+        return file
+    }
+
+    /// For a child process that reads all of it.
+    func descriptor() throws(CoterieError) -> Int32 {
+        let file = try spilled()
+        file.rewind()
+        return file.descriptor
     }
 
     func read(at offset: UInt64, limit: Int) throws(CoterieError) -> [UInt8] {
         if let file { return try file.read(at: offset, limit: limit) }
-        guard offset < UInt64(memory.count) else { return [] }
-        let start = Int(offset)
-        return Array(memory[start..<min(memory.count, start + limit)])
-    }
-
-    /// Writes the whole result to a new file.
-    func write(to path: String) throws(CoterieError) {
-        let target = open(path, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0o644)
-        guard target >= 0 else { throw failure("cannot write \(path)") }
-        defer { close(target) }
-        var offset: UInt64 = 0
-        while offset < count {
-            let bytes = try read(at: offset, limit: 256 << 10)
-            guard writeAll(target, bytes) == nil else { throw failure("cannot write \(path)") }
-            offset += UInt64(bytes.count)
-        }
+        return offset == 0 && limit >= memory.count ? memory : Array(memory.dropFirst(Int(offset)).prefix(limit))
     }
 }
 

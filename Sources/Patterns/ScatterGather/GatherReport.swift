@@ -2,19 +2,24 @@
 // why it waits.
 import Model
 import ScatterCore
+import ScatterJobs
 import Wire
 
 public enum GatherReport {
     /// The number of failures that are shown in full, and the number of lines for each.
-    private static let (told, lines) = (3, 10)
+    public static let (told, lines) = (3, 10)
+
+    public static let shippingHint =
+        "a leaf has only the files that the job ships: add --workdir DIR, --file PATH or --files PATTERN"
 
     /// The messages at the end of a job; none if every shard succeeded. Each text begins with the event, and indented
     /// lines follow.
-    public static func end(_ end: GatherEnd, id: String) -> [String] {
+    /// - Parameter labels: the arguments or files of failed shards.
+    public static func end(_ end: GatherEnd, id: String, labels: [Int: String] = [:]) -> [String] {
         let counts = end.progress
         switch end.state {
         case .running, .succeeded: return []
-        case .cancelled: return ["gather \(id) was cancelled"] + failures(counts.failures, id: id)
+        case .cancelled: return ["gather \(id) was cancelled"] + failures(counts.failures, id: id, labels: labels)
         case .partial, .failed:
             var texts: [String] = []
             // A root of an earlier version reports its own failure only in this field.
@@ -27,17 +32,17 @@ public enum GatherReport {
             ]
             let rest = parts.filter { $0.0 > 0 }.map { "\($0.0) \($0.1)" }.joined(separator: ", ")
             if !rest.isEmpty { texts.append("\(counts.successful) of \(counts.total) shards succeeded, \(rest)") }
-            return texts + failures(counts.failures, id: id)
+            return texts + failures(counts.failures, id: id, labels: labels)
         }
     }
 
     /// The first failures, each with the last lines of its command's standard error.
-    public static func failures(_ failures: [GatherFailure], id: String) -> [String] {
+    public static func failures(_ failures: [GatherFailure], id: String, labels: [Int: String] = [:]) -> [String] {
         var seen: Set<String> = []
         var texts: [String] = []
         var isCut = failures.count > told
         for failure in failures.prefix(told) {
-            var text = failure.summary
+            var text = failure.summary(label: failure.shard.flatMap { labels[$0] } ?? "")
             let last = failure.lastLines
             if !last.isEmpty && !seen.insert(failure.standardError).inserted {
                 text += "\n    (the same)"
@@ -49,6 +54,11 @@ public enum GatherReport {
         }
         if failures.contains(where: { $0.error == AttemptOutcome.exited(1).text && $0.standardError.isEmpty }) {
             texts.append("if exit code 1 is normal for this command, as for grep without a match, add --ok-exit 0,1")
+        }
+        if failures.contains(where: {
+            $0.error == AttemptOutcome.exited(127).text || $0.standardError.contains("No such file or directory")
+        }) {
+            texts.append(shippingHint)
         }
         if isCut { texts.append("all that is kept of what failed: coterie gather logs \(id)") }
         return texts
@@ -102,15 +112,17 @@ public enum GatherReport {
 
     /// - Parameter obstacles: the field `waiting` of the job's document.
     public static func waiting(_ obstacles: [String], id: String) -> String {
-        "gather \(id) waits for a node: \(obstacles.joined(separator: "; "))"
+        let isForNode = obstacles.contains { $0.contains("nodes can take it") || $0.contains("node can take it") }
+        return "gather \(id) waits\(isForNode ? " for a node" : ""): \(obstacles.joined(separator: "; "))"
     }
 }
 
 extension GatherFailure {
-    /// A line such as `shard 2 on node1: exit code 65 (attempts: 1)`.
-    public var summary: String {
+    /// A line such as `shard 2 (b.jpg) on node1: exit code 65 (attempts: 1)`.
+    public func summary(label: String) -> String {
         guard let shard else { return node.isEmpty ? error : "\(error) (on \(node))" }
-        return "shard \(shard)\(node.isEmpty ? "" : " on \(node)"): \(error) (attempts: \(attempts))"
+        return
+            "shard \(shard)\(label.isEmpty ? "" : " (\(label))")\(node.isEmpty ? "" : " on \(node)"): \(error) (attempts: \(attempts))"
     }
 
     /// The last lines of the command's standard error, without control characters that could affect a terminal.

@@ -3,6 +3,8 @@
 import Client
 import EventLoop
 import Model
+import PatternKit
+import ScatterClient
 import ScatterCore
 import Scheduling
 import Wire
@@ -33,8 +35,51 @@ public protocol GatherTransport: AnyObject {
     func record(_ lines: String, gather: String, then: @escaping (CoterieError?) -> Void)
     /// The job's document, as printed by `gather show`.
     func gather(_ id: String, then: @escaping (Result<JSONValue, CoterieError>) -> Void)
+    /// The record and the data of a replicated job.
+    func backend(for id: String) -> any ScatterBackend
     /// Stops listening.
     func close()
+}
+
+extension GatherTransport {
+    func dial(_ service: String, timeout: TimeSpan) async throws(CoterieError) -> any GatherStream {
+        var outcome: Result<any GatherStream, CoterieError> = .failure(CoterieError(.failed, "no answer"))
+        await withCheckedContinuation { continuation in
+            dial(service, timeout: timeout) {
+                outcome = $0
+                continuation.resume()
+            }
+        }
+        return try outcome.get()
+    }
+
+    func gather(_ id: String) async throws(CoterieError) -> JSONValue {
+        try await withCheckedContinuation { continuation in gather(id) { continuation.resume(returning: $0) } }.get()
+    }
+
+    /// The job's document; nil if there is no such job. Waits until the cluster answers.
+    func existingGather(_ id: String, loop: EventLoop) async throws(CoterieError) -> JSONValue? {
+        while true {
+            do { return try await gather(id) } catch {
+                if error.code == .notFound { return nil }
+                guard error.isTransient else { throw error }
+                await loop.sleep(.milliseconds(200))
+            }
+        }
+    }
+
+    /// Registers a service, and tries again until that works.
+    func keepListening(
+        _ service: String, loop: EventLoop, report: @escaping Report, onConnection: @escaping (any GatherStream) -> Void
+    ) {
+        listen(service, onConnection: onConnection) { [weak self] error in
+            guard let error else { return }
+            report("root: cannot listen as \(service): \(error.message); trying again")
+            LoopTimer(loop: loop).start(after: .seconds(1)) {
+                self?.keepListening(service, loop: loop, report: report, onConnection: onConnection)
+            }
+        }
+    }
 }
 
 extension RawStream: GatherStream {
@@ -43,10 +88,13 @@ extension RawStream: GatherStream {
 
 /// The transport of real jobs: connects through the cluster.
 public final class ClusterGatherTransport: GatherTransport {
+    private let loop: EventLoop
     private let client: ClusterClient
     private var listeners: [ServiceListener] = []
 
-    public init(client: ClusterClient) { self.client = client }
+    public init(loop: EventLoop, client: ClusterClient) { (self.loop, self.client) = (loop, client) }
+
+    public func backend(for id: String) -> any ScatterBackend { ClusterBackend(loop: loop, client: client, id: id) }
 
     public func dial(
         _ service: String, timeout: TimeSpan, then: @escaping (Result<any GatherStream, CoterieError>) -> Void

@@ -11,6 +11,7 @@ import Wire
 
 extension Agent {
     func requested(_ id: RequestID, _ request: ClientRequest, _ authority: Authority) {
+        if authority == .pool, let answer = poolAnswer(to: request) { return clients.respond(id, answer) }
         let verb: String? = if case .admin(let order) = request { order["verb"]?.stringValue } else { nil }
         let isServedHere =
             switch request {
@@ -25,7 +26,7 @@ extension Agent {
             }
         guard isServedHere else {
             do throws(CoterieError) {
-                return input(.request(id, try seals.sealing(request), authority))
+                return input(.request(id, try seals.sealing(stampingScatterJob(request, by: authority)), authority))
             } catch {
                 return clients.respond(id, .failure(error))
             }

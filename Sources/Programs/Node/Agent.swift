@@ -28,6 +28,7 @@ public final class Agent {
     let clients: ClientServer
     let broker: StreamBroker
     let pods: PodAgent
+    let scatter = ScatterHost()
     let watches: Watches
     let queueServer: QueueServer
     var exports = SnapshotDownloads()
@@ -191,6 +192,9 @@ public final class Agent {
         broker.onQueueStream = { [weak self] stream, pending, authority in
             self?.queueServer.serve(stream, pending: pending, by: authority)
         }
+        broker.onScatterStream = { [weak self] service, link, authority throws(CoterieError) in
+            try self?.serveScatter(service, link, authority) ?? false
+        }
         broker.onImageStream = { [weak self] stream, pending in
             guard let self else { return stream.close() }
             _ = ImageConnection(
@@ -283,6 +287,7 @@ public final class Agent {
         streamTimer.start(every: .milliseconds(500)) { [weak self] in
             self?.keepStreams()
             self?.followAccess()
+            self?.followScatterJobs()
             self?.audit.tick()
             self?.tellTime()
             self?.watchJoining()
@@ -435,14 +440,17 @@ public final class Agent {
         case .assignments(let records):
             // Their Secrets may need a key that came with the same entries of the log.
             keys.follow(core.keyRegister)
-            pods.assigned(records)
+            if let pool = scatter.pool { pool.assigned(records) } else { pods.assigned(records) }
         case .event(let event): watches.publish(event, now: loop.now)
         case .audit(let fact, let source): audit.note(fact, from: address(of: source))
         case .changed(let topics):
             watches.changed(topics)
             if topics.contains(.pods) { pods.clusterChanged() }
             if topics.contains(.credentials) { followAccess() }
-            if topics.contains(.members) { pods.membersChanged() }
+            if topics.contains(.members) {
+                pods.membersChanged()
+                if scatter.content != nil { followScatterJobs() }
+            }
             if topics.contains(.members) || topics.contains(.leader) {
                 keepStreams()
                 rememberPeers()
@@ -548,6 +556,7 @@ public final class Agent {
         watches.stop()
         leaderDocuments.close()
         broker.stop()
+        scatter.stop()
         clients.stop()
         peers.stop()
         socket.close()

@@ -68,6 +68,9 @@ public struct AgentOptions: Sendable {
     /// How many bytes the jobs of all queues may take. See ``defaultQueueMemory``.
     public var queueMemory = AgentOptions.defaultQueueMemory
 
+    /// How many bytes the data of scatter jobs may take on this node's disk; nil for a quarter of the file system.
+    public var jobStorage: Int?
+
     /// A fifth of the memory. The rest is for what comes and goes beside the jobs: a snapshot that is read takes as much
     /// as the jobs, once as bytes and once as the state made of them, and the log has entries of jobs that are gone.
     public static var defaultQueueMemory: Int { MachineMemory.bytes / 5 }

@@ -112,16 +112,21 @@ final class ClientServer {
     }
 
     /// Serves the stream port, for nodes and for clients with the key.
-    func serve(streams listener: Listener) {
+    func serve(streams listener: Listener) { serve(listener, as: .operator, key: nil) }
+
+    /// Serves the port of a pool, whose clients and leaves all show one key.
+    func serve(pool listener: Listener, key: any AccessKey) { serve(listener, as: .pool, key: key) }
+
+    private func serve(_ listener: Listener, as authority: Authority, key: (any AccessKey)?) {
         listeners.append(listener)
         listener.onConnection = { [weak self] stream in
             guard let self else { return stream.close() }
             do {
                 // The peer's host may disappear without closing the connection.
                 stream.probeSilence()
-                let tls = try TLSSession(role: .server, key: self.key)
+                let tls = try TLSSession(role: .server, key: key ?? self.key)
                 self.accept(
-                    SecureStream(loop: self.loop, stream: stream, tls: tls), authority: .operator, mayBeNode: true)
+                    SecureStream(loop: self.loop, stream: stream, tls: tls), authority: authority, mayBeNode: true)
             } catch {
                 stream.close()
             }
@@ -239,12 +244,14 @@ final class ClientServer {
         answer.agreedProtocol = agreed
         switch hello.role {
         case .client:
-            answer.cluster = clusterName
+            if connection.authority != .pool { answer.cluster = clusterName }
             guard !mayBeNode || !isFull else {
                 return refuse(CoterieError(.busy, "this node has too many clients", hint: "ask another node"))
             }
             strangers.remove(connection.number)
-            guard let shown = connection.link.stream.shownKey, let credential = shown.credential else {
+            guard connection.authority != .pool, let shown = connection.link.stream.shownKey,
+                let credential = shown.credential
+            else {
                 return welcome(connection, answer)
             }
             connection.authority = .credential(credential)
@@ -259,7 +266,9 @@ final class ClientServer {
             guard connection.link.stream.shownKey?.credential == nil else {
                 return refuse(CoterieError(.notAllowed, "a credential is for clients; a node needs the cluster's key"))
             }
-            guard mayBeNode else { return refuse(CoterieError(.notAllowed, "nodes connect to the stream port")) }
+            guard mayBeNode, connection.authority != .pool else {
+                return refuse(CoterieError(.notAllowed, "nodes connect to the stream port"))
+            }
             if let withdrawal { return refuse(withdrawal) }
             guard cluster == clusterName else {
                 return refuse(CoterieError(.notAllowed, "this node belongs to cluster \(clusterName), not \(cluster)"))
@@ -303,7 +312,8 @@ final class ClientServer {
         key = keyring
         let names = keyring.keys.map(\.name)
         for connection in Array(connections.values) {
-            guard let shown = connection.link.stream.shownKey, shown.credential == nil, !names.contains(shown.name)
+            guard let shown = connection.link.stream.shownKey, shown.credential == nil, !names.contains(shown.name),
+                connection.authority != .pool
             else { continue }
             drop(connection)
         }

@@ -35,6 +35,8 @@ public final class DataDirectory {
     var ambassadorPath: String { path + "/services.sock" }
     public var auditPath: String { path + "/audit.log" }
     public var imagesPath: String { path + "/images" }
+    /// The data of scatter jobs. Made with the first of them.
+    var contentPath: String { path + "/content" }
     /// The last addresses of the hosts for which Services stand.
     var externalHostsPath: String { path + "/external-hosts" }
     /// Which users the pods have had.

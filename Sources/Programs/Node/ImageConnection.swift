@@ -1,5 +1,6 @@
 // The node's side of one stream on which the content of images comes or goes: see `Protocol/ImageMessages.swift`. All work with the disk
 // is done on other threads, one piece after another.
+import Content
 import EventLoop
 import Glibc
 import Images

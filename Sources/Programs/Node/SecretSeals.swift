@@ -2,6 +2,7 @@
 // contain no Secret in clear text. ConfigMaps stay as they are.
 import Model
 import Protocol
+import ScatterJobs
 import Scheduling
 import Security
 import Wire
@@ -21,9 +22,15 @@ final class SecretSeals {
 
     /// The same request with all Secrets sealed.
     func sealing(_ request: ClientRequest) throws(CoterieError) -> ClientRequest {
-        guard case .command(var command) = request, case .scheduling(let scheduling) = command.command else {
-            return request
+        guard case .command(var command) = request else { return request }
+        if case .scatter(var scatter) = command.command, case .create(var job) = scatter.action {
+            if let pod = job.rootPod { job.rootPod = try changing(pod, text: seal, bytes: seal) }
+            if let pod = job.leafPod { job.leafPod = try changing(pod, text: seal, bytes: seal) }
+            scatter.action = .create(job)
+            command.command = .scatter(scatter)
+            return .command(command)
         }
+        guard case .scheduling(let scheduling) = command.command else { return request }
         switch scheduling {
         case .createPods(let pods, let owner):
             command.command = .scheduling(.createPods(try sealing(pods), owner: owner))

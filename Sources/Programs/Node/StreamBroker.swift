@@ -36,6 +36,8 @@ final class StreamBroker {
         ((_ pod: String, UInt16, @escaping (Result<ByteStream, CoterieError>) -> Void) throws(CoterieError) -> Void)?
     /// Receives streams on which the content of images comes or goes: see ``ImageMessage``.
     var onImageStream: ((SecureStream, [UInt8]) -> Void)?
+    /// Takes a stream if it is for job data, a slot or a pool. Returns false otherwise.
+    var onScatterStream: ((String, FrameLink, Authority) throws(CoterieError) -> Bool)?
     /// Receives streams that speak the queue protocol, from pods and clients.
     var onQueueStream: ((SecureStream, [UInt8], Authority) -> Void)?
 
@@ -161,6 +163,7 @@ final class StreamBroker {
     // MARK: - Dialling
 
     private func dial(_ link: FrameLink, _ service: String, timeout: TimeSpan, _ authority: Authority, isSentOn: Bool) {
+        do { if try onScatterStream?(service, link, authority) == true { return } } catch { return refuse(link, error) }
         if service == "queue" {
             link.send(kind: FrameKind.connected.rawValue)
             let (stream, pending) = link.becomeRaw()

@@ -112,9 +112,11 @@ final class Watches {
         case "logs" where parts.count == 2: startLogs(id, pod: parts[1], path: path, parameters, authority)
         case "pods", "workloads", "volumeclaims", "services": startDocument(id, name, [.pods], authority)
         case "gathers": startDocument(id, name, [.gathers], authority)
+        case "scatter": startDocument(id, name, [.scatterRecords], authority)
         case "elections": startDocument(id, name, [.elections], authority)
         case "queues": startDocument(id, name, [.queues], authority)
-        case "members", "status", "leader": startDocument(id, name, Set(ChangeTopic.allCases), authority)
+        case "members", "status", "leader":
+            startDocument(id, name, Set(ChangeTopic.allCases).subtracting([.scatterRecords]), authority)
         default: end(id, CoterieError(.badInput, "nothing can be watched at \(path)"))
         }
     }

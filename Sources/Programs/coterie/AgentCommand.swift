@@ -77,6 +77,9 @@ struct AgentCommand: ParsableCommand {
             "How much memory the jobs of all queues may take, such as 200MiB (default: a fifth of what the agent has). Beyond it puts are refused."
     )
     var queueMemory: String?
+    @Option(
+        help: "How much disk space the data of scatter jobs may take, such as 50GiB (default: a quarter of the disk).")
+    var jobStorage: String?
 
     static let keys: [String: ValueKind] = [
         "name": .string, "bind": .string, "advertise": .string, "join": .strings, "expect": .integer,
@@ -90,6 +93,7 @@ struct AgentCommand: ParsableCommand {
         "log-level": .choice(LogLevel.allCases.map(\.rawValue)),
         "log-format": .choice(AgentLog.Format.allCases.map(\.rawValue)), "dead-voter-grace": .duration,
         "queue-memory": .size, "silent-node-grace": .duration, "min-free-disk": .string,
+        "job-storage": .size,
     ]
 
     @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
@@ -144,6 +148,13 @@ struct AgentCommand: ParsableCommand {
                 throw CoterieError(.badInput, "\(origin) \(text): not a size", hint: "use 0, 200MiB or 1GiB")
             }
             options.minimumFreeDisk = size
+        }
+        if let (text, origin) = settings.text("job-storage", flag: jobStorage) {
+            guard let size = ByteSize.parse(text), size >= 32 << 20 else {
+                throw CoterieError(
+                    .badInput, "\(origin) \(text): at least 32MiB is needed", hint: "use 500MiB or 50GiB")
+            }
+            options.jobStorage = Int(clamping: size)
         }
         try AgentCommand.readLevel(&options)
         options.keyFile = Invocation.options.keyFile ?? settings.text("key", flag: nil, variable: nil)?.value

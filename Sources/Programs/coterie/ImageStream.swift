@@ -1,5 +1,6 @@
 // The client's side of a stream on which the content of images comes or goes: see `Protocol/ImageMessages.swift`.
 import Client
+import Content
 import EventLoop
 import Glibc
 import Images

@@ -15,10 +15,13 @@ struct SuppliedRun {
     /// Receives the number of a signal before ``stop`` is called for it.
     var noteSignal: ((Int32) -> Void)?
 
-    init(start: @escaping () throws -> Void, stop: @escaping (@escaping () -> Void) -> Void) {
+    init(
+        start: @escaping () throws -> Void, stop: @escaping (@escaping () -> Void) -> Void,
+        onExit: ((@escaping (Int32) -> Void) -> Void)? = nil
+    ) {
         self.start = start
         self.stop = stop
-        onExit = nil
+        self.onExit = onExit
     }
 
     /// For a container that ends at once.
@@ -56,7 +59,7 @@ struct SuppliedRun {
 
     /// Runs until the end. The first SIGTERM or SIGINT asks the container to end, the second one to hurry, and the
     /// third one ends the process.
-    private func untilEnd(_ loop: EventLoop) async throws -> Int32 {
+    func untilEnd(_ loop: EventLoop) async throws -> Int32 {
         var signals = 0
         var onSignal: (() -> Void)?
         var watchers: [SignalWatcher] = []

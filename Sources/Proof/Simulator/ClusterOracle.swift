@@ -289,7 +289,7 @@ struct ClusterOracle {
             switch item.command.command {
             case .tick, .endSession, .level(.raise): continue
             case .scheduling: hasScheduling = true
-            case .queue, .lease, .credential, .level: break
+            case .queue, .lease, .credential, .level, .scatter: break
             }
             if item.isReplay {
                 world.figures.replays += 1

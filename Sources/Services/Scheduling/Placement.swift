@@ -242,3 +242,8 @@ private struct PlacementRound {
         return Array(reasons.prefix(SchedulingLimits.reasons))
     }
 }
+
+extension NodeView {
+    /// Whether the pod asks for such a node.
+    public func selects(_ spec: PodSpec) -> Bool { Placement.selects(spec, self) }
+}

@@ -54,23 +54,20 @@ extension SchedulingMachine {
             .init("parallel", JSONValue(record.seed.parallel)), .init("minSuccess", .double(record.seed.minSuccess)),
             .init("options", JSONValue(record.seed.options)), .init("pods", .array(record.pods.map { .string($0) })),
         ]
-        let obstacles = record.state.isTerminal ? [] : self.obstacles(of: record)
+        let obstacles = record.state.isTerminal ? [] : self.obstacles(ofPods: record.pods)
         if !obstacles.isEmpty { members.append(.init("waiting", .array(obstacles.map { .string($0) }))) }
         return .object(members)
     }
 
-    /// The reasons why pods of the job have no node yet, without duplicates.
-    private func obstacles(of gather: GatherRecord) -> [String] {
+    /// The reasons why these pods have no node yet, without duplicates.
+    public func obstacles(ofPods names: [String]) -> [String] {
         var obstacles: [String] = []
-        for name in gather.pods {
+        for name in names {
             guard let pod = pod(named: name), pod.isUnbound else { continue }
             for reason in pod.pendingReasons where !obstacles.contains(reason) { obstacles.append(reason) }
         }
         return obstacles
     }
-
-    /// `{"gathers":[…]}`, oldest first.
-    public var gatherListDocument: JSONValue { ["gathers": .array(gathers.map(gatherDocument))] }
 
     // MARK: - Status
 

@@ -1,8 +1,9 @@
-// A cluster for scatter-gather within one process: services by name over socket pairs, the record of one job, and
+// A cluster below feature level 2 for scatter-gather within one process: services by name over socket pairs, the record of one job, and
 // containers that can die.
 import EventLoop
 import Glibc
 import Model
+import ScatterClient
 import ScatterCore
 import Scheduling
 import Testing
@@ -151,6 +152,9 @@ final class GatherCluster {
             }
         }
 
+        /// The jobs of these tests are those of older clients, which have none.
+        func backend(for id: String) -> any ScatterBackend { LocalBackend(scratch: "/nonexistent") }
+
         func close() { for name in mine { cluster.listeners[name] = nil } }
     }
 }
@@ -182,7 +186,7 @@ final class GatherJob {
     func startRoot(
         _ sharder: ScatterGatherSpec.Sharder, _ change: (inout GatherRootOptions) -> Void = { _ in }
     ) throws {
-        var options = GatherRootOptions(gather: "g", sharder: sharder)
+        var options = GatherRootOptions(gather: "g", spec: ScatterGatherSpec(name: "g", leaf: "true", sharder: sharder))
         options.attached = true
         options.scratch = directory.path
         options.node = "root-node"
@@ -208,8 +212,8 @@ final class GatherJob {
 
     func startLeaves(_ count: Int, _ command: String, takesArguments: Bool = false) throws {
         for _ in 0..<count {
-            var options = GatherLeafOptions(gather: "g", root: "gather-g-root", leaf: command)
-            options.arguments = takesArguments
+            var options = GatherLeafOptions(gather: "g", root: "gather-g-root")
+            options.spec = ScatterGatherSpec(name: "g", leaf: command, sharder: takesArguments ? .arguments : .lines(1))
             options.scratch = directory.path
             options.name = "leaf-\(leaves.count)"
             options.node = "node-\(leaves.count)"

@@ -124,16 +124,6 @@ private final class Driven {
         #expect(run.ids == [0] && exit.unanswered == [1, 2] && exit.status == .signaled(SIGKILL))
     }
 
-    @Test func pausedAnswersWait() throws {
-        let run = try Driven("read a; echo $a; echo written >&2; exec cat")
-        run.child.pauseAnswers()
-        try run.send("a")
-        try run.wait { !run.errors.isEmpty }
-        #expect(run.ids.isEmpty && run.child.unansweredCount == 1)
-        run.child.resumeAnswers()
-        try run.wait { run.texts == ["a\n"] }
-    }
-
     @Test(arguments: [
         ("read a; printf 'a\\nextra\\n'; exec cat", "answers no request: \"extra\\n\""),
         ("echo Loading; exec sleep 100", "answers no request: \"Loading\\n\""),

@@ -12,7 +12,7 @@ private struct Bench {
         options.hedge = .automatic
         change(&options)
         machine = GatherMachine(options: options, now: MonotonicTime(nanoseconds: 1_000_000_000))
-        for _ in 0..<shards { machine.addShard(bytes: 1, now: now) }
+        for _ in 0..<shards { machine.addShard() }
         machine.endInput(now: now)
         machine.open(now: now)
     }
@@ -63,7 +63,6 @@ private struct Bench {
         #expect(bench.machine.state == .failed)
         #expect(bench.progress.failed == 1)
         #expect(bench.progress.failures == [GatherFailure(shard: 0, node: "node1", attempts: 1, error: "exit code 66")])
-        #expect(bench.machine.failedExit?.status == 66)
     }
 
     @Test func aFailureKeepsTheLastWordsOfItsLastAttempt() {
@@ -250,18 +249,6 @@ private struct Bench {
         #expect(bench.progress.failures.count == 100)
     }
 
-    @Test func whileHoldingOnlyTheFirstOpenShardIsGiven() {
-        var bench = Bench(shards: 3)
-        let first = bench.ask(1)
-        bench.machine.setHolding(true, now: bench.now)
-        #expect(bench.ask(2) == nil)
-        bench.end(first, .signalled(9))
-        #expect(bench.grants().map(\.shard) == [0])
-        bench.machine.ask(LeafID(3), node: "node3", now: bench.now)
-        bench.machine.setHolding(false, now: bench.now)
-        #expect(bench.grants().map(\.shard) == [1])
-    }
-
     @Test func noShardsIsSuccess() {
         let bench = Bench(shards: 0)
         #expect(bench.machine.state == .succeeded)
@@ -296,33 +283,5 @@ private struct Bench {
         #expect(options.required(of: 3) == 3)
         options.minSuccess = 0
         #expect(options.required(of: 3) == 0)
-    }
-}
-
-@Suite struct ResultOrderTests {
-    @Test func orderedResultsWaitForThoseBefore() {
-        var order = ResultOrder(ordered: true, skipsMissing: false)
-        order.settled(1, hasResult: true)
-        #expect(order.take() == nil)
-        order.settled(0, hasResult: true)
-        #expect([order.take(), order.take(), order.take()] == [0, 1, nil])
-        order.settled(2, hasResult: false)
-        order.settled(3, hasResult: true)
-        #expect(order.take() == nil)
-        #expect(order.isBlocked)
-    }
-
-    @Test func missingOnesArePassedOverWhereThatIsAskedFor() {
-        var order = ResultOrder(ordered: true, skipsMissing: true)
-        order.settled(0, hasResult: false)
-        order.settled(1, hasResult: true)
-        #expect([order.take(), order.take()] == [1, nil])
-    }
-
-    @Test func unorderedResultsComeAsTheyAre() {
-        var order = ResultOrder(ordered: false, skipsMissing: false)
-        for shard in [4, 2, 9] { order.settled(shard, hasResult: true) }
-        order.settled(3, hasResult: false)
-        #expect([order.take(), order.take(), order.take(), order.take()] == [4, 2, 9, nil])
     }
 }

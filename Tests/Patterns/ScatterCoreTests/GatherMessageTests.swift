@@ -1,5 +1,6 @@
 import Model
 import ScatterCore
+import ScatterJobs
 import Testing
 import Wire
 

@@ -14,7 +14,6 @@ private struct World {
     var generator: SeededGenerator
     var machine: GatherMachine
     var now = MonotonicTime.zero
-    var order = ResultOrder(ordered: true, skipsMissing: true)
     var running: [Running] = []
     var leaves: [LeafID] = []
     var nextLeaf: UInt64 = 1
@@ -40,7 +39,8 @@ private struct World {
         machine.open(now: now)
         for _ in 0..<count { addLeaf() }
         for _ in 0..<shards {
-            machine.addShard(bytes: 10, now: now)
+            machine.addShard()
+            machine.open(now: now)
             carryOut()
         }
         machine.endInput(now: now)
@@ -97,8 +97,8 @@ private struct World {
             case .settled(let shard, let state):
                 #expect(settled.insert(shard).inserted)
                 #expect((state == .done) == (accepted[shard] != nil))
-                order.settled(shard, hasResult: state == .done)
-                while let next = order.take() { delivered.append(next) }
+                if state == .done { delivered = (delivered + [shard]).sorted() }
+            case .gaveUp(let failure, _): #expect(failure.shard.map(settled.contains) == false)
             case .finished(let state): finished = state
             }
         }

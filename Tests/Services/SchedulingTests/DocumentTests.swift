@@ -174,6 +174,6 @@ import Wire
         #expect(document["leaf"] == "wc")
         #expect(document["merge"] == .null)
         #expect(document["pods"]?.text() == #"["g-root"]"#)
-        #expect(world.machine.gatherListDocument["gathers"]?.arrayValue?.count == 1)
+        #expect(world.machine.gathers.count == 1)
     }
 }

@@ -9,6 +9,7 @@
 //     pod.sock                    pod            its manifest, and its own gather
 //     queue port                  queuePort      every queue, but nothing else
 //     agent.sock, the console     console        read
+//     the port of a pool          pool           pods and read; the agent admits only what concerns scatter jobs
 //
 // docs/reference/permissions.md has the same for people.
 import Credentials
@@ -16,6 +17,7 @@ import Leases
 import Model
 import Protocol
 import Queues
+import ScatterJobs
 import Scheduling
 import Wire
 
@@ -31,6 +33,8 @@ public enum Authority: Hashable, Sendable {
     case queuePort
     /// The console that the agent runs.
     case console
+    /// A client with the key of a pool, whose node runs nothing but scatter jobs.
+    case pool
 }
 
 /// A request as far as permissions depend on it.
@@ -56,6 +60,10 @@ public enum AccessRequest: Sendable {
     case forward(pod: String)
     /// To bring or fetch the content of images.
     case images
+    /// To store or fetch the data of this scatter job.
+    case content(gather: String)
+    /// To store or fetch a copy of any job's data, as other nodes do.
+    case replicas
 
     public init(_ request: ClientRequest) {
         switch request {
@@ -151,6 +159,7 @@ public enum AccessTable {
             return facts.claims(ofPod: name) + [.gather(id, reports: true)]
         case .queuePort: return [.queue("*", .manage)]
         case .console: return [.read]
+        case .pool: return [.pods, .read]
         }
     }
 
@@ -165,7 +174,7 @@ public enum AccessTable {
             return CoterieError(
                 .notAllowed, "the credential \(id) does not allow \(names)",
                 hint: "ask for one made with: coterie credential create --allow \(names)")
-        case .queuePort, .console, .operator:
+        case .queuePort, .console, .pool, .operator:
             return CoterieError(
                 .notAllowed, "this is not allowed here: it needs \(names)",
                 hint: "ask with the cluster's key, or on the node's socket")
@@ -188,7 +197,10 @@ public enum AccessTable {
         case .attempts(let gather): .claims([.gather(gather, reports: true)])
         case .queueQuery(let query): need(of: query, facts)
         case .listen: .pod
-        case .dial(let pod): .sibling(of: pod, orElse: .pods)
+        case .dial(let pod):
+            .sibling(of: pod, orElse: ScatterPods.job(ofRoot: pod).map { .gather($0, reports: true) } ?? .pods)
+        case .content(let gather): .claims([.gather(gather, reports: true)])
+        case .replicas: .claims([.admin])
         case .exec, .forward, .images: .claims([.pods])
         }
     }
@@ -208,6 +220,8 @@ public enum AccessTable {
         case "elections": return .claims([.election(path.count > 1 ? path[1] : "*", .observe)])
         case "gathers" where path.count > 1, "attempts" where path.count > 1:
             return .claims([.gather(path[1], reports: false)])
+        // The whole record, with the values of its environment.
+        case "scatter" where path.count > 1: return .claims([.gather(path[1], reports: true)])
         // The sealed values of a Secret, which only those need who may put them into a pod.
         case "configs" where path.count > 3: return .claims([.pods])
         // Both tell secrets: a snapshot has those of pods, and credentials name the ways in.
@@ -235,6 +249,7 @@ public enum AccessTable {
         case .queue(let command): need(of: command, facts)
         case .lease(let command): need(of: command)
         case .scheduling(let command): need(of: command)
+        case .scatter(let command): .claims(command.neededClaims)
         case .credential: .claims([.admin])
         case .level: .claims([.nodes])
         case .endSession, .tick: .claims([])

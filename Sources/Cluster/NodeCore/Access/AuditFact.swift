@@ -2,6 +2,7 @@
 import Model
 import Protocol
 import Queues
+import ScatterJobs
 import Scheduling
 
 /// Where a request came in, so that the driver finds the client's address.
@@ -44,6 +45,8 @@ public struct AuditFact: Hashable, Sendable {
         case .exec(let pod): (action, object) = ("pod.exec", pod)
         case .forward(let pod): (action, object) = ("pod.forward", pod)
         case .images: (action, object) = ("image.transfer", "")
+        case .content(let gather): (action, object, changes) = ("gather.data", gather, false)
+        case .replicas: (action, object, changes) = ("gather.copy", "", false)
         case .order("trace"), .order("traces"): return nil
         case .order(let verb): (action, object) = ("node.\(verb)", "")
         case .attempts(let gather): (action, object, changes) = ("gather.attempts", gather, false)
@@ -78,6 +81,7 @@ public struct AuditFact: Hashable, Sendable {
         case .lease(.renew(let key, _)): ("election.renew", name(key), false)
         case .lease(.check(let key, _)): ("election.check", name(key), false)
         case .scheduling(let command): words(command)
+        case .scatter(let command): words(command)
         case .credential(.create(let credential)): ("credential.create", credential.id.description, true)
         case .credential(.revoke(let id)): ("credential.revoke", id.description, true)
         case .credential(.replaceKey(let replacement)): ("key.rotate", replacement.name, true)
@@ -85,6 +89,15 @@ public struct AuditFact: Hashable, Sendable {
         case .level(.raise(let level)): ("upgrade.raise", String(level), true)
         case .tick: ("tick", "", false)
         case .endSession: ("session.end", "", false)
+        }
+    }
+
+    private static func words(_ command: ScatterJobCommand) -> (String, String, changes: Bool) {
+        switch command.action {
+        case .create: ("gather.create", command.id, true)
+        case .retry: ("gather.retry", command.id, true)
+        case .finish: ("gather.finish", command.id, true)
+        case .feed, .claim, .commit, .deliver, .rootFailed, .reclaim, .relocate: ("gather.report", command.id, false)
         }
     }
 

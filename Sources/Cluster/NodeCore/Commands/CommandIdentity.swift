@@ -2,6 +2,7 @@
 import Leases
 import Model
 import Protocol
+import ScatterJobs
 import Queues
 import Wire
 
@@ -54,6 +55,7 @@ extension StateCommand {
         case .queue(let command): command.weight
         case .scheduling: 4_096
         case .credential: 4_096
+        case .scatter(let command): command.encoded.count
         case .lease, .level, .tick, .endSession: 128
         }
     }

@@ -11,7 +11,7 @@ struct CommandMeasures: Sendable {
             case .queue: self = .queue
             case .lease: self = .election
             case .scheduling: self = .pod
-            case .credential, .level, .tick, .endSession: self = .other
+            case .scatter, .credential, .level, .tick, .endSession: self = .other
             }
         }
     }

@@ -6,7 +6,7 @@ import Model
 /// Bytes that are not RESP, or exceed a limit.
 struct RESPError: Error, Hashable, CustomStringConvertible {
     var message: String
-    var description: String { message }
+    public var description: String { message }
 }
 
 /// Finds the ends of replies in a byte stream that comes in pieces of any size. The state is a few integers, however

@@ -1,0 +1,129 @@
+// Requests to a content store, several at a time on one stream. The stream is opened when it is needed.
+import EventLoop
+import Model
+import Protocol
+import ScatterJobs
+import Wire
+
+public final class ContentClient {
+    /// A node that works on a request says so every second.
+    static let silence = TimeSpan.seconds(5)
+
+    private struct Pending {
+        var deadline: MonotonicTime
+        var continuation: CheckedContinuation<Result<[UInt8], CoterieError>, Never>
+    }
+
+    private let loop: EventLoop
+    private let client: ClusterClient
+    private let service: String
+    private let timeout: TimeSpan
+    private let timer: LoopTimer
+    private var stream: RawStream?
+    private var dialling: LoopFuture<Void>?
+    private var decoder = FrameDecoder(limit: ContentService.frameBytes)
+    private var pending: [UInt32: Pending] = [:]
+    private var next: UInt32 = 0
+    private var lastHeard: MonotonicTime
+    private var isClosed = false
+
+    /// - Parameter timeout: the longest time for one request.
+    public init(loop: EventLoop, client: ClusterClient, service: String, timeout: TimeSpan) {
+        (self.loop, self.client, self.service, self.timeout) = (loop, client, service, timeout)
+        timer = LoopTimer(loop: loop)
+        lastHeard = loop.now
+    }
+
+    /// Throws `unavailable` if the stream breaks; the request may then have been carried out.
+    nonisolated(nonsending) public func send(_ request: ContentRequest) async throws(CoterieError) -> [UInt8] {
+        if stream == nil {
+            let dialling = self.dialling ?? LoopFuture(on: loop) { () throws(CoterieError) in try await self.dial() }
+            self.dialling = dialling
+            try await dialling.value()
+        }
+        guard let stream else { throw CoterieError(.unavailable, "the connection to the content store is closed") }
+        next &+= 1
+        let fields = request.encoded
+        var head = ByteWriter()
+        head.u32(UInt32(5 + fields.count + request.bytes.count))
+        head.u8(FrameKind.request.rawValue)
+        head.u32(next)
+        stream.write(head.bytes + fields)
+        stream.write(request.bytes)
+        if pending.isEmpty {
+            lastHeard = loop.now
+            timer.start(every: .milliseconds(500)) { [weak self] in self?.checkDeadlines() }
+        }
+        let answer = await withCheckedContinuation {
+            pending[next] = Pending(deadline: loop.now + timeout, continuation: $0)
+        }
+        return try answer.get()
+    }
+
+    private func dial() async throws(CoterieError) {
+        defer { dialling = nil }
+        guard !isClosed else { return }
+        let failure: CoterieError? = await withCheckedContinuation { continuation in
+            client.dial(service, timeout: min(timeout / 10, .seconds(5))) { [self] result in
+                switch result {
+                case .success(let stream):
+                    if isClosed { stream.close() } else { opened(stream) }
+                    continuation.resume(returning: nil)
+                case .failure(let error): continuation.resume(returning: error)
+                }
+            }
+        }
+        if let failure { throw failure }
+    }
+
+    private func opened(_ stream: RawStream) {
+        self.stream = stream
+        decoder = FrameDecoder(limit: ContentService.frameBytes)
+        stream.start(
+            onBytes: { [weak self] in self?.received($0) }, onEnd: { [weak self] in self?.interrupt("was closed") },
+            onClose: { [weak self] _ in self?.interrupt("was lost") })
+    }
+
+    private func received(_ bytes: ArraySlice<UInt8>) {
+        lastHeard = loop.now
+        decoder.feed(bytes)
+        do throws(WireError) {
+            while let frame = try decoder.next() {
+                guard frame.kind != FrameKind.present.rawValue else { continue }
+                var reader = ByteReader(frame.payload)
+                let answer: Result<[UInt8], CoterieError> =
+                    frame.kind == FrameKind.response.rawValue
+                    ? .success(frame.payload) : .failure(try CoterieError(decoding: &reader))
+                pending.removeValue(forKey: frame.channel)?.continuation.resume(returning: answer)
+            }
+        } catch {
+            interrupt("carried a malformed reply")
+        }
+    }
+
+    private func checkDeadlines() {
+        if pending.isEmpty {
+            timer.stop()
+        } else if loop.now - lastHeard > ContentClient.silence
+            || pending.values.contains(where: { $0.deadline < loop.now })
+        {
+            interrupt("timed out")
+        }
+    }
+
+    /// Fails the open requests. The next one opens another stream.
+    public func interrupt(_ what: String) {
+        stream?.close()
+        stream = nil
+        let open = pending.values
+        pending = [:]
+        let error = CoterieError(.unavailable, "the connection to the content store \(what)")
+        for request in open { request.continuation.resume(returning: .failure(error)) }
+    }
+
+    public func close() {
+        isClosed = true
+        timer.close()
+        interrupt("was closed")
+    }
+}

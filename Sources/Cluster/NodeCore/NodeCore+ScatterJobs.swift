@@ -1,0 +1,116 @@
+// What a node tells clients and its driver about scatter jobs. Jobs of older clients are records of the scheduling
+// machine; documents show both kinds alike.
+import Membership
+import Model
+import ScatterJobs
+import Scheduling
+import Wire
+
+/// What the content store of a node must know. A copy, for another thread.
+public struct ContentView: Sendable {
+    public struct Peer: Sendable {
+        public var id: NodeID
+        public var address: SocketAddress
+        public var isAlive: Bool
+    }
+
+    public var jobs: ScatterJobMachine
+    /// The other nodes that gossip knows.
+    public var peers: [Peer]
+    /// The number of voters and learners, those that are down included.
+    public var members: Int
+    /// The state is recent enough to remove files by it.
+    public var isCurrent: Bool
+}
+
+extension ScatterNode {
+    init(_ view: NodeView, member: Member?) {
+        let machine = member.map { $0.address.isLoopback ? "" : $0.address.hostText } ?? ""
+        self.init(view, isPresent: member?.state.isPresent ?? false, machine: machine)
+    }
+}
+
+extension NodeCore {
+    public var scatterJobs: ScatterJobMachine { state.scatter }
+
+    public var contentView: ContentView {
+        let peers = membership.members.filter { $0.id != options.id && !state.scheduling.isRetired($0.id) }
+        let alive = peers.count { $0.state == .alive } + 1
+        return ContentView(
+            jobs: state.scatter,
+            peers: peers.map { .init(id: $0.id, address: $0.address, isAlive: $0.state == .alive) },
+            members: max(raft?.configuration.members.count ?? 1, alive), isCurrent: hasCaughtUp)
+    }
+
+    /// How many shards this node runs at a time, of the jobs that share the cores.
+    public var scatterSlots: Int {
+        let nodes = membership.members.map { member in
+            var view = NodeView(id: member.id, name: member.name)
+            view.capacity = options.capacity
+            return ScatterNode(view, member: member)
+        }
+        return nodes.first { $0.view.id == options.id }?.slots(among: nodes) ?? 1
+    }
+
+    /// The scatter job to which a pod belongs.
+    public func scatterJob(ofPod name: String) -> ScatterJob? {
+        if case .gather(let id) = state.scheduling.pod(named: name)?.owner { state.scatter[id] } else { nil }
+    }
+
+    var gatherStates: [(state: GatherState, progress: GatherProgress)] {
+        state.scheduling.gathers.map { ($0.state, $0.progress) }
+            + state.scatter.jobs.map { ($0.state, $0.progress(now: state.milliseconds)) }
+    }
+
+    /// An estimate: the time of the last entry, plus what has passed since while there was a leader.
+    private var presentLogTime: UInt64 {
+        guard let since = leaderSince, appliedAt > .zero else { return state.milliseconds }
+        return state.milliseconds + UInt64(clamping: (now - max(since, appliedAt)).milliseconds)
+    }
+
+    func gatherDocument(_ id: String) -> JSONValue? {
+        guard let job = state.scatter[id] else {
+            return state.scheduling.gather(id).map(state.scheduling.gatherDocument)
+        }
+        let pods = job.state.isTerminal ? [] : state.scheduling.pods(ownedBy: .gather(id)).map(\.name)
+        return job.document(pods: pods, state.scheduling, now: presentLogTime)
+    }
+
+    /// `{"gathers":[…]}`, oldest first.
+    var gatherListDocument: JSONValue {
+        let all = state.scheduling.gathers.map { ($0.uid, $0.id) } + state.scatter.jobs.map { ($0.uid, $0.id) }
+        return ["gathers": .array(all.sorted { $0 < $1 }.compactMap { gatherDocument($0.1) })]
+    }
+
+    /// `scatter/ID` is the job's revision, for watches. `scatter/ID/SEGMENTS/BATCHES` is a ``ScatterJobUpdate``.
+    func scatterRecord(_ path: [String]) -> Result<JSONValue, CoterieError> {
+        let job = state.scatter[path[0]]
+        if path.count == 1 { return .success(["revision": job.map { JSONValue($0.revision) } ?? .null]) }
+        guard let job else { return .failure(CoterieError(.notFound, "there is no gather \(path[0])")) }
+        guard path.count == 3, let segments = UInt32(path[1]), let batches = UInt32(path[2]) else {
+            return .failure(CoterieError(.badInput, "expected scatter/ID/SEGMENTS/BATCHES"))
+        }
+        let update = ScatterJobUpdate(of: job, segments: Int(segments), batches: Int(batches), now: presentLogTime)
+        return .success(["update": .string(Base64.encode(update.encoded))])
+    }
+
+    mutating func publishScatterChanges() {
+        for (id, isNewState) in state.scatter.takeChanged() {
+            changes.topics.insert(.scatterRecords)
+            if isNewState, raft?.isLeader ?? false { reconciler.runSoon(now: now) }
+            // A job commits many times a second, which is more than people and the event log need.
+            changes.untoldJobs.insert(id)
+            if isNewState { changes.jobsToldAt = nil }
+        }
+        guard !changes.untoldJobs.isEmpty, changes.jobsToldAt.map({ now - $0 >= .milliseconds(500) }) ?? true else {
+            return
+        }
+        changes.topics.insert(.gathers)
+        for id in changes.untoldJobs.sorted() {
+            if let document = gatherDocument(id) {
+                effects.append(.event(NodeEvent(kind: "gather.change", subject: document)))
+            }
+        }
+        (changes.untoldJobs, changes.jobsToldAt) = ([], now)
+    }
+}

@@ -1,0 +1,79 @@
+// Requests to the content store of a node, one frame each. The frame's channel pairs a reply with its request.
+//
+// A client dials the store of one job, which is where its permission is checked: a digest alone opens nothing. The node
+// then makes the copies, or finds one, through streams to the replica service of other nodes.
+import Model
+import ScatterJobs
+import Wire
+
+public enum ContentService {
+    public static let jobPrefix = "@content/"
+    public static let replicas = "@replicas"
+    /// Where a leaf waits for a free core of its node: see ``SlotMessage``.
+    public static let slots = "@slots"
+    public static let frameBytes = Blob.largestBytes + 4_096
+}
+
+/// One byte each, between a leaf and its node.
+public enum SlotMessage: UInt8, Sendable {
+    case want = 1
+    case granted = 2
+    case release = 3
+}
+
+/// How much of a node's budget a write may fill. Input stops first, so that there is always room for its results.
+public enum ContentClass: String, TaggedName, Sendable {
+    case input
+    case result
+    /// The result that all later ones wait for.
+    case next
+
+    public static var absent: ContentClass { .input }
+}
+
+public struct ContentRequest: TaggedRecord, Sendable {
+    public enum Kind: String, TaggedName, Sendable {
+        /// Stores `bytes`, and answers with the blob. Without bytes it only asks whether there is room.
+        case put
+        /// Stores `blob` if another job of the same owner has it on this node; otherwise answers with nothing.
+        case reuse
+        /// Answers with the bytes of `blob`.
+        case get
+        /// Only between nodes: removes `blob`, which did not get enough copies.
+        case discard
+
+        public static var absent: Kind { .put }
+    }
+
+    public var kind: Kind
+    public var blob: Blob
+    public var contentClass: ContentClass
+    /// Only between nodes: the job's key and owner, and the node that is meant.
+    public var node = NodeID.absent
+    public var key: UInt64 = 0
+    public var owner = ""
+    /// Follows the fields.
+    public var bytes: [UInt8]
+
+    public init(_ kind: Kind, _ blob: Blob = .absent, bytes: [UInt8] = [], as contentClass: ContentClass = .input) {
+        (self.kind, self.blob, self.bytes, self.contentClass) = (kind, blob, bytes, contentClass)
+    }
+
+    public static var absent: ContentRequest { ContentRequest(.put) }
+
+    public mutating func fields(_ field: inout FieldCoder) {
+        field(1, &kind)
+        field(2, &blob)
+        field(3, &contentClass)
+        field(4, &key)
+        field(5, &owner)
+        field(6, &node)
+    }
+
+    public init(_ frame: Frame) throws(WireError) {
+        var reader = ByteReader(frame.payload)
+        try self.init(reading: &reader)
+        bytes = Array(try reader.raw(min(reader.remaining, Blob.largestBytes)))
+        try reader.finish()
+    }
+}

@@ -1,0 +1,89 @@
+// A directory of immutable files, each named by its SHA-256 hash. Images and scatter jobs keep their data in such
+// directories. A file is written under a temporary name and renamed once it is complete and synced, so several threads
+// or processes may add at the same time. Every call blocks.
+import EventLoop
+import Glibc
+import Model
+import Security
+import Transport
+
+public struct ContentStore: Sendable {
+    /// A file of the store, or the remains of an interrupted write.
+    public struct Entry: Sendable {
+        public var name: String
+        public var size: UInt64
+        public var ageSeconds: Int
+    }
+
+    public let directory: String
+
+    /// The directory is created with the first blob.
+    public init(directory: String) { self.directory = directory }
+
+    public func path(_ digest: ContentDigest) -> String { directory + "/" + digest.digits }
+
+    /// Begins to write a blob. It is there when ``NewBlob/finish()`` has returned.
+    public func add(_ digest: ContentDigest, size: UInt64) throws(CoterieError) -> NewBlob {
+        try NewBlob(digest, size: size, in: self, isVerified: false)
+    }
+
+    /// Stores bytes whose digest the caller has just computed.
+    public func put(_ bytes: [UInt8], digest: ContentDigest) throws(CoterieError) {
+        let blob = try NewBlob(digest, size: UInt64(bytes.count), in: self, isVerified: true)
+        try blob.write(bytes)
+        try blob.finish()
+    }
+
+    /// The content of a blob; nil if it is missing. A blob that is damaged or unreadable is removed, so that it gets repaired.
+    public func get(_ digest: ContentDigest, limit: Int) -> [UInt8]? {
+        let descriptor = open(path(digest), O_RDONLY | O_CLOEXEC)
+        guard descriptor >= 0 else { return nil }
+        defer { close(descriptor) }
+        var info = stat()
+        let size = fstat(descriptor, &info) == 0 ? min(Int(info.st_size), limit) : 0
+        let bytes = [UInt8](unsafeUninitializedCapacity: size) { buffer, filled in
+            while filled < size {
+                let count = read(descriptor, buffer.baseAddress?.advanced(by: filled), size - filled)
+                if count < 0 && errno == EINTR { continue }
+                guard count > 0 else { return }
+                filled += count
+            }
+        }
+        guard let found = try? ContentHasher.digest(of: bytes) else { return nil }
+        if found != digest { remove(digest.digits) }
+        return found == digest ? bytes : nil
+    }
+
+    public func remove(_ name: String) { unlink(directory + "/" + name) }
+
+    public func removeAll() {
+        for name in ContentStore.names(in: directory) { remove(name) }
+        rmdir(directory)
+    }
+
+    public var entries: [Entry] {
+        let now = time(nil)
+        return ContentStore.names(in: directory).compactMap { name in
+            var info = stat()
+            guard lstat(directory + "/" + name, &info) == 0 else { return nil }
+            return Entry(name: name, size: UInt64(clamping: info.st_size), ageSeconds: now - info.st_mtim.tv_sec)
+        }
+    }
+
+    public static func temporaryPath(in directory: String) -> String {
+        "\(directory)/.new-\(getpid())-\(hexadecimal(UInt64.random(in: 0 ... .max)))"
+    }
+
+    public static func names(in directory: String) -> [String] {
+        guard let stream = opendir(directory) else { return [] }
+        defer { closedir(stream) }
+        var names: [String] = []
+        while let entry = readdir(stream) {
+            let name = withUnsafePointer(to: &entry.pointee.d_name) {
+                String(cString: UnsafeRawPointer($0).assumingMemoryBound(to: CChar.self))
+            }
+            if name != ".", name != ".." { names.append(name) }
+        }
+        return names
+    }
+}

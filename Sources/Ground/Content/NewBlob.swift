@@ -1,0 +1,76 @@
+// One transactional write to a content store.
+import EventLoop
+import Glibc
+import Model
+import Security
+import Transport
+
+/// A blob that is being written.
+///
+/// Sendable, because its user lets one thread at a time write: the next piece follows when the one before is on the disk.
+public final class NewBlob: @unchecked Sendable {
+    private let digest: ContentDigest
+    private let size: UInt64
+    private let store: ContentStore
+    private let temporary: String
+    private let descriptor: Int32
+    /// Nil if the content is known to match its digest.
+    private let hasher: ContentHasher?
+    private var written: UInt64 = 0
+    private var isDone = false
+
+    init(_ digest: ContentDigest, size: UInt64, in store: ContentStore, isVerified: Bool) throws(CoterieError) {
+        if access(store.directory, F_OK) != 0 {
+            try makeDirectory(store.directory, mode: 0o700)
+            try NewBlob.sync(store.directory + "/..")
+        }
+        do throws(SecurityError) { hasher = isVerified ? nil : try ContentHasher() } catch {
+            throw CoterieError(.failed, "cannot compute hashes: \(error)")
+        }
+        (self.digest, self.size, self.store) = (digest, size, store)
+        temporary = ContentStore.temporaryPath(in: store.directory)
+        descriptor = open(temporary, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0o600)
+        guard descriptor >= 0 else { throw CoterieError(.failed, "cannot write \(temporary): \(errnoText())") }
+    }
+
+    deinit {
+        if descriptor >= 0 { close(descriptor) }
+        if descriptor >= 0, !isDone { unlink(temporary) }
+    }
+
+    public var isComplete: Bool { written == size }
+
+    public func write(_ bytes: [UInt8]) throws(CoterieError) {
+        guard UInt64(bytes.count) <= size - written else {
+            throw CoterieError(.badInput, "\(digest) is larger than the \(size) bytes that were announced")
+        }
+        let hashed = bytes.withUnsafeBytes { buffer in
+            Result { () throws(SecurityError) in try hasher?.update(buffer) }
+        }
+        if case .failure(let error) = hashed { throw CoterieError(.failed, "cannot compute hashes: \(error)") }
+        if let code = writeAll(descriptor, bytes) {
+            throw CoterieError(.failed, "cannot write \(temporary): \(errnoText(code))")
+        }
+        written += UInt64(bytes.count)
+    }
+
+    /// Compares the content with its name, and makes both durable.
+    public func finish() throws(CoterieError) {
+        guard isComplete, hasher.map({ (try? $0.finish()) == digest }) ?? true else {
+            throw CoterieError(.badInput, "the content of \(digest) is not what its name says")
+        }
+        guard fsync(descriptor) == 0, rename(temporary, store.path(digest)) == 0 else {
+            throw CoterieError(.failed, "cannot write \(store.path(digest)): \(errnoText())")
+        }
+        isDone = true
+        try NewBlob.sync(store.directory)
+    }
+
+    private static func sync(_ directory: String) throws(CoterieError) {
+        let descriptor = open(directory, O_RDONLY | O_DIRECTORY | O_CLOEXEC)
+        defer { if descriptor >= 0 { close(descriptor) } }
+        guard descriptor >= 0, fsync(descriptor) == 0 else {
+            throw CoterieError(.failed, "cannot sync \(directory): \(errnoText())")
+        }
+    }
+}

@@ -1,0 +1,60 @@
+// Tasks that run on a loop's thread, and two ways for them to wait for each other. They let a driver whose steps follow
+// one another be written in that order, with state that stays confined to the loop.
+import Model
+
+extension EventLoop {
+    /// Runs `body` as a task on this loop. Call it on the loop's thread.
+    public func spawn(_ body: @escaping () async -> Void) {
+        let confined = LoopBound(body)
+        Task(executorPreference: taskExecutor) { await confined.take()?() }
+    }
+
+    /// Runs blocking work on the thread pool.
+    nonisolated(nonsending) public func blocking<T: Sendable>(_ work: @escaping @Sendable () -> T) async -> T {
+        await withCheckedContinuation { continuation in blocking(work) { continuation.resume(returning: $0) } }
+    }
+}
+
+/// A condition variable for the tasks of one loop: check the condition, ``wait()``, and check again.
+public final class LoopCondition {
+    private var waiting: [CheckedContinuation<Void, Never>] = []
+
+    public init() {}
+
+    nonisolated(nonsending) public func wait() async { await withCheckedContinuation { waiting.append($0) } }
+
+    /// Like ``wait()``, but returns after `span` at the latest.
+    nonisolated(nonsending) public func wait(atMost span: TimeSpan, on loop: EventLoop) async {
+        let timer = LoopTimer(loop: loop)
+        timer.start(after: span) { self.signal() }
+        await wait()
+        timer.close()
+    }
+
+    public func signal() {
+        guard !waiting.isEmpty else { return }
+        let all = waiting
+        waiting = []
+        for continuation in all { continuation.resume() }
+    }
+}
+
+/// The result of a task that has been started, for any number of tasks on the same loop.
+public final class LoopFuture<Value> {
+    private var result: Result<Value, CoterieError>?
+    private let isDone = LoopCondition()
+
+    public init(on loop: EventLoop, _ body: @escaping () async throws(CoterieError) -> Value) {
+        loop.spawn {
+            do throws(CoterieError) { self.result = .success(try await body()) } catch { self.result = .failure(error) }
+            self.isDone.signal()
+        }
+    }
+
+    nonisolated(nonsending) public func value() async throws(CoterieError) -> Value {
+        while true {
+            if let result { return try result.get() }
+            await isDone.wait()
+        }
+    }
+}

@@ -1,0 +1,166 @@
+// Submitting, finding and retrying scatter jobs.
+import Client
+import EventLoop
+import JobFiles
+import Manifests
+import Model
+import Protocol
+import ScatterClient
+import ScatterCore
+import ScatterJobs
+import Scheduling
+import Wire
+
+package struct SubmitRequest {
+    package enum Input {
+        /// What the specification contains, if anything.
+        case inline
+        case stream(JobInput, RecordFormat)
+        /// One shard for each of these local files.
+        case files([String])
+    }
+
+    /// Its name is the job's id.
+    package var spec: ScatterGatherSpec
+    package var input: Input
+    /// For the working directories, beside the files that the specification contains.
+    package var files: [TreeFile] = []
+    /// Shards that need not run, because the caller has their results.
+    package var skipped = ShardSet()
+
+    package init(_ spec: ScatterGatherSpec, input: Input) { (self.spec, self.input) = (spec, input) }
+}
+
+package struct SubmittedJob {
+    /// Close it when it is no longer needed.
+    package var handle: JobHandle
+    /// Ends when the job has all its input, and no longer needs its client.
+    package var upload: LoopFuture<[InputWarning]>
+}
+
+package struct RetryRequest {
+    package var leaf: String?
+    package var merge: String?
+    /// Replaces the job's files, unless it is empty.
+    package var files: [TreeFile]
+
+    package init(leaf: String?, merge: String?, files: [TreeFile]) {
+        (self.leaf, self.merge, self.files) = (leaf, merge, files)
+    }
+}
+
+/// What a cluster offers to scatter jobs.
+package struct ScatterSupport {
+    /// False below feature level 2, as during an upgrade.
+    package var isDurable: Bool
+    package var isPool: Bool
+}
+
+extension ClusterAPI {
+    /// How long a client of a job waits for a cluster that does not answer.
+    private static let patience = TimeSpan.seconds(120)
+
+    package func scatterSupport() async throws(CoterieError) -> ScatterSupport {
+        let version = try await client.query("version")
+        return ScatterSupport(
+            isDurable: version["usableFeatureLevel"]?.intValue ?? 0 >= 2, isPool: version["pool"] != nil)
+    }
+
+    private func handle(_ id: String) -> JobHandle {
+        JobHandle(
+            loop: loop, id: id, backend: ClusterBackend(loop: loop, client: client, id: id),
+            patience: ClusterAPI.patience)
+    }
+
+    /// Nil for a job that is not replicated.
+    package func job(_ id: String) async throws(CoterieError) -> JobHandle? {
+        guard try await client.query("gathers/" + percentEncoded(id))["durable"] != nil else { return nil }
+        let handle = handle(id)
+        do { try await handle.refresh() } catch {
+            handle.close()
+            throw error
+        }
+        return handle
+    }
+
+    /// Returns when the job exists. Its pods start while its input is stored. If that fails, the job is cancelled.
+    package func submit(_ request: SubmitRequest) async throws(CoterieError) -> SubmittedJob {
+        let id = request.spec.name
+        var seed = ScatterJob(id: id, spec: request.spec)
+        if let why = ScatterPods.violation(id: id) ?? seed.spec.violation { throw CoterieError(.badInput, why) }
+        (seed.rootPod, seed.leafPod) = Expansion.jobPods(request.spec)
+        (seed.client, seed.skipped) = (caller, request.skipped)
+        let handle = handle(id)
+        try await handle.create(seed)
+        handle.keepFeeding()
+        let upload = LoopFuture(on: loop) { () throws(CoterieError) -> [InputWarning] in
+            do throws(CoterieError) {
+                try await requireRoom(handle)
+                return try await ClusterAPI.upload(request, to: handle)
+            } catch {
+                try handle.checkOpen()
+                if error.code != .notFound { _ = try? await client.schedule(.cancelGather(id: id)) }
+                throw error
+            }
+        }
+        return SubmittedJob(handle: handle, upload: upload)
+    }
+
+    /// A new job is refused if the nodes cannot make room for it. A lack of nodes only makes it wait.
+    private func requireRoom(_ handle: JobHandle) async throws(CoterieError) {
+        let until = loop.now + JobHandle.quietWait
+        while true {
+            do {
+                _ = try await handle.tryToStore(ContentRequest(.put))
+                return
+            } catch {
+                guard error.code == .tooLarge else { return }
+                guard loop.now < until else {
+                    let refusal = CoterieError(.busy, error.message, hint: error.hint)
+                    handle.deletionReason = refusal
+                    try? await deleteScatterGather(handle.id)
+                    throw refusal
+                }
+                await loop.sleep(.milliseconds(200))
+            }
+        }
+    }
+
+    private static func upload(_ request: SubmitRequest, to handle: JobHandle) async throws(CoterieError)
+        -> [InputWarning]
+    {
+        let inline = request.spec.files.sorted { $0.key < $1.key }.map {
+            TreeFile($0.key, bytes: $0.value, isExecutable: false)
+        }
+        let files = try await handle.store(files: request.files + inline)
+        let format: RecordFormat = if case .stream(_, let format) = request.input { format } else { .lines }
+        let feeder = JobFeeder(handle, format: format, files: files)
+        switch request.input {
+        case .inline: try await feeder.write(request.spec.input ?? [])
+        case .stream(let input, _):
+            var offset = 0
+            while case let bytes = try await input.read(at: offset), !bytes.isEmpty {
+                offset += bytes.count
+                try await feeder.write(bytes)
+            }
+        case .files(let paths):
+            for path in paths {
+                try await feeder.write(Array(ProjectTree.shippedPath(of: path).utf8) + [0])
+                try await feeder.write(from: InputSource(path: path, decompress: false))
+                try await feeder.cut()
+            }
+        }
+        try await feeder.finish()
+        return feeder.warnings
+    }
+
+    /// Runs the shards of an ended job that have no result, and then its merge. Returns false if nothing was missing.
+    package func retry(_ handle: JobHandle, _ request: RetryRequest) async throws(CoterieError) -> Bool {
+        var retry = ScatterJobCommand.Retry()
+        (retry.run, retry.leaf, retry.merge) = (handle.job.run, request.leaf, request.merge)
+        retry.files = try await handle.store(files: request.files)
+        try await handle.send(.retry(retry))
+        try await handle.refresh()
+        return handle.job.run > retry.run
+    }
+}

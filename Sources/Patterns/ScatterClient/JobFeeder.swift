@@ -1,0 +1,202 @@
+// Cuts a job's input into shards, stores it in segments, and commits them in order. Several segments are on their way at a time.
+import EventLoop
+import JobFiles
+import Model
+import Protocol
+import ScatterCore
+import ScatterJobs
+
+public final class JobFeeder {
+    static let segmentsInFlight = 4
+    static let headerLimit = 1 << 20
+    /// The first segment waits this long for the end of the input, so that the leaves of a small job know the number of shards.
+    static let firstDelay = TimeSpan.milliseconds(100)
+
+    private let handle: JobHandle
+    private let format: RecordFormat
+    private let files: [Blob]
+    private let isReplay: Bool
+    private var sharder: Sharder
+    /// The beginning of the input, for its header and byte order mark.
+    private var head: [UInt8] = []
+    private var bytes: [UInt8] = []
+    private var shards: [ShardRange] = []
+    /// The end of what has been sealed into segments.
+    private var sealed = InputSegment()
+    private var sealedCount = 0
+    private var lastByte: UInt8 = 0
+    private var storing = FIFO<(segment: InputSegment, blob: LoopFuture<Blob>)>()
+    private var isFinished = false
+    private let progressed = LoopCondition()
+    private let timer: LoopTimer
+    private var committer: LoopFuture<Void>?
+    private var failure: CoterieError?
+
+    /// - Parameter isReplay: the same input may have been fed before, in part. Segments then do not depend on timing, and
+    ///   those that the job has are skipped.
+    public init(_ handle: JobHandle, format: RecordFormat = .lines, files: [Blob] = [], isReplay: Bool = false) {
+        (self.handle, self.format, self.files, self.isReplay) = (handle, format, files, isReplay)
+        sharder = Sharder(handle.job.spec.sharder, format: format)
+        timer = LoopTimer(loop: handle.loop)
+        let position = handle.job.input.count
+        committer = LoopFuture(on: handle.loop) { () throws(CoterieError) in
+            defer {
+                self.timer.close()
+                self.progressed.signal()
+            }
+            do throws(CoterieError) { try await self.commit(from: position) } catch {
+                self.failure = error
+                throw error
+            }
+        }
+    }
+
+    public var warnings: [InputWarning] { sharder.warnings }
+    private var position: Int { sealed.endByte + bytes.count }
+
+    /// Adds input. Waits while too much is on its way.
+    public func write(_ input: [UInt8]) async throws(CoterieError) {
+        if head.count < (format.headerLines > 0 ? JobFeeder.headerLimit : 3) {
+            head += input.prefix(JobFeeder.headerLimit)
+        }
+        let start = position
+        bytes += input
+        if !handle.job.spec.shardsAreFiles { input.withUnsafeBytes { sharder.feed($0) { add($0, input, at: start) } } }
+        lastByte = input.last ?? lastByte
+        try await sealIfFull()
+    }
+
+    package func write(from source: InputSource) async throws(CoterieError) {
+        while case let input = try await handle.loop.blocking({
+            Result { () throws(CoterieError) in try source.read(limit: 1 << 20) }
+        }).get(),
+            !input.isEmpty
+        {
+            try await write(input)
+        }
+    }
+
+    /// Makes a shard of what was written since the last call. For jobs whose shards are files.
+    public func cut() async throws(CoterieError) {
+        shards.append(ShardRange(shards.last?.end ?? UInt64(sealed.cutByte), UInt64(position)))
+        try await sealIfFull()
+    }
+
+    /// Returns when all input is committed.
+    public func finish() async throws(CoterieError) {
+        if Sharder.readsInput(handle.job.spec.sharder), !handle.job.spec.shardsAreFiles {
+            sharder.finish { add($0, [], at: position) }
+            // A header without records still goes to a leaf, as it would without Coterie.
+            if sharder.shardCount == 0, let header = sharder.header, header.count > 0 {
+                shards = [ShardRange(header.end, header.end)]
+            }
+        }
+        while !bytes.isEmpty || !shards.isEmpty { try await sealWhenThereIsRoom() }
+        isFinished = true
+        progressed.signal()
+        try await committer?.value()
+    }
+
+    private func add(_ range: ShardRange, _ input: [UInt8], at start: Int) {
+        var range = range
+        if handle.job.spec.sharder == .arguments, format.records != .nulTerminated {
+            if range.start == 0, range.count >= 3, head.starts(with: [0xEF, 0xBB, 0xBF]) { range.start = 3 }
+            let last = Int(range.end) - 1 - start
+            if range.count > 0, (last >= 0 ? input[last] : lastByte) == 13 { range.end -= 1 }
+        }
+        shards.append(range)
+    }
+
+    private func sealIfFull() async throws(CoterieError) {
+        if let failure { throw failure }
+        while bytes.count >= Blob.usualBytes || shards.count >= InputBlob.shardLimit { try await sealWhenThereIsRoom() }
+        guard !shards.isEmpty, !timer.isActive, !isReplay else { return }
+        timer.start(after: sealedCount == 0 ? JobFeeder.firstDelay : segmentDelay(after: sealedCount)) { [weak self] in
+            self?.sealLate()
+        }
+    }
+
+    private func sealLate() {
+        guard !shards.isEmpty, sealed.endShard + shards.count <= ScatterGatherSpec.shardLimit else { return }
+        if storing.count < JobFeeder.segmentsInFlight { seal() }
+        if !shards.isEmpty { timer.start(after: .milliseconds(10)) { [weak self] in self?.sealLate() } }
+    }
+
+    private func sealWhenThereIsRoom() async throws(CoterieError) {
+        guard sealed.endShard + shards.count <= ScatterGatherSpec.shardLimit else {
+            throw CoterieError(
+                .tooLarge, "the input has more than \(ScatterGatherSpec.shardLimit) shards", hint: "make them larger")
+        }
+        while storing.count >= JobFeeder.segmentsInFlight, failure == nil { await progressed.wait() }
+        if let failure { throw failure }
+        if !bytes.isEmpty || !shards.isEmpty { seal() }
+    }
+
+    private func seal() {
+        timer.stop()
+        let size = min(bytes.count, Blob.usualBytes + Blob.usualBytes / 2)
+        let end = sealed.endByte + size
+        let cut = Array(shards.prefix(InputBlob.shardLimit).prefix { $0.end <= end })
+        let blob = InputBlob(
+            firstByte: sealed.endByte, firstShard: sealed.endShard, bytes: bytes.prefix(size), shards: cut
+        ).encoded
+        bytes = Array(bytes.dropFirst(size))
+        shards.removeFirst(cut.count)
+        (sealed.endByte, sealed.endShard) = (end, sealed.endShard + cut.count)
+        sealed.cutByte = cut.last.map { Int($0.end) } ?? sealed.cutByte
+        sealedCount += 1
+        guard !isReplay || sealedCount > handle.job.input.count else { return }
+        let handle = handle
+        storing.append(
+            (
+                sealed,
+                LoopFuture(on: handle.loop) { () throws(CoterieError) in try await handle.store(blob, as: .input) }
+            ))
+        progressed.signal()
+    }
+
+    private func commit(from start: Int) async throws(CoterieError) {
+        var (count, isOpen) = (start, false)
+        while true {
+            while storing.isEmpty, !isFinished {
+                try handle.checkOpen()
+                await progressed.wait(atMost: .seconds(1), on: handle.loop)
+            }
+            var feed = ScatterJobCommand.Feed()
+            feed.position = count
+            if !isOpen { (feed.opens, feed.files, feed.header, isOpen) = (true, files, try await storeHeader(), true) }
+            if var next = storing.first {
+                next.segment.blob = try await next.blob.value()
+                feed.segments = [next.segment]
+                storing.popFirst()
+            }
+            feed.isLast = isFinished && storing.isEmpty
+            progressed.signal()
+            try await handle.send(.feed(feed))
+            count += feed.segments.count
+            if feed.isLast { return }
+        }
+    }
+
+    private func storeHeader() async throws(CoterieError) -> [Blob] {
+        guard format.headerLines > 0 else { return [] }
+        guard let header = sharder.header, header.end <= head.count else {
+            throw CoterieError(
+                .tooLarge, "the input's header is longer than \(JobFeeder.headerLimit >> 20) MiB",
+                hint: "check its line endings")
+        }
+        return header.count == 0
+            ? [] : [try await handle.store(Array(head[Int(header.start)..<Int(header.end)]), as: .input)]
+    }
+}
+
+extension JobHandle {
+    /// Shows the cluster that this client is still there, until the job has all its input.
+    public func keepFeeding() {
+        loop.spawn { [self] in
+            repeat {
+                await loop.sleep(ScatterJobMachine.clientPatience / 6)
+            } while (try? await send(.feed(.absent))) == .done
+        }
+    }
+}

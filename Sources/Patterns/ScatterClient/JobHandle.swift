@@ -1,0 +1,237 @@
+// One scatter job as its client, root or leaf uses it: a copy of the record that follows the original, and commands, reads
+// and writes that are repeated while the cluster is unavailable. Use it from tasks on its loop.
+import EventLoop
+import Model
+import Protocol
+import ScatterJobs
+import Scheduling
+import Wire
+
+public final class JobHandle {
+    /// Fetched blobs are kept up to this size.
+    static let cacheBytes = 16 << 20
+
+    public let loop: EventLoop
+    public let id: String
+    public private(set) var job = ScatterJob.absent
+    /// Why data cannot be stored or fetched at present.
+    public private(set) var obstacle: CoterieError?
+    /// Called when ``obstacle`` has changed.
+    public var onObstacle: (() -> Void)?
+    /// Set before the job's own client deletes it. Calls then throw this instead of reporting an unknown job.
+    public var deletionReason: CoterieError?
+    /// Signalled when ``job`` has changed, or the handle has failed.
+    public let changed = LoopCondition()
+
+    private let backend: any ScatterBackend
+    private let patience: TimeSpan?
+    /// The log time of the last update, and when that arrived.
+    private var clock: (log: UInt64, at: MonotonicTime) = (0, .zero)
+    private var failure: CoterieError?
+    private let isStale = LoopCondition()
+    private var announced = 0
+    private var cache: [(blob: Blob, bytes: LoopFuture<[UInt8]>)] = []
+
+    /// - Parameter patience: how long the cluster, or stored data, may be unavailable; nil for no limit.
+    public init(loop: EventLoop, id: String, backend: any ScatterBackend, patience: TimeSpan?) {
+        (self.loop, self.id, self.backend, self.patience) = (loop, id, backend, patience)
+    }
+
+    /// Every call in progress, and every later one, throws this error.
+    public func close(_ error: CoterieError = CoterieError(.failed, "the job was closed")) {
+        guard failure == nil else { return }
+        (failure, cache, onObstacle) = (error, [], nil)
+        backend.close()
+        changed.signal()
+        isStale.signal()
+    }
+
+    public func checkOpen() throws(CoterieError) { if let failure { throw failure } }
+
+    /// An estimate of the cluster's log time.
+    public var logTime: UInt64 { clock.log + UInt64(clamping: (loop.now - clock.at).milliseconds) }
+
+    private func repeating<Value>(
+        _ attempt: () async throws(CoterieError) -> Value,
+        onFailure: (CoterieError) async throws(CoterieError) -> Void = { _ in }
+    ) async throws(CoterieError) -> Value {
+        let began = loop.now
+        while true {
+            try checkOpen()
+            do { return try await attempt() } catch {
+                try checkOpen()
+                guard error.isTransient else { throw error.code == .notFound ? deletionReason ?? error : error }
+                if let patience, loop.now - began > patience {
+                    throw CoterieError(.deadline, error.message, hint: error.hint)
+                }
+                try await onFailure(error)
+                await loop.sleep(.milliseconds(100))
+            }
+        }
+    }
+
+    // MARK: - The record
+
+    /// Creates the job. Not repeated, because a second attempt could not tell its own job from another's.
+    public func create(_ seed: ScatterJob) async throws(CoterieError) {
+        let result = try await backend.command(ScatterJobCommand(id, key: 0, .create(seed)))
+        if let error = result.error { throw error }
+        guard case .created(let keys) = result, let key = keys.first else {
+            throw CoterieError(.failed, "an answer of the wrong kind")
+        }
+        job = seed
+        job.key = key
+    }
+
+    @discardableResult
+    public func send(_ action: ScatterJobCommand.Action) async throws(CoterieError) -> SchedulingResult {
+        let result = try await repeating { () throws(CoterieError) in
+            try await backend.command(ScatterJobCommand(id, key: job.key, action))
+        }
+        if let error = result.error { throw error }
+        return result
+    }
+
+    /// The record without its lists, which is cheap however large the job is. Does not change ``job``.
+    public func outline() async throws(CoterieError) -> ScatterJob {
+        var outline = ScatterJob.absent
+        try await update(segments: Int(UInt32.max), batches: Int(UInt32.max)).apply(to: &outline)
+        return outline
+    }
+
+    private func update(segments: Int, batches: Int) async throws(CoterieError) -> ScatterJobUpdate {
+        let update = try await repeating { () throws(CoterieError) in
+            try await backend.update(segments: segments, batches: batches)
+        }
+        guard job.key == 0 || update.key == job.key else { throw CoterieError(.notFound, "gather \(id) was deleted") }
+        clock = (update.now, loop.now)
+        return update
+    }
+
+    /// Brings ``job`` up to date. It then has everything that was committed before the call.
+    /// - Parameter whole: also read again what is known, to learn which blobs have been released.
+    public func refresh(whole: Bool = false) async throws(CoterieError) {
+        while true {
+            let revision = job.revision
+            var (segments, batches) = whole ? (0, 0) : (job.input.count, job.results.count)
+            var pages: [ScatterJobUpdate] = []
+            repeat {
+                let page = try await update(segments: segments, batches: batches)
+                (segments, batches) = (segments + page.segmentCount, batches + page.batchCount)
+                pages.append(page)
+            } while pages.last?.isPartial == true
+            guard let latest = pages.last?.revision, latest >= job.revision + (whole ? 0 : 1) else { return }
+            // Another task has changed the lists meanwhile, so these pages do not fit any more.
+            guard whole || job.revision == revision else { continue }
+            if whole { job = .absent }
+            for page in pages { page.apply(to: &job) }
+            return changed.signal()
+        }
+    }
+
+    /// Keeps ``job`` up to date from now on. If that fails, the handle closes with the reason.
+    public func follow() {
+        backend.watch { [weak self] revision in
+            self?.announced = revision ?? .max
+            self?.isStale.signal()
+        }
+        loop.spawn { [self] in
+            do throws(CoterieError) {
+                while true {
+                    if announced <= job.revision { await isStale.wait(atMost: .seconds(1), on: loop) }
+                    announced = 0
+                    try await refresh()
+                }
+            } catch { close(error) }
+        }
+    }
+
+    /// Returns when the record has changed. Needs ``follow()``.
+    public func nextChange() async throws(CoterieError) {
+        try checkOpen()
+        await changed.wait()
+        try checkOpen()
+    }
+
+    // MARK: - Data
+
+    public func note(_ obstacle: CoterieError?) {
+        guard obstacle?.message != self.obstacle?.message else { return }
+        self.obstacle = obstacle
+        onObstacle?()
+    }
+
+    /// One attempt. Throws `tooLarge` if there is no room, and a transient error if there are too few nodes.
+    public func tryToStore(_ request: ContentRequest) async throws(CoterieError) -> Blob? {
+        try checkOpen()
+        let answer = try await backend.content(request)
+        guard !answer.isEmpty else { return nil }
+        guard let blob = try? Blob(encoded: answer) else { throw CoterieError(.failed, "an answer of the wrong kind") }
+        return blob
+    }
+
+    /// Returns when enough nodes have synced the bytes, however long that takes; ``obstacle`` says why it waits.
+    public func store(_ bytes: [UInt8], as contentClass: ContentClass) async throws(CoterieError) -> Blob {
+        let began = loop.now
+        while true {
+            do {
+                guard let blob = try await tryToStore(ContentRequest(.put, bytes: bytes, as: contentClass)) else {
+                    continue
+                }
+                note(nil)
+                return blob
+            } catch {
+                guard error.isTransient || error.code == .tooLarge else { throw error }
+                if loop.now - began > JobHandle.quietWait { note(error) }
+                await loop.sleep(.milliseconds(200))
+            }
+        }
+    }
+
+    /// A stream that is larger than the budget often waits this long for room, which is no reason to alarm anyone.
+    public static let quietWait = TimeSpan.seconds(3)
+
+    /// The bytes of a blob. Throws `notFound` if it has been released.
+    public func fetch(_ blob: Blob) async throws(CoterieError) -> [UInt8] {
+        let bytes = future(of: blob)
+        do { return try await bytes.value() } catch {
+            cache.removeAll { $0.bytes === bytes }
+            throw error
+        }
+    }
+
+    public func prefetch(_ blob: Blob) { if !blob.isReleased { _ = future(of: blob) } }
+
+    private func future(of blob: Blob) -> LoopFuture<[UInt8]> {
+        let known = cache.lastIndex { $0.blob.digest == blob.digest }.map { cache.remove(at: $0).bytes }
+        let bytes = known ?? LoopFuture(on: loop) { () throws(CoterieError) in try await self.download(blob) }
+        cache.append((blob, bytes))
+        while cache.count > 64 || cache.reduce(0, { $0 + $1.blob.size }) > JobHandle.cacheBytes { cache.removeFirst() }
+        return bytes
+    }
+
+    private func download(_ blob: Blob) async throws(CoterieError) -> [UInt8] {
+        let released = CoterieError(
+            .notFound, "this part of gather \(id) was delivered, and has been removed to make room")
+        guard !blob.isReleased else { throw released }
+        var (checked, hasWaited) = (MonotonicTime?.none, false)
+        let began = loop.now
+        defer { if hasWaited { note(nil) } }
+        return try await repeating { () throws(CoterieError) in
+            try await backend.content(ContentRequest(.get, blob))
+        } onFailure: { error throws(CoterieError) in
+            if checked.map({ loop.now - $0 > .seconds(5) }) ?? true {
+                try await refresh(whole: true)
+                checked = loop.now
+                if job.blobs.contains(where: { $0.digest == blob.digest && $0.isReleased }) { throw released }
+            }
+            hasWaited = loop.now - began > JobHandle.quietWait
+            if hasWaited { note(error) }
+        }
+    }
+}
+
+extension CoterieError {
+    /// The same request may succeed later.
+    public var isTransient: Bool { [.unavailable, .noLeader, .noCluster, .deadline, .busy].contains(code) }
+}

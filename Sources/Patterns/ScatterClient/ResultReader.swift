@@ -1,0 +1,162 @@
+// Reads committed results from the content store. The client, `gather result` and the merge all use it.
+import EventLoop
+import Model
+import ScatterCore
+import ScatterJobs
+
+/// The result of one shard or merge, whose bytes can be fetched.
+public struct StoredResult {
+    public enum Part { case standardError, output, files }
+
+    public let head: ShardResult
+    fileprivate let handle: JobHandle
+    fileprivate let blobs: [Blob]
+    fileprivate let first: [UInt8]
+    /// Where the body begins in the content of the batch.
+    fileprivate let offset: Int
+
+    /// Passes the part on in pieces.
+    public func read(_ part: Part, _ take: (ArraySlice<UInt8>) async throws(CoterieError) -> Void)
+        async throws(CoterieError)
+    {
+        let facts = head.facts
+        var (skip, left): (Int, Int) =
+            switch part {
+            case .standardError: (offset, facts.errorBytes)
+            case .output: (offset + facts.errorBytes, facts.outputBytes)
+            case .files: (offset + facts.errorBytes + facts.outputBytes, facts.fileBytes)
+            }
+        for (number, blob) in blobs.enumerated() where left > 0 {
+            let size = blob.size - ResultBlob.prefixBytes
+            defer { skip = max(0, skip - size) }
+            guard skip < size else { continue }
+            if left > size - skip { for next in blobs[(number + 1)...].prefix(2) { handle.prefetch(next) } }
+            let bytes = number == 0 ? first : try await handle.fetch(blob)
+            let piece = bytes.dropFirst(ResultBlob.prefixBytes + skip).prefix(left)
+            left -= piece.count
+            try await take(piece)
+        }
+        guard left == 0 else { throw CoterieError(.failed, "the stored result of shard \(head.shard) is incomplete") }
+    }
+
+    public func standardError() async throws(CoterieError) -> [UInt8] {
+        var all: [UInt8] = []
+        try await read(.standardError) { all += $0 }
+        return all
+    }
+}
+
+public final class ResultReader {
+    /// The number of results that were passed over because they had been released.
+    public private(set) var releasedCount = 0
+    private let handle: JobHandle
+    private let follows: Bool
+    private var cursor: ResultCursor
+    private var isOver = false
+    private var indexes: [(digest: ContentDigest, bytes: [UInt8], results: [Int: (result: ShardResult, offset: Int)])] =
+        []
+
+    /// - Parameter follows: wait for results while the job runs, instead of passing over what is missing now.
+    public init(_ handle: JobHandle, from position: Int = 0, follows: Bool, onlyNotes: Bool = false) {
+        (self.handle, self.follows) = (handle, follows)
+        cursor = ResultCursor(handle.job, from: position, onlyNotes: onlyNotes)
+    }
+
+    /// See ``ResultCursor/position``.
+    public var position: Int { cursor.position }
+
+    /// Nothing more will be committed, although the job has not ended.
+    public func end() {
+        isOver = true
+        handle.changed.signal()
+    }
+
+    /// The next result, successful or not; nil at the end.
+    /// - Parameter beforeWaiting: called when no result is ready.
+    public func next(beforeWaiting: () async throws(CoterieError) -> Void = {}) async throws(CoterieError)
+        -> StoredResult?
+    {
+        var isIdle = false
+        while true {
+            switch cursor.next(handle.job, isOver: isOver || !follows || handle.job.state.isTerminal) {
+            case .end: return nil
+            case .wait:
+                if isIdle { try await handle.nextChange() } else { try await beforeWaiting() }
+                isIdle = true
+            case .result(let shard, let batch):
+                do { return try await result(of: shard, in: batch) } catch {
+                    try handle.checkOpen()
+                    guard error.code == .notFound, handle.job.results[batch].blobs.contains(where: \.isReleased) else {
+                        throw error
+                    }
+                    releasedCount += 1
+                }
+            }
+        }
+    }
+
+    /// Nil if the shard has no result.
+    public func result(of shard: Int) async throws(CoterieError) -> StoredResult? {
+        guard let batch = handle.job.batch(ofShard: shard) else { return nil }
+        return try await result(of: shard, in: batch)
+    }
+
+    /// Nil if no merge has run.
+    public func merged() async throws(CoterieError) -> StoredResult? {
+        guard let blobs = handle.job.end.merged?.blobs else { return nil }
+        return try await result(of: 0, in: blobs)
+    }
+
+    private func result(of shard: Int, in batch: Int) async throws(CoterieError) -> StoredResult {
+        let blobs = handle.job.results[batch].blobs
+        if indexes.last?.digest != blobs.first?.digest, handle.job.results[batch].done.count > 0 {
+            for next in handle.job.results[(batch + 1)...].prefix(3) { next.blobs.first.map(handle.prefetch) }
+        }
+        return try await result(of: shard, in: blobs)
+    }
+
+    private func result(of shard: Int, in blobs: [Blob]) async throws(CoterieError) -> StoredResult {
+        let damaged = {
+            CoterieError(
+                .failed, "the stored result of shard \(shard) cannot be read",
+                hint: "use the release that the nodes run")
+        }
+        guard let first = blobs.first else { throw damaged() }
+        if let known = indexes.lastIndex(where: { $0.digest == first.digest }) {
+            if known < indexes.count - 1 { indexes.append(indexes.remove(at: known)) }
+        } else {
+            let bytes = try await handle.fetch(first)
+            guard let results = try? ResultBlob.index(bytes) else { throw damaged() }
+            indexes = indexes.suffix(3) + [(first.digest, bytes, results)]
+        }
+        guard let index = indexes.last, let (head, offset) = index.results[shard] else { throw damaged() }
+        return StoredResult(head: head, handle: handle, blobs: blobs, first: index.bytes, offset: offset)
+    }
+}
+
+/// Joins the output of shards. If the input had a header, the header of the results appears once.
+public struct JoinedOutput {
+    private var filter: HeaderFilter?
+
+    public init(_ handle: JobHandle) async throws(CoterieError) {
+        guard let blob = handle.job.header.first, !blob.isReleased else { return }
+        filter = HeaderFilter(inputHeader: try await handle.fetch(blob))
+    }
+
+    /// For an output that continues an earlier one, which has had the header.
+    public mutating func skipBeginning(of handle: JobHandle) async throws(CoterieError) {
+        let reader = ResultReader(handle, follows: false)
+        while filter != nil, let result = try await reader.next() {
+            if result.head.facts.outputBytes > 0 { return try await pass(result) { _ in } }
+        }
+    }
+
+    public mutating func pass(_ result: StoredResult, to take: (ArraySlice<UInt8>) async throws(CoterieError) -> Void)
+        async throws(CoterieError)
+    {
+        guard var filter else { return try await result.read(.output, take) }
+        try await result.read(.output) { piece throws(CoterieError) in try await take(filter.feed(Array(piece))[...]) }
+        try await take(filter.endResult()[...])
+        self.filter = filter
+    }
+}

@@ -1,0 +1,72 @@
+// Where a job's record and data are: in the cluster, or for tests and jobs of older clients in this process.
+import Client
+import EventLoop
+import Model
+import Protocol
+import ScatterJobs
+import Scheduling
+import Wire
+
+/// The record and the content store of one job. Confined to the event loop. Each call is one attempt.
+public protocol ScatterBackend: AnyObject {
+    func command(_ command: ScatterJobCommand) async throws(CoterieError) -> SchedulingResult
+    /// What follows the first `segments` input segments and `batches` result batches.
+    func update(segments: Int, batches: Int) async throws(CoterieError) -> ScatterJobUpdate
+    func content(_ request: ContentRequest) async throws(CoterieError) -> [UInt8]
+    /// Calls back with the record's revision soon after it changes. Changes may be missed.
+    func watch(_ onChange: @escaping (Int?) -> Void)
+    func close()
+}
+
+public final class ClusterBackend: ScatterBackend {
+    private let loop: EventLoop
+    private let client: ClusterClient
+    private let path: String
+    private let store: ContentClient
+    private let timer: LoopTimer
+    private var watching: WatchHandle?
+    private var isClosed = false
+
+    public init(loop: EventLoop, client: ClusterClient, id: String) {
+        (self.loop, self.client, path) = (loop, client, "scatter/" + percentEncoded(id))
+        store = ContentClient(
+            loop: loop, client: client, service: ContentService.jobPrefix + id, timeout: .seconds(300))
+        timer = LoopTimer(loop: loop)
+    }
+
+    public func command(_ command: ScatterJobCommand) async throws(CoterieError) -> SchedulingResult {
+        guard case .scheduling(let result) = try await client.command(.scatter(command)) else {
+            throw CoterieError(.failed, "an answer of the wrong kind")
+        }
+        return result
+    }
+
+    public func update(segments: Int, batches: Int) async throws(CoterieError) -> ScatterJobUpdate {
+        let answer = try await client.query("\(path)/\(segments)/\(batches)")
+        guard let bytes = answer["update"]?.stringValue.flatMap({ Base64.decode($0) }),
+            let update = try? ScatterJobUpdate(encoded: bytes)
+        else { throw CoterieError(.failed, "cannot read the job's record", hint: "use the release that the nodes run") }
+        return update
+    }
+
+    public func content(_ request: ContentRequest) async throws(CoterieError) -> [UInt8] {
+        try await store.send(request)
+    }
+
+    public func watch(_ onChange: @escaping (Int?) -> Void) {
+        guard !isClosed else { return }
+        watching = client.startWatch(
+            path, onItem: { onChange($0["revision"]?.intValue.map { Int(clamping: $0) }) },
+            onEnd: { [weak self] _ in
+                guard let self, !isClosed else { return }
+                timer.start(after: .milliseconds(100)) { [weak self] in self?.watch(onChange) }
+            })
+    }
+
+    public func close() {
+        isClosed = true
+        watching?.cancel()
+        timer.close()
+        store.close()
+    }
+}

@@ -1,0 +1,58 @@
+// How a root continues the work of its predecessors: it starts from what they committed, and adopts what leaves still have.
+import Model
+import ScatterJobs
+
+extension GatherMachine {
+    /// The plan of the root that has just claimed the job.
+    /// - Parameter elapsed: the time since the job's present run began.
+    public init(claiming job: ScatterJob, elapsed: TimeSpan, now: MonotonicTime) {
+        var options = GatherOptions(job.spec)
+        options.deadline = options.deadline.map { max($0 - elapsed, .zero) }
+        self.init(options: options, now: now)
+        // Leaves offer attempts of earlier roots, whose ids must differ from ours.
+        nextAttempt = UInt64(max(job.epoch - 1, 0) & 0xF_FFFF) << 32 + 1
+        (counts.retried, counts.hedged) = (job.status.retried, job.status.hedged)
+        for share in job.status.nodes { doneByNode[share.node] = share.done }
+        follow(job, now: now)
+    }
+
+    /// Adds the shards that the job has got since the last call. Those that are settled in its record do not run.
+    public mutating func follow(_ job: ScatterJob, now: MonotonicTime) {
+        guard state == .running, !inputEnded else { return }
+        if job.inputEnded { shards.reserveCapacity(job.shardCount) }
+        for shard in shards.count..<max(shards.count, job.shardCount) {
+            if job.isSettled(shard) {
+                shards.append(Shard())
+                let state: ShardState =
+                    job.done.contains(shard) ? .done : job.failed.contains(shard) ? .failed : .timedOut
+                settle(shard, as: state, isAnnounced: false)
+            } else {
+                addShard()
+            }
+        }
+        if job.inputEnded { endInput(now: now) } else { assign(now) }
+    }
+
+    /// Takes over an attempt that a leaf began for an earlier root or connection, and cancels younger ones of its shard.
+    /// Nil if the shard needs no result any more.
+    public mutating func adopt(shard: Int, number: Int, at leaf: LeafID, node: String, now: MonotonicTime)
+        -> ShardGrant?
+    {
+        guard state == .running, shards.indices.contains(shard), !shards[shard].state.isFinal else { return nil }
+        let at = index(of: leaf)
+        if at == leaves.count || leaves[at].id != leaf { leaves.insert(Leaf(id: leaf, node: node), at: at) }
+        if shards[shard].state == .pending {
+            retries.removeAll { $0.shard == shard }
+            shards[shard].state = .running
+            counts.pending -= 1
+            counts.running += 1
+        }
+        cancelCopies(of: shard)
+        let id = AttemptID(nextAttempt)
+        nextAttempt += 1
+        attempts.append(Attempt(id: id, shard: shard, leaf: leaf, started: now, isHedge: false))
+        shards[shard].copies = 1
+        shards[shard].attempts = max(shards[shard].attempts, UInt32(clamping: number), 1)
+        return ShardGrant(leaf: leaf, attempt: id, shard: shard, number: number, isHedge: false, deadline: nil)
+    }
+}

@@ -1,0 +1,54 @@
+// The stored form of an input segment:
+//
+//     version u8 | first byte | first shard | the bytes | for each shard that was cut: gap before it, and length
+//
+// The numbers are varints. A shard may begin in an earlier segment.
+import Model
+import Wire
+
+public struct InputBlob: Sendable {
+    /// The most shards that one segment lists.
+    public static let shardLimit = 50_000
+    private static let version: UInt8 = 1
+
+    public var firstByte: Int
+    public var firstShard: Int
+    public var bytes: ArraySlice<UInt8>
+    public var shards: [ShardRange]
+
+    public init(firstByte: Int, firstShard: Int, bytes: ArraySlice<UInt8>, shards: [ShardRange]) {
+        (self.firstByte, self.firstShard, self.bytes, self.shards) = (firstByte, firstShard, bytes, shards)
+    }
+
+    public var encoded: [UInt8] {
+        var writer = ByteWriter(capacity: bytes.count + 32 + shards.count * 4)
+        writer.u8(InputBlob.version)
+        writer.natural(firstByte)
+        writer.natural(firstShard)
+        writer.slice(bytes)
+        writer.count(shards.count)
+        var end: UInt64 = 0
+        for shard in shards {
+            writer.varint(shard.start - end)
+            writer.varint(shard.count)
+            end = shard.end
+        }
+        return writer.bytes
+    }
+
+    public init(decoding blob: [UInt8]) throws(WireError) {
+        var reader = ByteReader(blob)
+        guard try reader.u8() == InputBlob.version else { throw .invalid(at: 0, what: "version of an input segment") }
+        firstByte = try reader.natural(max: 1 << 44)
+        firstShard = try reader.natural(max: ScatterGatherSpec.shardLimit)
+        bytes = try reader.slice(max: blob.count)
+        shards = []
+        var end: UInt64 = 0
+        for _ in 0..<(try reader.count(max: InputBlob.shardLimit, itemBytes: 2)) {
+            let start = end + UInt64(try reader.natural(max: 1 << 44))
+            end = start + UInt64(try reader.natural(max: 1 << 44))
+            shards.append(ShardRange(start, end))
+        }
+        try reader.finish()
+    }
+}

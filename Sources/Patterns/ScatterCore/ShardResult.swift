@@ -1,0 +1,138 @@
+// The stored form of results. The blobs of a batch, each without its prefix, hold one result after another: a head, then
+// the standard error, the output, and an archive of the output files. Only a batch with a single result has several blobs.
+//
+//     blob:  version u8 | epoch u32 | serial u64 | content
+//
+// The prefix makes every blob of a job unique, so that releasing one cannot take another's file with it.
+import Model
+import ScatterJobs
+import Wire
+
+/// What a leaf reports about an attempt beside its outcome.
+public struct AttemptFacts: Hashable, Sendable {
+    /// The most standard error that is kept of one shard or merge: its end.
+    public static let errorLimit = 1 << 20
+
+    public var errorBytes = 0
+    public var outputBytes = 0
+    public var fileBytes = 0
+    public var milliseconds = 0
+    /// The largest resident set of any one process, in bytes; 0 if unknown.
+    public var peakMemory = 0
+    /// As a shell reports it; nil if no process ended.
+    public var exitCode: Int32?
+    /// A file that the command left in its working directory, and that was deleted.
+    public var leftover = ""
+
+    public init() {}
+
+    public var bodyBytes: Int { errorBytes + outputBytes + fileBytes }
+
+    func encode(into writer: inout ByteWriter) {
+        for value in [errorBytes, outputBytes, fileBytes, milliseconds, peakMemory] { writer.natural(value) }
+        writer.optional(exitCode) { $0.u32(UInt32(bitPattern: $1)) }
+        writer.text(leftover, max: GatherLimits.pathBytes)
+    }
+
+    init(decoding reader: inout ByteReader) throws(WireError) {
+        errorBytes = try reader.natural(max: 2 * AttemptFacts.errorLimit)
+        outputBytes = try reader.natural(max: 1 << 44)
+        fileBytes = try reader.natural(max: 1 << 44)
+        milliseconds = try reader.natural(max: 1 << 44)
+        peakMemory = try reader.natural(max: 1 << 50)
+        exitCode = try reader.optional { reader throws(WireError) in Int32(bitPattern: try reader.u32()) }
+        leftover = try reader.string(max: GatherLimits.pathBytes)
+    }
+}
+
+/// The head of one shard's result, or of the merge's.
+public struct ShardResult: Hashable, Sendable {
+    public static let labelBytes = 256
+
+    public var shard: Int
+    /// `done`, `failed` or `timedOut`.
+    public var state: ShardState
+    public var node: String
+    public var attempts: Int
+    /// The shard's argument, file or parameters.
+    public var label: String
+    public var error: String
+    public var facts: AttemptFacts
+
+    public init(
+        shard: Int, state: ShardState, node: String, attempts: Int, label: String, error: String = "",
+        facts: AttemptFacts
+    ) {
+        (self.shard, self.state, self.node, self.attempts) = (shard, state, node, attempts)
+        (self.label, self.error, self.facts) = (label, error, facts)
+    }
+
+    public func encode(into writer: inout ByteWriter) {
+        writer.natural(shard)
+        writer.u8(state.rawValue)
+        writer.text(node, max: Limits.nameBytes)
+        writer.natural(attempts)
+        writer.text(label, max: ShardResult.labelBytes)
+        writer.text(error, max: GatherFailure.errorBytes)
+        facts.encode(into: &writer)
+    }
+
+    init(decoding reader: inout ByteReader) throws(WireError) {
+        shard = try reader.natural(max: ScatterGatherSpec.shardLimit)
+        guard let state = ShardState(rawValue: try reader.u8()) else {
+            throw .invalid(at: reader.position, what: "state of a shard")
+        }
+        self.state = state
+        node = try reader.string(max: Limits.nameBytes)
+        attempts = try reader.natural(max: 1 << 32)
+        label = try reader.string(max: ShardResult.labelBytes)
+        error = try reader.string(max: GatherFailure.errorBytes)
+        facts = try AttemptFacts(decoding: &reader)
+    }
+}
+
+public enum ResultBlob {
+    public static let prefixBytes = 13
+    private static let version: UInt8 = 1
+
+    public static func prefix(epoch: Int, serial: UInt64) -> [UInt8] {
+        var writer = ByteWriter()
+        writer.u8(version)
+        writer.u32(UInt32(truncatingIfNeeded: epoch))
+        writer.u64(serial)
+        return writer.bytes
+    }
+
+    /// The results whose heads are in a batch's first blob, and where in the batch's content each body begins.
+    public static func index(_ blob: [UInt8]) throws(WireError) -> [Int: (result: ShardResult, offset: Int)] {
+        var reader = ByteReader(blob)
+        guard try reader.raw(prefixBytes).first == version else { throw .invalid(at: 0, what: "version of a result") }
+        var index: [Int: (ShardResult, Int)] = [:]
+        while !reader.isAtEnd {
+            let result = try ShardResult(decoding: &reader)
+            index[result.shard] = (result, blob.count - reader.remaining - prefixBytes)
+            _ = try reader.raw(min(result.facts.bodyBytes, reader.remaining))
+        }
+        return index
+    }
+}
+
+extension ResultBatch {
+    /// Counts a result that is stored in this batch.
+    public mutating func note(_ result: ShardResult) {
+        let shard = result.shard..<result.shard + 1
+        switch result.state {
+        case .done: done.insert(shard)
+        case .timedOut: timedOut.insert(shard)
+        case .failed, .cancelled, .pending, .running: failed.insert(shard)
+        }
+        outputBytes += result.facts.outputBytes
+        let facts = result.facts
+        hasNotes =
+            hasNotes || result.state != .done || facts.errorBytes > 0 || facts.fileBytes > 0 || !facts.leftover.isEmpty
+    }
+}
+
+/// How long a writer waits for more before it stores a segment that is not full. The time grows with the number of
+/// segments, so that a job which trickles for a week has some tens of thousands of them, not millions.
+public func segmentDelay(after segments: Int) -> TimeSpan { .microseconds(Int64(segments) * 250) }

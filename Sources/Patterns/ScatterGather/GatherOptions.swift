@@ -1,0 +1,62 @@
+// The options of the root and the leaves of a scatter job.
+import Client
+import Model
+import ScatterCore
+
+public struct GatherRootOptions: Sendable {
+    public var gather: String
+    /// Nil if a client has submitted the job.
+    public var spec: ScatterGatherSpec?
+    /// A file in the pod that contains the input.
+    public var input: String?
+    /// A directory in the pod with the job's files.
+    public var files: String?
+    public var scratch = environmentVariable("TMPDIR") ?? "/tmp"
+    public var node = environmentVariable("COTERIE_NODE") ?? ""
+    /// A leaf that is silent for this long counts as lost.
+    public var leafSilence = TimeSpan.seconds(6)
+
+    // The rest concerns jobs that are not replicated.
+
+    /// A client feeds the job and takes the result. The job waits for the client and does not continue without it.
+    public var attached = false
+    /// The client that creates the job sets this variable if it wants to know what each node does.
+    static let nodesVariable = "COTERIE_GATHER_NODES"
+    public var tellsNodes = environmentVariable(nodesVariable) != nil
+    /// How much input, and how much output that the client has not taken, may wait on the disk.
+    public var spoolLimit = 256 << 20
+    /// How long a job continues without its client.
+    public var clientPatience = TimeSpan.seconds(60)
+    /// How long a result is kept for a client that fetches it.
+    public var retention = TimeSpan.seconds(600)
+
+    public init(gather: String, spec: ScatterGatherSpec? = nil) { (self.gather, self.spec) = (gather, spec) }
+}
+
+public struct GatherLeafOptions: Sendable {
+    public var gather: String
+    /// The name of the root's pod.
+    public var root: String
+    /// The specification and a directory with files, if the job is not replicated.
+    public var spec: ScatterGatherSpec?
+    public var files: String?
+    public var scratch = environmentVariable("TMPDIR") ?? "/tmp"
+    public var name = ProgramIdentity.current.name
+    public var node = environmentVariable("COTERIE_NODE") ?? ""
+    /// The time between SIGTERM and SIGKILL for a command that has run too long.
+    public var grace = TimeSpan.seconds(2)
+    /// After this long without a message from the root, the leaf connects again.
+    public var rootSilence = TimeSpan.seconds(10)
+
+    public init(gather: String, root: String, spec: ScatterGatherSpec? = nil) {
+        (self.gather, self.root, self.spec) = (gather, root, spec)
+    }
+
+    /// What every command of the leaf finds in its environment.
+    var variables: [String: String] { ["COTERIE_JOB": gather, "COTERIE_NODE": node] }
+}
+
+/// Whether the path of a shipped file stays below the working directory.
+func isShippable(_ path: String) -> Bool {
+    path.utf8.count <= GatherLimits.pathBytes && !path.utf8.contains(0) && path.isPlainRelativePath
+}

@@ -1,0 +1,315 @@
+// A leaf of a scatter job. It asks the root for shards, has a ``ShardRunner`` run them, and sends the results. In a
+// replicated job it keeps each result until the root has committed it, and keeps working while there is no root: the next
+// one adopts both. In a job of an older client, a lost connection ends what runs.
+import EventLoop
+import Model
+import PatternKit
+import ScatterClient
+import ScatterCore
+import ScatterJobs
+
+public final class GatherLeaf: SuppliedContainer {
+    /// The leaf asks for no more shards while so much of its results is not committed.
+    static let heldLimit = (bytes: 16 << 20, results: 16_384)
+    /// After this long without a word from the root, the leaf asks the cluster whether there is a newer one.
+    static let doubt = TimeSpan.milliseconds(700)
+
+    public var onExit: ((Int32) -> Void)?
+
+    private let loop: EventLoop
+    private let options: GatherLeafOptions
+    private let transport: any GatherTransport
+    private let report: Report
+    private var channel: GatherChannel?
+    private var workspace: Workspace?
+    private var runner: (any ShardRunner)?
+    private var slot: SlotHolder?
+    /// The replicated job, once a root has said that there is one.
+    private var handle: JobHandle?
+    private var prepared: (key: UInt64, run: Int)?
+    private var isPreparing = false
+    private var epoch = 0
+    /// The root has welcomed us, and the working directory is ready.
+    private var isReady = false
+    private var tasks: [AttemptID: ShardTask] = [:]
+    private var waiting = FIFO<ShardTask>()
+    private var outbox = FIFO<ShardTask>()
+    /// Tasks that have not ended, and shards that were asked for.
+    private var (active, asked) = (0, 0)
+    private var heldBytes = 0
+    private var outage = Outage()
+    private var isStopped = false
+    private let isDisconnected = LoopCondition()
+
+    public init(
+        loop: EventLoop, options: GatherLeafOptions, transport: any GatherTransport,
+        report: @escaping Report = reportToStandardError
+    ) {
+        (self.loop, self.options, self.transport, self.report) = (loop, options, transport, report)
+    }
+
+    public func start() throws(CoterieError) {
+        workspace = try Workspace(scratch: options.scratch)
+        loop.spawn { [self] in await connect() }
+        loop.spawn { [self] in await watchRoot() }
+    }
+
+    // MARK: - The connection
+
+    private func connect() async {
+        while !isStopped {
+            do {
+                let stream = try await transport.dial("\(options.root)/leaf", timeout: .seconds(2))
+                guard !isStopped else { return stream.close() }
+                let channel = GatherChannel(
+                    stream, loop: loop, onMessage: { [weak self] in self?.received($0) },
+                    onClosed: { [weak self] in self?.lost($0) })
+                channel.onDrain = { [weak self] in self?.advance() }
+                self.channel = channel
+                channel.send(.leafHello(name: String(options.name.prefix(100)), node: String(options.node.prefix(100))))
+                while self.channel != nil { await isDisconnected.wait() }
+            } catch {
+                if !isStopped, outage.add(error) {
+                    report("leaf: cannot reach \(options.root): \(error.message); trying again")
+                }
+                let document = try? await transport.gather(options.gather)
+                if document?["state"]?.stringValue.flatMap({ GatherState(rawValue: $0) })?.isTerminal == true {
+                    return end(0)
+                }
+            }
+            await loop.sleep(.milliseconds(20))
+        }
+    }
+
+    private func watchRoot() async {
+        var isAsking = false
+        while !isStopped {
+            await loop.sleep(.milliseconds(200))
+            guard let channel else { continue }
+            channel.send(.alive)
+            if channel.silence > options.rootSilence {
+                channel.fail("it has said nothing for \(options.rootSilence)")
+            } else if channel.silence > GatherLeaf.doubt, !isAsking, let handle {
+                isAsking = true
+                loop.spawn { [self] in
+                    if let job = try? await handle.outline(), job.epoch > epoch {
+                        channel.fail("the job has a newer root")
+                    }
+                    isAsking = false
+                }
+            }
+        }
+    }
+
+    private func lost(_ why: String) {
+        (channel, isReady, asked) = (nil, false, 0)
+        outbox = FIFO()
+        for task in tasks.values {
+            (task.isAdopted, task.sent) = (false, 0)
+            if handle == nil || !task.hasInput { drop(task) }
+        }
+        if !isStopped { report("leaf: the connection to \(options.root) is lost: \(why)") }
+        isDisconnected.signal()
+    }
+
+    private func received(_ message: GatherMessage) {
+        do throws(CoterieError) {
+            switch message {
+            case .durable(let epoch):
+                outage.end()
+                self.epoch = epoch
+                if !isPreparing { loop.spawn { [self] in await prepare() } }
+                isPreparing = true
+            case .leafWelcome: outage.end()
+            case .file(let path, let executable, let bytes, let isLast):
+                try workspace?.add(path, isExecutable: executable, bytes, isLast: isLast)
+            case .filesEnd: try prepareForLegacyJob()
+            case .shard(let order):
+                (asked, active) = (max(0, asked - 1), active + 1)
+                tasks[order.attempt] = ShardTask(order, scratch: options.scratch, now: loop.now)
+            case .shardInput(let attempt, let bytes):
+                guard let task = tasks[attempt], task.result == nil else { return }
+                do { try task.input.append(bytes) } catch { ended(task, .init(.notStarted(error.message))) }
+            case .shardInputEnd(let attempt):
+                guard let task = tasks[attempt], task.result == nil else { return }
+                task.hasInput = true
+                waiting.append(task)
+            case .adopted(let old, let new):
+                guard let task = tasks.removeValue(forKey: old) else {
+                    channel?.send(.finished(new, .cancelled, AttemptFacts()))
+                    return
+                }
+                (task.attempt, task.isAdopted, tasks[new]) = (new, true, task)
+                if task.result != nil { outbox.append(task) }
+            case .cancel(let attempt, let grace): if let task = tasks[attempt] { drop(task, grace: grace) }
+            case .release(let attempts): for attempt in attempts { if let task = tasks[attempt] { drop(task) } }
+            case .stop: end(0)
+            case .alive: return
+            default: channel?.fail("it sent a message that is not for a leaf")
+            }
+        } catch { channel?.fail(error.message) }
+        advance()
+    }
+
+    // MARK: - Getting ready
+
+    private func prepareForLegacyJob() throws(CoterieError) {
+        guard let workspace, let spec = options.spec else {
+            throw CoterieError(.badInput, "this job is not replicated, so --leaf is needed")
+        }
+        if runner == nil {
+            for file in try options.files.map({ path throws(CoterieError) in try mountedFiles(below: path) }) ?? [] {
+                try workspace.add(file)
+            }
+            try workspace.furnish()
+            use(CommandRunner(loop: loop, spec: spec, options: options, workspace: workspace))
+        }
+        isReady = true
+    }
+
+    private func prepare() async {
+        defer { isPreparing = false }
+        let handle =
+            self.handle
+            ?? JobHandle(loop: loop, id: options.gather, backend: transport.backend(for: options.gather), patience: nil)
+        self.handle = handle
+        do throws(CoterieError) {
+            let job = try await handle.outline()
+            if prepared.map({ $0 != (job.key, job.run) }) ?? true { try await setUp(job, handle) }
+        } catch {
+            if !isStopped { channel?.send(.giveUp("a leaf cannot start: \(error)", standardError: "")) }
+            return
+        }
+        guard !isStopped, let channel, prepared != nil else { return }
+        for task in tasks.values.sorted(by: { $0.order.shard < $1.order.shard }) {
+            channel.send(.offer(task.attempt, shard: task.order.shard, number: task.order.number))
+        }
+        isReady = true
+        advance()
+    }
+
+    /// A retry may have other commands and files, so nothing of an earlier run is kept.
+    private func setUp(_ job: ScatterJob, _ handle: JobHandle) async throws(CoterieError) {
+        for task in tasks.values { drop(task) }
+        runner?.stop()
+        (runner, prepared) = (nil, nil)
+        let workspace = try Workspace(scratch: options.scratch)
+        self.workspace = workspace
+        slot?.close()
+        slot =
+            job.spec.sharesSlots ? SlotHolder(loop: loop, transport: transport) { [weak self] in self?.advance() } : nil
+        try await handle.unpack(job.files, into: workspace.originals)
+        try await loop.blocking { Result { () throws(CoterieError) in try workspace.furnish() } }.get()
+        if let setup = job.spec.setup {
+            let variables = job.spec.environment.merging(options.variables) { $1 }
+            let process = try CommandProcess(
+                loop: loop, ["-c", setup], in: workspace.directory, variables: variables, input: .null,
+                scratch: options.scratch)
+            let hasEnded = LoopCondition()
+            process.onEnd = { _ in hasEnded.signal() }
+            while process.end == nil {
+                if isStopped { process.kill() }
+                await hasEnded.wait(atMost: .milliseconds(200), on: loop)
+            }
+            if let end = process.end, end.outcome != .exited(0) {
+                let said = String(ending: end.standardError, limit: GatherFailure.standardErrorBytes)
+                channel?.send(.giveUp("the setup ended with \(end.status)", standardError: said))
+                return
+            }
+            try await loop.blocking { Result { () throws(CoterieError) in try workspace.keepChanges() } }.get()
+        }
+        guard !isStopped else { return }
+        prepared = (job.key, job.run)
+        use(
+            job.spec.streamLeaf
+                ? StreamRunner(loop: loop, spec: job.spec, options: options, workspace: workspace)
+                : CommandRunner(loop: loop, spec: job.spec, options: options, workspace: workspace))
+    }
+
+    private func use(_ runner: any ShardRunner) {
+        self.runner = runner
+        runner.onEnd = { [weak self] task, result in
+            self?.ended(task, result)
+            self?.advance()
+        }
+        runner.onGiveUp = { [weak self] why, standardError in
+            self?.channel?.send(.giveUp(why, standardError: standardError))
+        }
+    }
+
+    // MARK: - Shards
+
+    private func ended(_ task: ShardTask, _ result: ShardTask.Result) {
+        guard !task.isDropped, task.result == nil else { return }
+        (task.result, task.hasInput) = (result, true)
+        (active, heldBytes) = (active - 1, heldBytes + result.facts.bodyBytes)
+        task.input = ResultBuffer(directory: options.scratch)
+        if task.isAdopted { outbox.append(task) }
+    }
+
+    private func drop(_ task: ShardTask, grace: TimeSpan = .zero) {
+        (task.isDropped, tasks[task.attempt]) = (true, nil)
+        if let result = task.result { return heldBytes -= result.facts.bodyBytes }
+        active -= 1
+        runner?.cancel(task, grace: grace)
+    }
+
+    /// Sends results, starts shards and asks for more, as far as each is possible.
+    private func advance() {
+        guard let runner, !isStopped else { return }
+        while let channel, !channel.isCongested, let task = outbox.first {
+            if task.isDropped || sendPiece(of: task, channel) { outbox.popFirst() }
+        }
+        if runner.isIdle { slot?.release(unlessFresh: !waiting.isEmpty && runner.window > 1) }
+        while let task = waiting.first, task.isDropped || runner.hasRoom && slot?.acquire() ?? true {
+            waiting.popFirst()
+            if !task.isDropped { runner.run(task) }
+        }
+        let isHoldingMuch = heldBytes > GatherLeaf.heldLimit.bytes || tasks.count > GatherLeaf.heldLimit.results
+        while isReady, !isHoldingMuch, outbox.count < runner.window, active + asked < runner.window {
+            asked += 1
+            channel?.send(.ask)
+        }
+    }
+
+    /// Returns true when the whole result has been sent.
+    private func sendPiece(of task: ShardTask, _ channel: GatherChannel) -> Bool {
+        guard var result = task.result else { return true }
+        do throws(CoterieError) {
+            let isLegacy = handle == nil
+            let bytes = try result.read(at: task.sent, forOlderRoot: isLegacy)
+            task.sent += bytes.count
+            if !bytes.isEmpty {
+                channel.send(.output(task.attempt, bytes))
+                return false
+            }
+        } catch { result = ShardTask.Result(.notStarted(error.message)) }
+        channel.send(
+            handle == nil ? .ended(task.attempt, result.outcome) : .finished(task.attempt, result.outcome, result.facts)
+        )
+        if handle == nil || result.outcome != .exited(0) { drop(task) }
+        return true
+    }
+
+    // MARK: - The end
+
+    public func stop(_ done: @escaping () -> Void) {
+        end(143)
+        done()
+    }
+
+    private func end(_ code: Int32) {
+        guard !isStopped else { return }
+        isStopped = true
+        runner?.stop()
+        slot?.close()
+        channel?.close()
+        handle?.close()
+        (channel, runner, workspace, tasks) = (nil, nil, nil, [:])
+        isDisconnected.signal()
+        transport.close()
+        let exit = onExit
+        onExit = nil
+        exit?(code)
+    }
+}

@@ -1,0 +1,80 @@
+// A standing leaf of a pool. It waits until the pool gives it the leaf pod of a job, is that ``GatherLeaf`` for as long as
+// the pool keeps the stream open, and then waits for the next.
+import Client
+import EventLoop
+import Model
+import PatternKit
+import ScatterCore
+
+public final class GatherPoolLeaf: SuppliedContainer {
+    /// The pool says something every second.
+    static let silence = TimeSpan.seconds(10)
+
+    public var onExit: ((Int32) -> Void)?
+
+    private let loop: EventLoop
+    private let client: ClusterClient
+    /// Reads the command of a leaf's container.
+    private let options: ([String]) throws(CoterieError) -> GatherLeafOptions
+    private let report: Report
+    private var channel: GatherChannel?
+    private var leaf: GatherLeaf?
+    private let hasChanged = LoopCondition()
+    private var isStopped = false
+
+    public init(
+        loop: EventLoop, client: ClusterClient, report: @escaping Report = reportToStandardError,
+        options: @escaping ([String]) throws(CoterieError) -> GatherLeafOptions
+    ) {
+        (self.loop, self.client, self.options, self.report) = (loop, client, options, report)
+    }
+
+    public func start() throws(CoterieError) {
+        loop.spawn { [self] in
+            var outage = Outage()
+            while !isStopped {
+                do throws(CoterieError) {
+                    let stream = try await ClusterGatherTransport(loop: loop, client: client).dial(
+                        GatherLimits.poolService, timeout: .seconds(30))
+                    if outage.end() { report("leaf: the pool answers") }
+                    await serve(stream)
+                } catch {
+                    if outage.add(error) { report("leaf: cannot reach the pool: \(error.message); trying again") }
+                    await loop.sleep(.milliseconds(500))
+                }
+            }
+        }
+    }
+
+    public func stop(_ done: @escaping () -> Void) {
+        isStopped = true
+        dismiss()
+        onExit?(0)
+        done()
+    }
+
+    private func serve(_ stream: any GatherStream) async {
+        channel = GatherChannel(
+            stream, loop: loop, onMessage: { [weak self] in if case .employ(let words) = $0 { self?.work(words) } },
+            onClosed: { [weak self] _ in self?.dismiss() })
+        while let channel, !isStopped, channel.silence < GatherPoolLeaf.silence {
+            await hasChanged.wait(atMost: .seconds(1), on: loop)
+        }
+        dismiss()
+    }
+
+    private func work(_ words: [String]) {
+        do throws(CoterieError) {
+            let transport = ClusterGatherTransport(loop: loop, client: client)
+            leaf = GatherLeaf(loop: loop, options: try options(words), transport: transport, report: report)
+            try leaf?.start()
+        } catch { report("leaf: \(error)") }
+    }
+
+    private func dismiss() {
+        leaf?.stop {}
+        channel?.close()
+        (leaf, channel) = (nil, nil)
+        hasChanged.signal()
+    }
+}

@@ -1,0 +1,70 @@
+// A shard at a leaf, and what runs it.
+import Model
+import ScatterCore
+
+final class ShardTask {
+    struct Result {
+        var outcome: AttemptOutcome
+        var facts = AttemptFacts()
+        /// The standard error, the output, and an archive of the output files.
+        var standardError: [UInt8] = []
+        var output: ResultBuffer?
+        var files: ResultBuffer?
+
+        init(_ outcome: AttemptOutcome) { self.outcome = outcome }
+
+        /// The next piece of the body; empty at its end. An older root takes the output, or else the end of the standard error.
+        func read(at offset: Int, forOlderRoot: Bool) throws(CoterieError) -> [UInt8] {
+            let said: ArraySlice<UInt8> =
+                !forOlderRoot
+                ? standardError[...] : outcome.hasReason ? standardError.suffix(GatherFailure.standardErrorBytes) : []
+            if offset < said.count { return Array(said.dropFirst(offset).prefix(GatherLimits.chunkBytes)) }
+            var offset = UInt64(offset - said.count)
+            for case let part? in [output, forOlderRoot ? nil : files] {
+                if offset < part.count { return try part.read(at: offset, limit: GatherLimits.chunkBytes) }
+                offset -= part.count
+            }
+            return []
+        }
+    }
+
+    let order: ShardOrder
+    /// When the order's time is over.
+    let deadline: MonotonicTime?
+    /// Changes when another root adopts the task.
+    var attempt: AttemptID
+    /// The present connection's root knows the task.
+    var isAdopted = true
+    var input: ResultBuffer
+    var hasInput = false
+    var result: Result?
+    /// How much of the result's body has been sent.
+    var sent = 0
+    /// Nobody wants the result any more.
+    var isDropped = false
+
+    init(_ order: ShardOrder, scratch: String, now: MonotonicTime) {
+        (self.order, attempt, deadline) = (order, order.attempt, order.time.map { now + $0 })
+        input = ResultBuffer(directory: scratch)
+    }
+
+    /// The time that the task has if it starts now.
+    func timeLeft(limit: TimeSpan?, now: MonotonicTime) -> TimeSpan? {
+        [deadline.map { max($0 - now, .milliseconds(1)) }, limit].compactMap { $0 }.min()
+    }
+}
+
+protocol ShardRunner: AnyObject {
+    /// Called once for each task that was run, also if it was cancelled, and never from within a call.
+    var onEnd: ((ShardTask, ShardTask.Result) -> Void)? { get set }
+    /// No shard of this job can succeed: the reason, and the command's standard error.
+    var onGiveUp: ((String, String) -> Void)? { get set }
+    /// How many shards the leaf should have at a time.
+    var window: Int { get }
+    var hasRoom: Bool { get }
+    var isIdle: Bool { get }
+    func run(_ task: ShardTask)
+    func cancel(_ task: ShardTask, grace: TimeSpan)
+    /// Kills what runs. No callback follows.
+    func stop()
+}

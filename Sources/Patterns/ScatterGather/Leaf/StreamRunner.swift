@@ -1,0 +1,144 @@
+// Runs the leaf command once, and passes it one shard after another without waiting for each answer. The number of shards
+// in flight follows their speed, so that quick ones travel in batches and slow ones are not hoarded.
+import EventLoop
+import Model
+import PatternKit
+import ScatterCore
+
+final class StreamRunner: ShardRunner {
+    static let largestWindow = 1_024
+    /// About so much work is in flight.
+    static let horizon = TimeSpan.milliseconds(50)
+    static let requestLimit = 64 << 20
+
+    var onEnd: ((ShardTask, ShardTask.Result) -> Void)?
+    var onGiveUp: ((String, String) -> Void)?
+    private(set) var window = 1
+    var hasRoom: Bool { suspects.isEmpty && !isProbing && sent.count < window && process?.isCongested != true }
+    var isIdle: Bool { sent.isEmpty && suspects.isEmpty }
+
+    private let loop: EventLoop
+    private let spec: ScatterGatherSpec
+    private let options: GatherLeafOptions
+    private let workspace: Workspace
+    private var process: StreamProcess?
+    /// Unanswered, oldest first.
+    private var sent = FIFO<ShardTask>()
+    /// What a crashed process left unanswered. These run one at a time, so that the crash is blamed on the right one.
+    private var suspects = FIFO<ShardTask>()
+    private var isProbing = false
+    private var standardError = OutputTail(limit: AttemptFacts.errorLimit)
+    private var lastAnswer: MonotonicTime
+    /// A moving average of the time for one shard, in nanoseconds.
+    private var pace = Double(StreamRunner.horizon.nanoseconds)
+    private var hasTimedOut = false
+    private let timer: LoopTimer
+
+    init(loop: EventLoop, spec: ScatterGatherSpec, options: GatherLeafOptions, workspace: Workspace) {
+        (self.loop, self.spec, self.options, self.workspace, lastAnswer) = (loop, spec, options, workspace, loop.now)
+        timer = LoopTimer(loop: loop)
+    }
+
+    func run(_ task: ShardTask) {
+        do throws(CoterieError) {
+            guard task.input.count <= StreamRunner.requestLimit else {
+                throw CoterieError(
+                    .tooLarge, "a shard of a stream leaf has at most \(StreamRunner.requestLimit >> 20) MiB")
+            }
+            var request = try task.input.read(at: 0, limit: StreamRunner.requestLimit)
+            if case .index = spec.sharder { request = Array("\(task.order.shard)".utf8) }
+            if spec.sharder == .arguments, !spec.streamFrames { request.append(10) }
+            if process == nil { process = try start() }
+            try process?.send(task.attempt.number, request)
+            sent.append(task)
+            if sent.count == 1 { awaitAnswer() }
+        } catch {
+            let outcome: AttemptOutcome =
+                error.code == .tooLarge ? .impossible(error.message) : .notStarted(error.message)
+            loop.beforeWaiting { [weak self] in self?.end(task, ShardTask.Result(outcome)) }
+        }
+    }
+
+    /// The process cannot forget a request, so its answer is ignored.
+    func cancel(_ task: ShardTask, grace: TimeSpan) {}
+
+    func stop() {
+        (onEnd, onGiveUp, suspects) = (nil, nil, FIFO())
+        process?.onExit = nil
+        process?.kill()
+        timer.close()
+    }
+
+    private func start() throws(CoterieError) -> StreamProcess {
+        let variables = spec.environment.merging(options.variables) { $1 }
+        let process = try StreamProcess(
+            loop: loop,
+            options: CommandProcess.options(
+                ["-c", spec.leaf], in: workspace.directory, variables: variables, scratch: options.scratch),
+            framing: spec.streamFrames ? .frames : .lines, sizeLimit: StreamRunner.requestLimit)
+        process.onAnswer = { [weak self] _, bytes in self?.answered(bytes) }
+        process.onStandardError = { [weak self] bytes in bytes.withUnsafeBytes { self?.standardError.append($0) } }
+        process.onStall = { [weak self] in self?.giveUp($0) }
+        process.onExit = { [weak self] in self?.exited($0) }
+        return process
+    }
+
+    private func giveUp(_ error: CoterieError) {
+        onGiveUp?("\(error)", String(ending: standardError.bytes, limit: GatherFailure.standardErrorBytes))
+    }
+
+    /// The oldest unanswered shard starts now.
+    private func awaitAnswer() {
+        lastAnswer = loop.now
+        guard let time = sent.first?.timeLeft(limit: spec.shardTimeout, now: lastAnswer) else { return timer.stop() }
+        timer.start(after: time) { [weak self] in
+            self?.hasTimedOut = true
+            self?.process?.kill()
+        }
+    }
+
+    private func answered(_ bytes: [UInt8]) {
+        guard let task = sent.popFirst() else { return }
+        let took = loop.now - lastAnswer
+        pace += (Double(took.nanoseconds) - pace) / Double(max(2, min(window, 32)))
+        window = max(
+            1, min(Int(Double(StreamRunner.horizon.nanoseconds) / max(pace, 1)), window + 1, StreamRunner.largestWindow)
+        )
+        var result = ShardTask.Result(.exited(0))
+        result.output = ResultBuffer(bytes, directory: options.scratch)
+        (result.facts.outputBytes, result.facts.milliseconds, result.facts.exitCode) = (
+            bytes.count, Int(took.milliseconds), 0
+        )
+        awaitAnswer()
+        end(task, result)
+    }
+
+    private func exited(_ exit: StreamProcess.Exit) {
+        (process, window) = (nil, 1)
+        timer.stop()
+        if let fault = exit.fault { return giveUp(fault) }
+        var unanswered = sent.takeAll()
+        let culprit: ShardTask? =
+            unanswered.count == 1 || hasTimedOut && !unanswered.isEmpty ? unanswered.removeFirst() : nil
+        for task in unanswered { suspects.append(task) }
+        var outcome: AttemptOutcome = hasTimedOut ? .timedOut : AttemptOutcome(exit.status)
+        if outcome == .exited(0) { outcome = .notStarted("the command ended without an answer to this shard") }
+        hasTimedOut = false
+        if let culprit { end(culprit, ShardTask.Result(outcome)) } else { probe() }
+    }
+
+    private func end(_ task: ShardTask, _ result: ShardTask.Result) {
+        var result = result
+        result.standardError = standardError.bytes
+        result.facts.errorBytes = result.standardError.count
+        standardError = OutputTail(limit: AttemptFacts.errorLimit)
+        probe()
+        onEnd?(task, result)
+    }
+
+    private func probe() {
+        guard sent.isEmpty else { return }
+        isProbing = !suspects.isEmpty
+        if let next = suspects.popFirst() { run(next) }
+    }
+}

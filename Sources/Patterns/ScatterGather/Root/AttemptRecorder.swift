@@ -1,0 +1,61 @@
+// Tells the root's own node what is new in the ``GatherAttemptRecord``, a few times a second.
+import EventLoop
+import Glibc
+import Model
+
+final class AttemptRecorder {
+    static let pause = TimeSpan.milliseconds(200)
+
+    var record: GatherAttemptRecord
+    private let loop: EventLoop
+    private let gather: String
+    private let transport: any GatherTransport
+    private let timer: LoopTimer
+    private var isTelling = false
+    /// False once the node has said that it keeps no record.
+    private var isWanted = true
+    private let wasTold = LoopCondition()
+
+    init(loop: EventLoop, gather: String, transport: any GatherTransport) {
+        (self.loop, self.gather, self.transport, timer) = (loop, gather, transport, LoopTimer(loop: loop))
+        var clock = timespec()
+        clock_gettime(CLOCK_REALTIME, &clock)
+        record = GatherAttemptRecord(
+            now: loop.now, milliseconds: Int64(clock.tv_sec) * 1_000 + Int64(clock.tv_nsec) / 1_000_000)
+    }
+
+    func tellSoon() {
+        guard !timer.isActive, !isTelling, isWanted, !record.isEmpty else { return }
+        timer.start(after: AttemptRecorder.pause) { [weak self] in self?.tell() }
+    }
+
+    /// Tells the rest, before the job's end removes the root's pod. Takes a second at most.
+    func flush() async {
+        let until = loop.now + .seconds(1)
+        while isWanted, isTelling || !record.isEmpty, loop.now < until {
+            tell()
+            await wasTold.wait(atMost: until - loop.now, on: loop)
+        }
+    }
+
+    func close() {
+        isWanted = false
+        timer.close()
+    }
+
+    private func tell() {
+        guard !isTelling, isWanted, let piece = record.take() else { return }
+        isTelling = true
+        transport.record(piece, gather: gather) { [weak self] error in
+            guard let self else { return }
+            isTelling = false
+            switch error?.code {
+            case nil: break
+            case .badInput, .notAllowed, .notFound: isWanted = false
+            default: record.putBack(piece)
+            }
+            wasTold.signal()
+            tellSoon()
+        }
+    }
+}

@@ -1,0 +1,254 @@
+// Drives ``GatherMachine`` for the root: turns the messages of leaves into its inputs, and its decisions into orders to
+// leaves and results for the ``ResultWriter``.
+import EventLoop
+import Model
+import PatternKit
+import ScatterClient
+import ScatterCore
+import ScatterJobs
+
+final class Dispatcher {
+    private struct Attempt {
+        var leaf: LeafID
+        var head: ShardResult
+        var body: ResultBuffer
+    }
+
+    let handle: JobHandle
+    let input: InputReader
+    /// Nil for a replicated job.
+    private(set) weak var legacy: LegacyClients?
+    let epoch: Int
+    private(set) var machine: GatherMachine
+    private let loop: EventLoop
+    private let options: GatherRootOptions
+    private let scratch: String
+    private let writer: ResultWriter
+    private let recorder: AttemptRecorder
+    private let grid: Grid?
+    private var leaves: [LeafID: LeafLink] = [:]
+    private var nextLeaf: UInt64 = 1
+    private var attempts: [AttemptID: Attempt] = [:]
+    /// The last failed attempt of each shard that is not settled yet.
+    private var lastFailures: [Int: Attempt] = [:]
+    private var failure: GatherFailure?
+    private var isCancelled = false
+    private var isScheduled = false
+    private var isClosed = false
+    private let tick: LoopTimer
+    private let opening: LoopTimer
+    private let beat: LoopTimer
+
+    init(
+        _ handle: JobHandle, writer: ResultWriter, elapsed: TimeSpan, options: GatherRootOptions, scratch: String,
+        transport: any GatherTransport, legacy: LegacyClients?
+    ) {
+        (self.handle, self.writer, self.options, self.scratch, self.legacy) = (handle, writer, options, scratch, legacy)
+        (loop, epoch, input) = (handle.loop, writer.epoch, InputReader(handle))
+        machine = GatherMachine(claiming: handle.job, elapsed: elapsed, now: loop.now)
+        recorder = AttemptRecorder(loop: loop, gather: handle.id, transport: transport)
+        grid = handle.job.spec.grid.isEmpty ? nil : try? Grid(handle.job.spec.grid)
+        (tick, opening, beat) = (LoopTimer(loop: loop), LoopTimer(loop: loop), LoopTimer(loop: loop))
+        writer.status = { [weak self] in self?.status ?? RootStatus() }
+        writer.onCommitted = { [weak self] released in
+            for (leaf, attempts) in Dictionary(grouping: released, by: \.leaf) {
+                self?.leaves[leaf]?.release(attempts.map(\.attempt))
+            }
+        }
+        beat.start(every: .milliseconds(250)) { [weak self] in
+            guard let self else { return }
+            for leaf in leaves.values { leaf.beat(silence: options.leafSilence) }
+        }
+    }
+
+    var runningTime: TimeSpan { loop.now - machine.began }
+
+    private var status: RootStatus {
+        var status = RootStatus()
+        let progress = machine.progress(now: loop.now)
+        (status.running, status.retried, status.hedged) = (progress.running, progress.retried, progress.hedged)
+        (status.nodes, status.waiting) = (machine.nodeShares, handle.obstacle.map { "\($0)" } ?? "")
+        return status
+    }
+
+    func open(after delay: TimeSpan) {
+        opening.start(after: delay) { [weak self] in self?.change { $0.open(now: $1) } }
+    }
+
+    /// The job's record has changed.
+    func follow() {
+        change { $0.follow(handle.job, now: $1) }
+        for leaf in leaves.values { leaf.welcome() }
+    }
+
+    /// Returns when every shard is final and every result is committed.
+    func end() async throws(CoterieError) -> JobEnd {
+        try await writer.run()
+        for leaf in leaves.values { leaf.stop() }
+        await recorder.flush()
+        var end = JobEnd(isCancelled ? .cancelled : failure == nil ? machine.state : .failed)
+        (end.deadlinePassed, end.failure) = (machine.deadlinePassed, failure)
+        if machine.deadlinePassed {
+            end.unfinished = machine.progress(now: loop.now).failures.filter { !handle.job.isSettled($0.shard ?? 0) }
+        }
+        return end
+    }
+
+    /// Fails the job as a whole. What is finished is still committed.
+    func fail(_ why: String, on node: String? = nil, standardError: String = "", cancels: Bool = false) {
+        guard machine.state == .running else { return }
+        failure = GatherFailure(
+            shard: nil, node: node ?? options.node, attempts: 1, error: why, standardError: standardError)
+        isCancelled = cancels
+        endEarly()
+    }
+
+    func endEarly() { change { machine, _ in machine.abort() } }
+
+    func close() {
+        isClosed = true
+        for timer in [tick, opening, beat] { timer.close() }
+        for leaf in leaves.values { leaf.close() }
+        leaves = [:]
+        recorder.close()
+    }
+
+    // MARK: - Leaves
+
+    func accept(_ stream: any GatherStream) {
+        let id = LeafID(nextLeaf)
+        nextLeaf += 1
+        leaves[id] = LeafLink(self, id, stream)
+    }
+
+    func lost(_ leaf: LeafID) {
+        leaves[leaf] = nil
+        change { $0.lost(leaf, now: $1) }
+    }
+
+    func ask(_ leaf: LeafLink) { change { $0.ask(leaf.id, node: leaf.node, now: $1) } }
+
+    func adopt(shard: Int, number: Int, at leaf: LeafLink) -> AttemptID? {
+        guard let grant = change({ $0.adopt(shard: shard, number: number, at: leaf.id, node: leaf.node, now: $1) })
+        else { return nil }
+        begin(grant)
+        return grant.attempt
+    }
+
+    /// - Parameter beginning: the first bytes of the shard's input.
+    func describe(_ attempt: AttemptID, inputBytes: UInt64, beginning: ArraySlice<UInt8>) {
+        recorder.record.sized(attempt, bytes: inputBytes)
+        guard handle.job.spec.sharder == .arguments else { return }
+        attempts[attempt]?.head.label = String(
+            decoding: beginning.prefix(ShardResult.labelBytes).prefix { $0 != 0 }, as: UTF8.self)
+    }
+
+    func output(_ attempt: AttemptID, _ bytes: [UInt8], from leaf: LeafID) {
+        // The attempt was cancelled meanwhile, so its output is dropped.
+        guard let known = attempts[attempt], known.leaf == leaf else { return }
+        do { try known.body.append(bytes) } catch { fail(error.message) }
+    }
+
+    /// - Parameter facts: nil from an older leaf, which sends either the result or the end of the standard error.
+    func ended(_ id: AttemptID, _ outcome: AttemptOutcome, _ facts: AttemptFacts?, from leaf: LeafID) {
+        guard var attempt = attempts[id], attempt.leaf == leaf else { return }
+        var outcome = outcome
+        let size = Int(attempt.body.count)
+        if let facts {
+            attempt.head.facts = facts
+        } else {
+            attempt.head.facts.exitCode = outcome.exitStatus
+            if outcome.verdict == .done {
+                attempt.head.facts.outputBytes = size
+            } else {
+                attempt.head.facts.errorBytes = size
+            }
+        }
+        if attempt.head.facts.bodyBytes != size || size > ResultWriter.resultLimit {
+            outcome =
+                size > ResultWriter.resultLimit
+                ? .impossible("the result is larger than \(ResultWriter.resultLimit >> 30) GiB") : .cancelled
+            (attempt.head.facts, attempt.body) = (AttemptFacts(), ResultBuffer(directory: scratch))
+        }
+        attempts[id] = attempt
+        var standardError = ""
+        if outcome.verdict != .done, outcome != .cancelled {
+            let (limit, count) = (GatherFailure.standardErrorBytes, attempt.head.facts.errorBytes)
+            let end = try? attempt.body.read(at: UInt64(max(0, count - limit)), limit: min(limit, count))
+            standardError = String(ending: end ?? [], limit: limit)
+        }
+        let bytes = UInt64(attempt.head.facts.outputBytes)
+        recorder.record.reported(id, outcome, bytes: bytes, standardError: standardError)
+        change { $0.ended(id, outcome, bytes: bytes, standardError: standardError, now: $1) }
+    }
+
+    // MARK: - What the machine decides
+
+    /// Effects are carried out once for all messages of a turn of the loop.
+    private func change<Value>(_ edit: (inout GatherMachine, MonotonicTime) -> Value) -> Value {
+        if !isScheduled {
+            isScheduled = true
+            loop.beforeWaiting { [weak self] in self?.carryOut() }
+        }
+        return edit(&machine, loop.now)
+    }
+
+    private func carryOut() {
+        while !isClosed, case let effects = machine.takeEffects(), !effects.isEmpty {
+            for effect in effects { carryOut(effect) }
+        }
+        isScheduled = false
+        guard !isClosed else { return }
+        recorder.tellSoon()
+        guard let next = machine.nextDeadline else { return tick.stop() }
+        tick.start(at: next) { [weak self] in self?.change { $0.tick(now: $1) } }
+    }
+
+    private func begin(_ grant: ShardGrant) {
+        let leaf = leaves[grant.leaf]
+        let label = grid?.variables(ofShard: grant.shard)?.map { "\($0.name)=\($0.value)" }.joined(separator: " ")
+        let head = ShardResult(
+            shard: grant.shard, state: .done, node: leaf?.node ?? "", attempts: grant.number, label: label ?? "",
+            facts: AttemptFacts())
+        attempts[grant.attempt] = Attempt(leaf: grant.leaf, head: head, body: ResultBuffer(directory: scratch))
+        recorder.record.began(grant, node: head.node, pod: leaf?.pod ?? "", now: loop.now)
+    }
+
+    private func carryOut(_ effect: GatherEffect) {
+        switch effect {
+        case .give(let grant):
+            begin(grant)
+            leaves[grant.leaf]?.give(grant, total: machine.total)
+        case .cancel(let leaf, let attempt, let reason):
+            recorder.record.cancelled(attempt, reason)
+            leaves[leaf]?.cancel(attempt, grace: reason == .superseded ? .milliseconds(40) : .milliseconds(500))
+        case .accept(let shard, let id):
+            recorder.record.ended(id, isDone: true, now: loop.now)
+            lastFailures[shard] = nil
+            guard let attempt = attempts.removeValue(forKey: id) else { return }
+            writer.add(attempt.head, attempt.body, heldBy: (attempt.leaf, id))
+        case .discard(let id):
+            recorder.record.ended(id, now: loop.now)
+            guard var attempt = attempts.removeValue(forKey: id) else { return }
+            // Only the standard error of a failed attempt is kept, and nothing of one that was cut off.
+            if attempt.head.facts.bodyBytes != attempt.head.facts.errorBytes
+                || attempt.head.facts.errorBytes != attempt.body.count
+            {
+                (attempt.head.facts, attempt.body) = (AttemptFacts(), ResultBuffer(directory: scratch))
+            }
+            lastFailures[attempt.head.shard] = attempt
+        case .gaveUp(let failure, let outcome):
+            guard let shard = failure.shard else { return }
+            let last = lastFailures[shard]
+            var facts = last?.head.facts ?? AttemptFacts()
+            facts.exitCode = outcome.exitStatus
+            let head = ShardResult(
+                shard: shard, state: outcome == .timedOut ? .timedOut : .failed, node: failure.node,
+                attempts: failure.attempts,
+                label: last?.head.label ?? "", error: failure.error, facts: facts)
+            writer.add(head, last?.body ?? ResultBuffer(directory: scratch), failure: failure)
+        case .settled(let shard, _): if !lastFailures.isEmpty { lastFailures[shard] = nil }
+        case .finished: writer.endResults()
+        }
+    }
+}

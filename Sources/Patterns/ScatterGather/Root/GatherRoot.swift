@@ -1,0 +1,170 @@
+// The root of a scatter job. It claims the job, gives the unsettled shards to the leaves that ask, commits their results,
+// runs the merge, and ends the job. It keeps nothing that matters: a successor continues from the job's record.
+// ``GatherMachine`` makes the decisions, and this class carries them out.
+import Client
+import EventLoop
+import Model
+import PatternKit
+import ScatterClient
+import ScatterCore
+import ScatterJobs
+import Wire
+
+public final class GatherRoot: SuppliedContainer {
+    /// A successor waits this long for leaves to offer what they have, before it starts shards again.
+    static let adoptionTime = TimeSpan.milliseconds(400)
+    /// After the deadline, the merge of a partial result still gets this long.
+    static let mergeGrace = TimeSpan.seconds(10)
+
+    public var onExit: ((Int32) -> Void)?
+
+    private let loop: EventLoop
+    private let options: GatherRootOptions
+    private let transport: any GatherTransport
+    private let report: Report
+    private var scratch = ""
+    private var handle: JobHandle?
+    private var dispatcher: Dispatcher?
+    private var merge: MergeRun?
+    private var legacy: LegacyClients?
+    /// Leaves that connected before the job was claimed.
+    private var early: [any GatherStream] = []
+    private var isStopped = false
+
+    public init(
+        loop: EventLoop, options: GatherRootOptions, transport: any GatherTransport,
+        report: @escaping Report = reportToStandardError
+    ) {
+        (self.loop, self.options, self.transport, self.report) = (loop, options, transport, report)
+    }
+
+    public func start() throws(CoterieError) {
+        scratch = try makeScratch(in: options.scratch)
+        transport.keepListening("leaf", loop: loop, report: report) { [weak self] stream in
+            guard let self, !isStopped else { return stream.close() }
+            if let dispatcher { dispatcher.accept(stream) } else { early.append(stream) }
+        }
+        loop.spawn { [self] in
+            do throws(CoterieError) {
+                try await run()
+                if legacy == nil { exit(0) }
+            } catch {
+                guard !isStopped else { return }
+                // The job has ended, was deleted, or has a newer root.
+                let isSuperseded = error.code == .conflict || error.code == .notFound
+                report("root: \(error)")
+                exit(isSuperseded && options.spec == nil ? 0 : 1)
+            }
+        }
+    }
+
+    private func run() async throws(CoterieError) {
+        let handle = try await openJob()
+        guard case .created(let epochs) = try await handle.send(.claim), let epoch = epochs.first.map({ Int($0) })
+        else {
+            throw CoterieError(.failed, "an answer of the wrong kind")
+        }
+        try await handle.refresh()
+        try handle.checkOpen()
+        handle.follow()
+        let job = handle.job
+        let elapsed = TimeSpan.milliseconds(Int64(clamping: handle.logTime - min(handle.logTime, job.startedAt)))
+        let writer = ResultWriter(handle, epoch: epoch)
+        let dispatcher = Dispatcher(
+            handle, writer: writer, elapsed: elapsed, options: options, scratch: scratch, transport: transport,
+            legacy: legacy)
+        self.dispatcher = dispatcher
+        legacy?.attach(dispatcher)
+        for stream in early { dispatcher.accept(stream) }
+        early = []
+        dispatcher.open(after: epoch - job.run > 1 ? GatherRoot.adoptionTime : .zero)
+        loop.spawn { [self] in await follow(handle, dispatcher, epoch: epoch) }
+
+        let merge = job.spec.merge.map { MergeRun($0, handle, node: options.node, scratch: scratch, legacy: legacy) }
+        self.merge = merge
+        merge?.onFailure = { [weak dispatcher] in dispatcher?.endEarly() }
+        var end = try await dispatcher.end()
+        if let merge {
+            let limit = job.spec.deadline.map { max($0 - elapsed - dispatcher.runningTime, GatherRoot.mergeGrace) }
+            try await merge.finish(&end, writer: writer, within: limit)
+        }
+        try await handle.send(.finish(epoch: epoch, end))
+    }
+
+    /// Passes new input to the dispatcher, and gives up when the job is no longer ours.
+    private func follow(_ handle: JobHandle, _ dispatcher: Dispatcher, epoch: Int) async {
+        while (try? await handle.nextChange()) != nil {
+            guard handle.job.epoch == epoch else {
+                return handle.close(CoterieError(.conflict, "gather \(handle.id) has a newer root"))
+            }
+            if handle.job.state.isTerminal { return legacy == nil ? exit(0) : () }
+            dispatcher.follow()
+        }
+    }
+
+    /// A root that gets only an id runs a job that a client has submitted. One with a specification in its flags was either
+    /// created by an older client, and then keeps the job to itself, or applied by hand, and then submits the job.
+    private func openJob() async throws(CoterieError) -> JobHandle {
+        var isLegacy = options.attached
+        var document: JSONValue?
+        if options.spec != nil, !isLegacy {
+            document = try await transport.existingGather(options.gather, loop: loop)
+            isLegacy = document != nil && document?["durable"] == nil
+        }
+        let local = isLegacy ? LocalBackend(scratch: scratch) : nil
+        let handle = JobHandle(
+            loop: loop, id: options.gather, backend: local ?? transport.backend(for: options.gather), patience: nil)
+        self.handle = handle
+        if isStopped { handle.close() }
+        if let spec = options.spec, isLegacy || document == nil {
+            try await handle.create(ScatterJob(id: options.gather, spec: spec))
+        }
+        try await handle.refresh()
+        guard let spec = options.spec else { return handle }
+        if let local {
+            legacy = try LegacyClients(
+                handle, local, options: options, transport: transport, scratch: scratch, report: report)
+            legacy?.onDone = { [weak self] in self?.exit(0) }
+            return handle
+        }
+        guard handle.job.spec == spec.stored, !handle.job.state.isTerminal else {
+            throw CoterieError(
+                .conflict, "gather \(options.gather) exists already",
+                hint: "remove it: coterie gather delete \(options.gather)")
+        }
+        if !handle.job.inputEnded {
+            loop.spawn { [options] in
+                do throws(CoterieError) { try await handle.feed(files: options.files, input: options.input) } catch {
+                    handle.close(error)
+                }
+            }
+        }
+        return handle
+    }
+
+    public func stop(_ done: @escaping () -> Void) {
+        guard let legacy, legacy.isTellingEnd, !isStopped else {
+            exit(143)
+            return done()
+        }
+        legacy.stop { [self] in
+            exit(0)
+            done()
+        }
+    }
+
+    private func exit(_ code: Int32) {
+        guard !isStopped else { return }
+        isStopped = true
+        for stream in early { stream.close() }
+        dispatcher?.close()
+        merge?.kill()
+        legacy?.close()
+        handle?.close()
+        transport.close()
+        removeScratch(scratch)
+        let report = onExit
+        onExit = nil
+        report?(code)
+    }
+}

@@ -1,0 +1,180 @@
+// The root's connection to one leaf. Shards go out in order, as fast as the leaf takes them.
+import EventLoop
+import Model
+import ScatterClient
+import ScatterCore
+
+final class LeafLink {
+    let id: LeafID
+    private(set) var node = ""
+    private(set) var pod = ""
+    private weak var dispatcher: Dispatcher?
+    private let loop: EventLoop
+    private var channel: GatherChannel?
+    private var orders = FIFO<(grant: ShardGrant, total: Int?)>()
+    /// Orders that are queued or being sent, and have not been cancelled.
+    private var unsent: Set<AttemptID> = []
+    private var sending: AttemptID?
+    private let hasWork = LoopCondition()
+    private var saidHello = false
+    private var isWelcomed = false
+    private var isStopped = false
+
+    init(_ dispatcher: Dispatcher, _ id: LeafID, _ stream: any GatherStream) {
+        (self.dispatcher, self.id, loop) = (dispatcher, id, dispatcher.handle.loop)
+        let channel = GatherChannel(
+            stream, loop: loop, onMessage: { [weak self] message in self?.received(message) },
+            onClosed: { [weak self] _ in
+                self?.close()
+                self?.dispatcher?.lost(id)
+            })
+        channel.onDrain = { [hasWork] in hasWork.signal() }
+        self.channel = channel
+    }
+
+    private func received(_ message: GatherMessage) {
+        guard let dispatcher else { return }
+        switch message {
+        case .leafHello(let name, let node):
+            // A leaf without a node name counts as a node of its own, named after its pod.
+            (saidHello, pod, self.node) = (true, name, node.isEmpty ? name : node)
+            if isStopped { channel?.send(.stop) } else { welcome() }
+        case .ask: dispatcher.ask(self)
+        case .offer(let attempt, let shard, let number):
+            guard let new = dispatcher.adopt(shard: shard, number: number, at: self) else {
+                channel?.send(.cancel(attempt, grace: .zero))
+                return
+            }
+            channel?.send(.adopted(attempt, as: new))
+            loop.spawn { _ = try? await LeafLink.describe(new, shard: shard, to: dispatcher) }
+        case .output(let attempt, let bytes): dispatcher.output(attempt, bytes, from: id)
+        case .ended(let attempt, let outcome): dispatcher.ended(attempt, outcome, nil, from: id)
+        case .finished(let attempt, let outcome, let facts): dispatcher.ended(attempt, outcome, facts, from: id)
+        case .giveUp(let why, let standardError): dispatcher.fail(why, on: node, standardError: standardError)
+        case .alive: break
+        default: channel?.fail("it sent a message that is not for a root")
+        }
+    }
+
+    /// Lets the leaf begin, once the job's files are there.
+    func welcome() {
+        guard saidHello, !isWelcomed, !isStopped, let dispatcher, dispatcher.handle.job.isOpen else { return }
+        isWelcomed = true
+        loop.spawn { [self] in
+            do throws(CoterieError) {
+                if let legacy = dispatcher.legacy {
+                    channel?.send(.leafWelcome(job: dispatcher.handle.id))
+                    for file in legacy.files { try await send(file) }
+                    channel?.send(.filesEnd)
+                } else {
+                    channel?.send(.durable(epoch: dispatcher.epoch))
+                }
+                while channel != nil {
+                    if let (grant, total) = orders.popFirst() {
+                        try await send(grant, total: total, dispatcher)
+                    } else {
+                        await hasWork.wait()
+                    }
+                }
+            } catch {
+                // The input of a shard that has ended meanwhile may be gone.
+                if error.code == .notFound { channel?.fail(error.message) } else { dispatcher.fail(error.message) }
+            }
+        }
+    }
+
+    private func untilDrained() async { while channel?.isCongested == true { await hasWork.wait() } }
+
+    private func send(_ file: LegacyFile) async throws(CoterieError) {
+        var offset: UInt64 = 0
+        repeat {
+            await untilDrained()
+            let bytes = try file.content.read(at: offset, limit: GatherLimits.chunkBytes)
+            offset += UInt64(bytes.count)
+            channel?.send(
+                .file(
+                    path: file.path, executable: file.isExecutable, bytes: bytes, isLast: offset >= file.content.count))
+        } while offset < file.content.count
+    }
+
+    /// Names the attempt after its input, and returns the input's place and first bytes.
+    @discardableResult
+    private static func describe(_ attempt: AttemptID, shard: Int, to dispatcher: Dispatcher) async throws(CoterieError)
+        -> (ShardRange, ArraySlice<UInt8>)
+    {
+        let range = try await dispatcher.input.range(of: shard)
+        let bytes = range.count > 0 ? try await dispatcher.input.bytes(in: range) : []
+        dispatcher.describe(attempt, inputBytes: range.count, beginning: bytes)
+        return (range, bytes)
+    }
+
+    private func send(_ grant: ShardGrant, total: Int?, _ dispatcher: Dispatcher) async throws(CoterieError) {
+        let attempt = grant.attempt
+        guard unsent.contains(attempt) else { return }
+        let header = try await dispatcher.input.headerBytes()
+        var (range, bytes) = try await LeafLink.describe(attempt, shard: grant.shard, to: dispatcher)
+        guard unsent.contains(attempt) else { return }
+        sending = attempt
+        let order = ShardOrder(
+            attempt: attempt, shard: grant.shard, total: total, number: grant.number,
+            time: grant.deadline.map { max($0 - loop.now, .milliseconds(1)) },
+            inputBytes: range.count + UInt64(header.count))
+        channel?.send(.shard(order))
+        await send(header[...], of: attempt)
+        while !bytes.isEmpty {
+            await send(bytes, of: attempt)
+            range.start += UInt64(bytes.count)
+            bytes = range.count > 0 && unsent.contains(attempt) ? try await dispatcher.input.bytes(in: range) : []
+        }
+        if unsent.remove(attempt) != nil { channel?.send(.shardInputEnd(attempt)) }
+    }
+
+    private func send(_ bytes: ArraySlice<UInt8>, of attempt: AttemptID) async {
+        var rest = bytes
+        while !rest.isEmpty, unsent.contains(attempt) {
+            channel?.send(.shardInput(attempt, Array(rest.prefix(GatherLimits.chunkBytes))))
+            rest = rest.dropFirst(GatherLimits.chunkBytes)
+            await untilDrained()
+        }
+    }
+
+    func give(_ grant: ShardGrant, total: Int?) {
+        orders.append((grant, total))
+        unsent.insert(grant.attempt)
+        hasWork.signal()
+    }
+
+    func cancel(_ attempt: AttemptID, grace: TimeSpan) {
+        if unsent.remove(attempt) != nil, sending != attempt {
+            // The leaf knows nothing of this shard, but its request was used up.
+            dispatcher?.ask(self)
+        } else {
+            channel?.send(.cancel(attempt, grace: grace))
+        }
+    }
+
+    func release(_ attempts: [AttemptID]) {
+        guard dispatcher?.legacy == nil else { return }
+        for start in stride(from: 0, to: attempts.count, by: 10_000) {
+            channel?.send(.release(Array(attempts[start...].prefix(10_000))))
+        }
+    }
+
+    func beat(silence: TimeSpan) {
+        guard let channel else { return }
+        if channel.silence > silence { return channel.fail("it has said nothing for \(silence)") }
+        channel.send(.alive)
+    }
+
+    /// Tells the leaf to stop, because no work is left.
+    func stop() {
+        isStopped = true
+        if saidHello { channel?.send(.stop) }
+    }
+
+    func close() {
+        channel?.close()
+        (channel, unsent) = (nil, [])
+        hasWork.signal()
+    }
+}

@@ -1,0 +1,143 @@
+// Runs the merge command in the root's pod. It reads committed results in the order of their shards while leaves still
+// work, so a successor of this root gives its own merge the same input.
+import EventLoop
+import Glibc
+import Model
+import PatternKit
+import ScatterClient
+import ScatterCore
+import ScatterJobs
+
+final class MergeRun {
+    /// The merge has failed, so further shards are of no use for now.
+    var onFailure: (() -> Void)?
+
+    private let command: String
+    private let handle: JobHandle
+    private let node: String
+    private let scratch: String
+    private let reader: ResultReader
+    private var process: CommandProcess?
+    private var outcome: LoopFuture<CommandProcess.End?>?
+    private let isDrained = LoopCondition()
+    private var isKilled = false
+
+    init(_ command: String, _ handle: JobHandle, node: String, scratch: String, legacy: LegacyClients?) {
+        (self.command, self.handle, self.node, self.scratch) = (command, handle, node, scratch)
+        reader = ResultReader(handle, follows: true)
+        outcome = LoopFuture(on: handle.loop) { [weak legacy] () throws(CoterieError) in
+            do throws(CoterieError) { return try await self.run(legacy) } catch {
+                self.onFailure?()
+                throw error
+            }
+        }
+    }
+
+    func kill() {
+        isKilled = true
+        process?.kill()
+        reader.end()
+        isDrained.signal()
+    }
+
+    /// Call it when all results are committed. A job that has failed or was cancelled has no merge.
+    func finish(_ end: inout JobEnd, writer: ResultWriter, within limit: TimeSpan?) async throws(CoterieError) {
+        let hasFailed = process?.end.map { $0.outcome != .exited(0) } ?? false
+        let isWanted = end.state == .succeeded || end.state == .partial
+        if !isWanted { kill() }
+        reader.end()
+        let timer = LoopTimer(loop: handle.loop)
+        defer { timer.close() }
+        if let limit { timer.start(after: limit) { [weak self] in self?.kill() } }
+        func fail(_ why: String, _ standardError: String = "") {
+            end.state = .failed
+            end.failure =
+                end.failure
+                ?? GatherFailure(shard: nil, node: node, attempts: 1, error: why, standardError: standardError)
+        }
+        let ended: CommandProcess.End?
+        do { ended = try await outcome?.value() } catch {
+            try handle.checkOpen()
+            return fail("cannot run the merge: \(error.message)")
+        }
+        guard isWanted || hasFailed else { return }
+        guard let ended, hasFailed || !isKilled else {
+            end.deadlinePassed = true
+            return fail("the deadline passed before the merge was done")
+        }
+        let (facts, body) = try ended.joined(in: scratch)
+        let isDone = ended.outcome == .exited(0)
+        let head = ShardResult(
+            shard: 0, state: isDone ? .done : .failed, node: node, attempts: 1, label: "", facts: facts)
+        end.merged = try await writer.store(merged: head, body)
+        if !isDone {
+            fail(
+                "the merge ended with \(ended.status)",
+                String(ending: ended.standardError, limit: GatherFailure.standardErrorBytes))
+        }
+    }
+
+    /// Nil if it was killed before it began.
+    private func run(_ legacy: LegacyClients?) async throws(CoterieError) -> CommandProcess.End? {
+        let spec = handle.job.spec
+        var next = try await reader.next()
+        var variables = ["COTERIE_JOB": handle.id, "COTERIE_NODE": node]
+        var results = reader
+        if spec.mergeFiles {
+            let directory = try makeScratch(in: scratch)
+            variables["COTERIE_RESULTS"] = directory
+            while let result = next, !isKilled {
+                if result.head.state == .done { try await write(result, into: directory) }
+                next = try await reader.next()
+            }
+            results = ResultReader(handle, follows: false)
+            next = try await results.next()
+        }
+        let directory = try makeScratch(in: scratch)
+        try await handle.unpack(handle.job.files, into: directory)
+        try legacy?.copyFiles(to: directory)
+        guard !isKilled else { return nil }
+        if handle.job.inputEnded { variables["COTERIE_SHARDS"] = "\(handle.job.shardCount)" }
+        let process = try CommandProcess(
+            loop: handle.loop, ["-c", command], in: directory, variables: spec.environment.merging(variables) { $1 },
+            input: .pipe,
+            scratch: scratch)
+        self.process = process
+        process.onEnd = { [weak self] end in
+            self?.isDrained.signal()
+            if end.outcome != .exited(0) { self?.onFailure?() }
+        }
+        // A merge that has read enough may close its input early. Its exit code tells whether it succeeded.
+        process.input?.onClose = { [isDrained] _ in isDrained.signal() }
+        process.input?.onDrain = { [isDrained] in isDrained.signal() }
+        var joined = try await JoinedOutput(handle)
+        while let result = next, process.end == nil, let input = process.input, !input.isClosed {
+            try await joined.pass(result) { piece in
+                input.write(Array(piece))
+                while input.isCongested, !input.isClosed, process.end == nil { await isDrained.wait() }
+            }
+            next = try await results.next()
+        }
+        // A pipe cannot be shut down for writing alone.
+        process.input?.lowWater = 0
+        while let input = process.input, input.queuedBytes > 0, !input.isClosed, process.end == nil {
+            await isDrained.wait(atMost: .milliseconds(5), on: handle.loop)
+        }
+        process.input?.close()
+        while process.end == nil { await isDrained.wait() }
+        return process.end
+    }
+
+    private func write(_ result: StoredResult, into directory: String) async throws(CoterieError) {
+        let digits = String(result.head.shard)
+        let path = directory + "/" + String(repeating: "0", count: max(0, 6 - digits.count)) + digits
+        let file = open(path, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0o644)
+        guard file >= 0 else { throw CoterieError(.failed, "cannot write \(path): \(errnoText())") }
+        defer { close(file) }
+        try await result.read(.output) { piece throws(CoterieError) in
+            if let code = writeAll(file, piece) {
+                throw CoterieError(.failed, "cannot write \(path): \(errnoText(code))")
+            }
+        }
+    }
+}

@@ -1,0 +1,39 @@
+// Input and files that are mounted into the root's pod, as `coterie expand` prints it.
+import EventLoop
+import Glibc
+import JobFiles
+import Model
+import PatternKit
+import ScatterClient
+import ScatterJobs
+import Transport
+import Wire
+
+extension JobHandle {
+    /// Stores them as the job's input. A successor of this root continues where it stopped.
+    func feed(files: String?, input: String?) async throws(CoterieError) {
+        keepFeeding()
+        let shipped = try await store(
+            files: files.map { path throws(CoterieError) in try mountedFiles(below: path) } ?? [])
+        let feeder = JobFeeder(self, files: shipped, isReplay: true)
+        if let input { try await feeder.write(from: InputSource(path: input, decompress: false)) }
+        try await feeder.finish()
+    }
+}
+
+/// Follows links and skips names that begin with two dots, because ConfigMap volumes are made of them.
+func mountedFiles(below top: String, prefix: String = "") throws(CoterieError) -> [TreeFile] {
+    var found: [TreeFile] = []
+    for name in directoryEntries(top + "/" + prefix).sorted() where name != "." && !name.hasPrefix("..") {
+        let path: String = prefix + name
+        var info = stat()
+        guard stat(top + "/" + path, &info) == 0 else { continue }
+        if info.st_mode & S_IFMT == S_IFDIR, path.pathComponents().count < 16 {
+            found += try mountedFiles(below: top, prefix: path + "/")
+        } else if info.st_mode & S_IFMT == S_IFREG {
+            let bytes: [UInt8] = try readFile(top + "/" + path, limit: 1 << 30)
+            found.append(TreeFile(path, bytes: bytes, isExecutable: info.st_mode & 0o111 != 0))
+        }
+    }
+    return found
+}

@@ -1,0 +1,178 @@
+// Makes results durable: packs them into batches, stores those on enough nodes, and commits them. A shard counts as done
+// only after that, and until then its leaf keeps the result for the next root. While one round is on its way, the
+// results for the next one gather.
+import EventLoop
+import Model
+import Protocol
+import ScatterClient
+import ScatterCore
+import ScatterJobs
+import Wire
+
+final class ResultWriter {
+    typealias Holder = (leaf: LeafID, attempt: AttemptID)
+
+    /// The blobs of a larger result would not fit into one log entry.
+    static let resultLimit = 32 << 30
+    static let blobsInFlight = 4
+    static let batchResults = 4_096
+
+    private final class Batch {
+        var record = ResultBatch()
+        /// The content: heads and small bodies, then at most one large body.
+        var bytes = ByteWriter()
+        var large: ResultBuffer?
+        /// How much of the content ``record`` has blobs for.
+        var stored = 0
+        var count = 0
+        var lowest = Int.max
+        var holders: [Holder] = []
+        var failures: [GatherFailure] = []
+
+        var size: Int { bytes.count + Int(large?.count ?? 0) }
+        var isFull: Bool { large != nil || bytes.count >= Blob.usualBytes || count >= ResultWriter.batchResults }
+    }
+
+    let epoch: Int
+    var status: () -> RootStatus = { RootStatus() }
+    var onCommitted: (([Holder]) -> Void)?
+
+    private let handle: JobHandle
+    private let loop: EventLoop
+    private var batches: [Batch] = []
+    /// The batch that takes further small results.
+    private var open: Batch?
+    private var committed: (batches: Int, shards: ShardSet)
+    private var serial: UInt64 = 0
+    private var isEnded = false
+    private var failure: CoterieError?
+    private let hasWork = LoopCondition()
+
+    init(_ handle: JobHandle, epoch: Int) {
+        (self.handle, self.epoch, loop) = (handle, epoch, handle.loop)
+        committed = (handle.job.results.count, handle.job.done)
+        committed.shards.formUnion(handle.job.failed)
+        committed.shards.formUnion(handle.job.timedOut)
+    }
+
+    func add(_ head: ShardResult, _ body: ResultBuffer, heldBy holder: Holder? = nil, failure: GatherFailure? = nil) {
+        let isLarge = body.count > ResultBuffer.memoryLimit
+        let batch = (isLarge ? nil : open) ?? Batch()
+        if batch.count == 0 { batches.append(batch) }
+        pack(head, body, into: batch)
+        if let holder { batch.holders.append(holder) }
+        if let failure, batch.failures.count < GatherProgress.failureLimit { batch.failures.append(failure) }
+        if !isLarge { open = batch.isFull ? nil : batch }
+        if batch.count == 1 || batch.isFull { hasWork.signal() }
+    }
+
+    private func pack(_ head: ShardResult, _ body: ResultBuffer, into batch: Batch) {
+        head.encode(into: &batch.bytes)
+        if body.count > ResultBuffer.memoryLimit {
+            batch.large = body
+        } else {
+            do { batch.bytes.raw(try body.read(at: 0, limit: Int(body.count))) } catch { failure = error }
+        }
+        batch.record.note(head)
+        (batch.count, batch.lowest) = (batch.count + 1, min(batch.lowest, head.shard))
+    }
+
+    /// No more results will come.
+    func endResults() {
+        isEnded = true
+        hasWork.signal()
+    }
+
+    /// Commits results, and the root's status twice a second, until all results are committed.
+    func run() async throws(CoterieError) {
+        var (told, toldAt) = (handle.job.status, loop.now)
+        var blockedSince: MonotonicTime?
+        while !isEnded || !batches.isEmpty {
+            try handle.checkOpen()
+            if let failure { throw failure }
+            let isDue = isEnded || batches.contains(where: \.isFull)
+            let delay = batches.isEmpty ? .milliseconds(500) : isDue ? .zero : segmentDelay(after: committed.batches)
+            if loop.now < toldAt + delay {
+                await hasWork.wait(atMost: toldAt + delay - loop.now, on: loop)
+                continue
+            }
+            let (stored, problem) = await storeRound(isShortOfRoom: blockedSince != nil)
+            blockedSince = problem == nil ? nil : blockedSince ?? loop.now
+            if let problem, !problem.isTransient, problem.code != .tooLarge { throw problem }
+            if problem == nil, !stored.isEmpty { handle.note(nil) }
+            if let blockedSince, loop.now - blockedSince > JobHandle.quietWait { handle.note(problem) }
+            var commit = ScatterJobCommand.Commit()
+            (commit.epoch, commit.position, commit.status) = (epoch, committed.batches, status())
+            commit.batches = stored.map(\.record)
+            commit.failures = Array(stored.flatMap(\.failures).prefix(GatherProgress.failureLimit))
+            if !stored.isEmpty || commit.status != told { try await handle.send(.commit(commit)) }
+            (told, toldAt) = (commit.status, loop.now)
+            committed.batches += stored.count
+            for batch in commit.batches {
+                for shards in [batch.done, batch.failed, batch.timedOut] { committed.shards.formUnion(shards) }
+            }
+            batches.removeAll { batch in stored.contains { $0 === batch } }
+            onCommitted?(stored.flatMap(\.holders))
+            if problem != nil, stored.isEmpty { await loop.sleep(.milliseconds(200)) }
+        }
+        try await handle.refresh()
+    }
+
+    /// Stores the batches with the lowest shards. The one that an ordered reader waits for may use the last of the room,
+    /// because delivering it is what frees the rest.
+    private func storeRound(isShortOfRoom: Bool) async -> ([Batch], CoterieError?) {
+        let round = batches.sorted { $0.lowest < $1.lowest }.prefix(isShortOfRoom ? 1 : ResultWriter.blobsInFlight)
+        if round.contains(where: { $0 === open }) { open = nil }
+        let writes = round.map { batch in
+            let isNext = batch.lowest <= committed.shards.firstMissing
+            return LoopFuture(on: loop) { () throws(CoterieError) in
+                try await self.store(batch, as: isNext ? .next : .result)
+            }
+        }
+        var (stored, problem): ([Batch], CoterieError?) = ([], nil)
+        for (batch, write) in zip(round, writes) {
+            do {
+                try await write.value()
+                stored.append(batch)
+            } catch { problem = error }
+        }
+        return (stored, problem)
+    }
+
+    /// Continues where an earlier attempt failed.
+    private func store(_ batch: Batch, as contentClass: ContentClass) async throws(CoterieError) {
+        while batch.stored < batch.size {
+            serial += 1
+            var blob = ResultBlob.prefix(epoch: epoch, serial: serial)
+            if batch.stored == 0 { blob += batch.bytes.bytes }
+            blob +=
+                try batch.large?.read(at: UInt64(max(0, batch.stored - batch.bytes.count)), limit: Blob.usualBytes)
+                ?? []
+            guard let stored = try await handle.tryToStore(ContentRequest(.put, bytes: blob, as: contentClass)) else {
+                continue
+            }
+            batch.record.blobs.append(stored)
+            batch.stored += blob.count - ResultBlob.prefixBytes
+        }
+    }
+
+    /// Stores the result of the merge, which the job's end commits.
+    func store(merged head: ShardResult, _ body: ResultBuffer) async throws(CoterieError) -> ResultBatch {
+        let batch = Batch()
+        pack(head, body, into: batch)
+        while true {
+            if let failure { throw failure }
+            do {
+                try await store(batch, as: .next)
+                return batch.record
+            } catch {
+                guard error.isTransient || error.code == .tooLarge else { throw error }
+                var commit = ScatterJobCommand.Commit()
+                (commit.epoch, commit.status) = (epoch, status())
+                commit.status.waiting = "\(error)"
+                if commit.status != handle.job.status { try await handle.send(.commit(commit)) }
+                await loop.sleep(.milliseconds(500))
+            }
+        }
+    }
+}

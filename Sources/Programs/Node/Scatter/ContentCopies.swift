@@ -1,0 +1,171 @@
+// Stores a blob on several nodes, and finds one that is stored. Confined to the content loop.
+import Client
+import EventLoop
+import Model
+import NodeCore
+import Protocol
+import ScatterJobs
+import Security
+import Wire
+
+final class ContentCopies {
+    /// The job on whose behalf data is stored or fetched.
+    struct Job: Sendable {
+        var key: UInt64
+        var owner: String
+    }
+
+    private final class Peer {
+        let address: SocketAddress
+        let client: ClusterClient
+        let content: ContentClient
+        /// A peer that has just failed is asked last.
+        var avoidedUntil = MonotonicTime.zero
+
+        init(loop: EventLoop, address: SocketAddress, key: ClusterKey) {
+            self.address = address
+            client = ClusterClient(loop: loop, endpoints: [address], key: key, origin: "a member", timeout: .seconds(3))
+            content = ContentClient(loop: loop, client: client, service: ContentService.replicas, timeout: .seconds(30))
+        }
+
+        func close() {
+            content.close()
+            client.close()
+        }
+    }
+
+    let node: NodeID
+    let disk: ContentDisk
+    private(set) var view: ContentView
+    private let loop: EventLoop
+    private let name: String
+    private var key: ClusterKey
+    private var peers: [NodeID: Peer] = [:]
+
+    init(loop: EventLoop, node: NodeID, name: String, disk: ContentDisk, view: ContentView, key: ClusterKey) {
+        (self.loop, self.node, self.name, self.disk, self.view, self.key) = (loop, node, name, disk, view, key)
+    }
+
+    func follow(_ view: ContentView, key: ClusterKey) {
+        for (id, peer) in peers
+        where key != self.key
+            || !view.peers.contains(where: { $0.id == id && $0.isAlive && $0.address == peer.address })
+        {
+            peers.removeValue(forKey: id)?.close()
+        }
+        (self.view, self.key) = (view, key)
+    }
+
+    func close() {
+        for peer in peers.values { peer.close() }
+        peers = [:]
+        view.peers = []
+    }
+
+    /// The living nodes: this one, then `preferred` ones, then the others in an order that spreads blobs over them.
+    private func candidates(for digest: ContentDigest, preferred: [NodeID] = []) -> [NodeID] {
+        let salt = UInt64(digest.digits.prefix(16), radix: 16) ?? 0
+        func rank(_ id: NodeID) -> (Int, Int, UInt64) {
+            (
+                peers[id]?.avoidedUntil ?? .zero > loop.now ? 1 : 0, preferred.contains(id) ? 0 : 1,
+                (id.low ^ salt) &* 0x9E37_79B9_7F4A_7C15
+            )
+        }
+        return [node] + view.peers.filter(\.isAlive).map(\.id).sorted { rank($0) < rank($1) }
+    }
+
+    /// Carries out a request on this node's own disk. A put answers with one byte: whether the file is new.
+    func serveLocally(_ request: ContentRequest) async throws(CoterieError) -> [UInt8] {
+        switch request.kind {
+        case .put:
+            if let why = disk.refusal(of: request.bytes.count, owner: request.owner, as: request.contentClass) {
+                throw CoterieError(.tooLarge, "\(name): \(why)")
+            }
+            guard !request.bytes.isEmpty else { return [0] }
+            return [
+                try await disk.write(request.bytes, request.blob.digest, key: request.key, owner: request.owner) ? 1 : 0
+            ]
+        case .get:
+            if let bytes = await disk.read(request.blob.digest, key: request.key) { return bytes }
+        case .discard:
+            await disk.remove([request.blob.digest.digits], key: request.key)
+            return []
+        case .reuse: break
+        }
+        throw CoterieError(.notFound, "\(name) does not have this data")
+    }
+
+    private func send(_ request: ContentRequest, to id: NodeID, for job: Job) async throws(CoterieError) -> [UInt8] {
+        var request = request
+        (request.key, request.owner) = (job.key, job.owner)
+        guard id != node else { return try await serveLocally(request) }
+        guard let address = view.peers.first(where: { $0.id == id && $0.isAlive })?.address else {
+            throw CoterieError(.unavailable, "a node is down")
+        }
+        let peer = peers[id] ?? Peer(loop: loop, address: address, key: key)
+        peers[id] = peer
+        // Another node may have taken over the address.
+        request.node = id
+        do { return try await peer.content.send(request) } catch {
+            if error.code != .notFound && error.code != .tooLarge { peer.avoidedUntil = loop.now + .seconds(10) }
+            throw error
+        }
+    }
+
+    /// Returns when `copies` nodes, none of them in `holders`, have synced the bytes. Throws `tooLarge` if there is no room
+    /// and `unavailable` if there are too few nodes, and then leaves no copy behind.
+    func store(
+        _ bytes: [UInt8], copies: Int, besides holders: [NodeID] = [], as contentClass: ContentClass, for job: Job
+    )
+        async throws(CoterieError) -> Blob
+    {
+        let digest = try await ContentCopies.digest(of: bytes, on: loop)
+        var blob = Blob(digest: digest, size: bytes.count, holders: [])
+        let request = ContentRequest(.put, blob, bytes: bytes, as: contentClass)
+        var left = candidates(for: digest).filter { !holders.contains($0) }[...]
+        var (created, failures): ([NodeID], [CoterieError]) = ([], [])
+        while blob.holders.count < copies, left.count >= copies - blob.holders.count {
+            let round = left.prefix(copies - blob.holders.count).map { id in
+                (id, LoopFuture(on: loop) { () throws(CoterieError) in try await self.send(request, to: id, for: job) })
+            }
+            left = left.dropFirst(round.count)
+            for (id, write) in round {
+                do {
+                    if try await write.value() == [1] { created.append(id) }
+                    blob.holders.append(id)
+                } catch { failures.append(error) }
+            }
+        }
+        guard blob.holders.count < copies else { return blob }
+        for id in created { _ = try? await send(ContentRequest(.discard, blob), to: id, for: job) }
+        if let full = failures.first(where: { $0.code == .tooLarge }) {
+            throw CoterieError(
+                .tooLarge, "there is no room for the job's data (\(full.message))",
+                hint: "fetch or delete finished jobs (coterie gather list), or raise the agents' --job-storage")
+        }
+        let usable = blob.holders.count + left.count
+        throw CoterieError(
+            .unavailable,
+            "the job's data needs \(copies) copies, and \(usable) \(usable == 1 ? "node" : "nodes") can take one"
+                + (failures.first.map { " (\($0.message))" } ?? ""),
+            hint: "start another node, or submit the job with a lower --copies")
+    }
+
+    /// Asks every living node if need be, because the holders that a client knows may be out of date.
+    func fetch(_ blob: Blob, for job: Job) async throws(CoterieError) -> [UInt8] {
+        for id in candidates(for: blob.digest, preferred: blob.holders) {
+            if let bytes = try? await send(ContentRequest(.get, blob), to: id, for: job) { return bytes }
+        }
+        throw CoterieError(
+            .unavailable, "no running node has a part of the job's data",
+            hint: "start the nodes that are down: coterie members")
+    }
+
+    static func digest(of bytes: [UInt8], on loop: EventLoop) async throws(CoterieError) -> ContentDigest {
+        let hash: @Sendable () -> ContentDigest? = { try? ContentHasher.digest(of: bytes) }
+        guard let digest = bytes.count < 64 << 10 ? hash() : await loop.blocking(hash) else {
+            throw CoterieError(.failed, "cannot compute hashes")
+        }
+        return digest
+    }
+}

@@ -1,0 +1,143 @@
+// What a node offers to scatter jobs beside their pods: the content store, the sharing of its cores, and in a pool the
+// stand-in for pods.
+import EventLoop
+import Glibc
+import Model
+import NodeCore
+import Protocol
+import ScatterCore
+import ScatterJobs
+import Security
+import Transport
+import Wire
+
+final class ScatterHost {
+    /// Started with the first job, or if the disk has data of earlier ones.
+    var content: ContentThread?
+    let slots = SlotBroker()
+    var pool: PoolRuntime?
+    /// The credentials that have opened a stream to the content store.
+    var contentUsers: Set<CredentialID> = []
+
+    func stop() {
+        content?.stop()
+        content = nil
+        slots.stop()
+        pool?.stop()
+    }
+}
+
+extension Agent {
+    /// Serves a stream to one of these services. Returns false for other services.
+    func serveScatter(_ service: String, _ link: FrameLink, _ authority: Authority) throws(CoterieError) -> Bool {
+        func raw() -> SecureStream {
+            link.send(kind: FrameKind.connected.rawValue)
+            return link.becomeRaw().stream
+        }
+        if service == GatherLimits.poolService, let pool = scatter.pool, authority == .pool {
+            pool.serve(leaf: raw())
+        } else if service == ContentService.slots {
+            guard case .pod(let pod) = authority, let job = core.scatterJob(ofPod: pod) else {
+                throw CoterieError(.notAllowed, "only the leaves of a scatter job take slots")
+            }
+            scatter.slots.resize(to: core.scatterSlots)
+            scatter.slots.serve(raw(), job: job)
+        } else if service == ContentService.replicas {
+            try serveContent(link, authority, .replicas, job: nil)
+        } else if service.hasPrefix(ContentService.jobPrefix) {
+            let id = String(service.dropFirst(ContentService.jobPrefix.count))
+            try serveContent(link, authority, .content(gather: id), job: id)
+        } else {
+            return false
+        }
+        return true
+    }
+
+    private func serveContent(_ link: FrameLink, _ authority: Authority, _ request: AccessRequest, job id: String?)
+        throws(CoterieError)
+    {
+        if let refusal = decide(request, authority, from: .stream(link.stream.stream.peerText)) { throw refusal }
+        let job = id.flatMap { core.scatterJobs[$0] }
+        // The job may be newer than this node's state. The client dials again.
+        if let id, job == nil { throw CoterieError(.unavailable, "this node does not know gather \(id)") }
+        let content = try contentThread()
+        content.follow(core.contentView, key: broker.key)
+        if case .credential(let credential) = authority { scatter.contentUsers.insert(credential) }
+        if let stream = link.becomeRaw().stream.detach() {
+            content.serve(stream, by: authority, job: job.map { ($0.id, $0.key) })
+        }
+    }
+
+    private func contentThread() throws(CoterieError) -> ContentThread {
+        if let content = scatter.content { return content }
+        let logger = agentLog
+        let settings = ContentThread.Settings(
+            node: directory.id, name: options.name, directory: directory.contentPath, budget: options.jobStorage,
+            socket: directory.socketPath, log: { logger.write(.warning, $0) })
+        do {
+            let content = try ContentThread(loop: loop, settings: settings, view: core.contentView, key: broker.key)
+            scatter.content = content
+            return content
+        } catch { throw CoterieError(.unavailable, "cannot start the content store: \(error)") }
+    }
+
+    /// Tells the content store and the slots what has changed. Called twice a second, and when members change.
+    func followScatterJobs() {
+        guard scatter.content != nil || !core.scatterJobs.isEmpty || access(directory.contentPath, F_OK) == 0 else {
+            return
+        }
+        let revoked = scatter.contentUsers.filter { core.refusal(of: $0, seconds: UInt64(max(0, time(nil)))) != nil }
+        scatter.contentUsers.subtract(revoked)
+        try? contentThread().follow(core.contentView, key: broker.key, revoked: Set(revoked.map { .credential($0) }))
+        if !core.scatterJobs.running.isEmpty { scatter.slots.resize(to: core.scatterSlots) }
+    }
+
+    /// The same request, in which a new job has its key and owner. A client cannot be trusted with either.
+    func stampingScatterJob(_ request: ClientRequest, by authority: Authority) -> ClientRequest {
+        guard case .command(var command) = request, case .scatter(var scatter) = command.command,
+            case .create(var job) = scatter.action
+        else { return request }
+        (job.key, job.owner) = (.random(in: 1 ... .max), authority.jobOwner)
+        scatter.action = .create(job)
+        command.command = .scatter(scatter)
+        return .command(command)
+    }
+
+    // MARK: - Pools
+
+    /// Makes this node a pool, whose clients and leaves show `key` at `listener`. Call it before ``start()``.
+    public func startPool(_ listener: Listener, key: any AccessKey) {
+        let pool = PoolRuntime(
+            loop: loop, node: directory.id, directory: directory.path + "/roots", program: options.programs.coterie)
+        pool.onReport = { [weak self] in self?.input(.podReports([$0])) }
+        pool.onConnection = { [weak self] pod, stream in self?.clients.serve(pod: pod, stream: stream) }
+        scatter.pool = pool
+        clients.serve(pool: listener, key: key)
+    }
+
+    /// The answer to a client of a pool, unless its request is an ordinary one about scatter jobs.
+    func poolAnswer(to request: ClientRequest) -> ClientResponse? {
+        switch request {
+        case .query("version"):
+            let members = (try? core.document("version").get().objectValue) ?? []
+            return .success(JSONValue.object(members + [.init("pool", .string(options.name))]).utf8)
+        // The node's own address is private.
+        case .query("members"): return .success(JSONValue.object([.init("members", [])]).utf8)
+        case .query(let path), .watch(let path):
+            if ["gathers", "scatter", "pods", "status"].contains(path.prefix { $0 != "/" }) { return nil }
+        case .command(let command):
+            switch command.command {
+            case .scatter, .endSession, .scheduling(.createGather), .scheduling(.finishGather),
+                .scheduling(.cancelGather),
+                .scheduling(.forgetGather):
+                return nil
+            default: break
+            }
+        case .admin: break
+        }
+        return .failure(
+            CoterieError(
+                .badInput, "this is a pool for scatter-gather jobs and no Coterie cluster",
+                hint: "name a node of the cluster with --address"))
+    }
+}

@@ -1,0 +1,202 @@
+// `coterie gather …`: shows and controls the scatter-gather jobs that the cluster knows.
+import ArgumentParser
+import Client
+import ScatterGather
+import EventLoop
+import Model
+import Scheduling
+import Wire
+
+struct GatherGroup: ParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "gather", abstract: "Scatter-gather jobs.",
+        discussion: "coterie gather list\ncoterie gather wait 4f2a91c07e",
+        subcommands: [
+            GatherList.self, GatherShow.self, GatherWatch.self, GatherWait.self, GatherCancel.self, GatherRetry.self,
+            GatherAttach.self, GatherResult.self, GatherShards.self, GatherLogs.self, GatherDelete.self,
+        ])
+}
+
+enum GatherText {
+    static func table(_ gathers: [JSONValue]) -> String {
+        var table = Table("ID", "STATE", "SHARDS", "FAILED", "RETRIED", "TIME", "LEAF")
+        for gather in gathers {
+            let shards = gather["shards"] ?? .null
+            table.add(
+                gather.cell("id"), gather.cell("state"), "\(shards.int("successful"))/\(shards.int("total"))",
+                "\(shards.int("failed") + shards.int("timedOut"))", gather.cell("retried"),
+                age(milliseconds: gather.int("milliseconds")),
+                String(gather.cell("leaf").prefix(48)))
+        }
+        return table.text()
+    }
+
+    static func line(_ gather: JSONValue) -> String {
+        let shards = gather["shards"] ?? .null
+        return
+            "\(gather.cell("id"))  \(gather.cell("state"))  \(shards.int("successful")) of \(shards.int("total")) shards, "
+            + "\(shards.int("running")) running, \(shards.int("failed") + shards.int("timedOut")) failed"
+            + (gather["waiting"] == nil ? "" : "; waits: \(gather.cell("waiting"))") + "\n"
+    }
+
+    /// Prints to standard error why a job did not succeed.
+    static func explain(_ gather: JSONValue) {
+        guard !Invocation.options.json else { return }
+        let failures = GatherProgress(document: gather).failures
+        for text in GatherReport.failures(failures, id: gather.string("id")) { writeError("coterie: \(text)") }
+    }
+
+    static func isOver(_ gather: JSONValue) -> Bool {
+        GatherState(rawValue: gather.string("state"))?.isTerminal ?? false
+    }
+}
+
+struct GatherList: ParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "list", abstract: "List jobs.", discussion: "coterie gather list --json")
+
+    @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
+
+    func run() throws {
+        try Invocation.withClient { client in
+            Invocation.show(try await client.query("gathers")) { GatherText.table($0.list("gathers")) }
+        }
+    }
+}
+
+struct GatherShow: ParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "show", abstract: "Show a job.", discussion: "coterie gather show 4f2a91c07e --json")
+    @Argument(help: "The job's id.") var id: String
+    @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
+
+    func run() throws {
+        let path = "gathers/" + percentEncoded(id)
+        try Invocation.withClient { client in Invocation.show(try await client.query(path), human: yamlText) }
+    }
+}
+
+/// Follows a job until it is over, and returns its final document.
+private func follow(_ id: String, _ client: ClusterClient, _ loop: EventLoop, onChange: @escaping (JSONValue) -> Void)
+    async throws -> JSONValue
+{
+    let path = "gathers/" + percentEncoded(id)
+    var last = try await client.query(path)
+    onChange(last)
+    while !GatherText.isOver(last) {
+        let end: CoterieError? = await withCheckedContinuation {
+            (continuation: CheckedContinuation<CoterieError?, Never>) in
+            var waiting: CheckedContinuation<CoterieError?, Never>? = continuation
+            var handle: WatchHandle?
+            handle = client.startWatch(
+                path,
+                onItem: { item in
+                    if item != last { onChange(item) }
+                    last = item
+                    guard GatherText.isOver(item) else { return }
+                    handle?.cancel()
+                    waiting?.resume(returning: nil)
+                    waiting = nil
+                },
+                onEnd: { error in
+                    waiting?.resume(returning: error)
+                    waiting = nil
+                })
+        }
+        if let end, end.code != .unavailable { throw end }
+        if !GatherText.isOver(last) {
+            await loop.sleep(.milliseconds(100))
+            last = try await client.query(path)
+        }
+    }
+    return last
+}
+
+/// The names of the job's pods that are running.
+func existingPods(of gather: JSONValue, _ client: ClusterClient) async throws -> [String] {
+    let wanted = Set(gather.list("pods").compactMap(\.stringValue))
+    return try await client.query("pods").list("items").map(PodRow.init(document:)).filter { pod in
+        wanted.contains(pod.name) && pod.status.string("phase") == "Running"
+    }.map(\.name)
+}
+
+struct GatherWatch: ParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "watch", abstract: "Show each change of a job until it is over.",
+        discussion: "coterie gather watch 4f2a91c07e")
+    @Argument(help: "The job's id.") var id: String
+    @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
+
+    func run() throws {
+        let id = id
+        try Invocation.withClientAndLoop { client, loop in
+            _ = try await follow(id, client, loop) { Invocation.showItem($0, human: GatherText.line) }
+        }
+    }
+}
+
+struct GatherWait: ParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "wait", abstract: "Wait until a job is over, however it ends.",
+        discussion:
+            "Exit 0 if enough shards succeeded, 7 if not, 1 if it failed otherwise or was cancelled.\n\ncoterie gather wait 4f2a91c07e"
+    )
+    @Argument(help: "The job's id.") var id: String
+    @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
+
+    func run() throws {
+        let id = id
+        try Invocation.withClientAndLoop { client, loop in
+            var said = JSONValue.null
+            let end = try await follow(id, client, loop) { gather in
+                guard let waiting = gather["waiting"], waiting != said, !Invocation.options.json else { return }
+                said = waiting
+                let obstacles = gather.list("waiting").compactMap(\.stringValue)
+                writeError("coterie: \(GatherReport.waiting(obstacles, id: id))")
+            }
+            Invocation.show(end, human: GatherText.line)
+            GatherText.explain(end)
+            let shards = end["shards"] ?? .null
+            switch GatherState(rawValue: end.string("state")) {
+            case .succeeded, .partial: break
+            case .failed where shards.int("successful") > 0:
+                throw Invocation.Exit(code: Model.ExitCode.partial.rawValue)
+            case .failed, .cancelled, .running, nil: throw Invocation.Exit(code: Model.ExitCode.failed.rawValue)
+            }
+        }
+    }
+}
+
+struct GatherCancel: ParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "cancel", abstract: "Cancel a job.", discussion: "coterie gather cancel 4f2a91c07e")
+    @Argument(help: "The job's id.") var id: String
+    @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
+
+    func run() throws {
+        let id = id
+        try Invocation.withClient { client in
+            _ = try await schedule(.cancelGather(id: id), client)
+            Invocation.show(["id": .string(id), "state": "cancelled"]) { _ in "\(id) is cancelled\n" }
+        }
+    }
+}
+
+struct GatherDelete: ParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "delete", abstract: "Remove jobs that have ended, with their input and results.",
+        discussion: "coterie gather delete 4f2a91c07e")
+    @Argument(help: "The ids of the jobs.") var ids: [String]
+    @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
+
+    func run() throws {
+        let ids = ids
+        try Invocation.withClient { client in
+            for id in ids {
+                try await client.schedule(.forgetGather(id: id))
+                if !Invocation.options.json { writeOut("\(id) is deleted\n") }
+            }
+            if Invocation.options.json { Invocation.print(["deleted": .array(ids.map { .string($0) })]) }
+        }
+    }
+}

@@ -1,0 +1,128 @@
+// `coterie root` and `coterie leaf`: the containers of a scatter-gather job, with the options that `coterie expand`
+// writes.
+import ArgumentParser
+import Client
+import ScatterGather
+import Model
+
+struct RootCommand: StrictCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "root", abstract: "The root container of a ScatterGather, as expand prints it.",
+        usage: """
+            coterie root --gather ID
+            coterie root --gather ID --leaf CMD (--lines N|--shards N|--bytes N|--index N|--args) [options]
+            coterie root --pool ADDRESS [--data DIRECTORY]
+            """,
+        discussion: """
+            With an id alone it runs, or resumes, a job that was submitted. With --leaf it submits the job itself. \
+            With --pool it serves jobs of any number of clients, on leaves that stay and without a Coterie cluster, as on Kubernetes. All have the \
+            same key: --key.
+
+            coterie expand -f cluster-configs/scatter-gather.yaml
+            coterie root --pool 0.0.0.0:7630 --key pool.key
+            """)
+    @Option(help: ArgumentHelp("The job's id.", valueName: "id")) var gather: String?
+    @Option(help: ArgumentHelp("Where to listen for leaves and clients.", valueName: "address")) var pool: String?
+    @Option(
+        help: ArgumentHelp("Where a pool keeps its jobs (default: a temporary directory).", valueName: "directory"),
+        completion: .directory)
+    var data: String?
+    @Option(
+        parsing: .unconditional, help: ArgumentHelp("The command of the leaves.", valueName: "command"))
+    var leaf: String?
+    @OptionGroup var flags: GatherFlags
+    @Option(help: ArgumentHelp("A file with the input.", valueName: "file"), completion: .file()) var input: String?
+    @Option(
+        help: ArgumentHelp("A directory with files for the merge.", valueName: "directory"), completion: .directory)
+    var files: String?
+    @Flag(help: "A client feeds the job and takes its result.") var attached = false
+    @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
+
+    func options() throws(CoterieError) -> GatherRootOptions {
+        guard let gather else { throw CoterieError(.badInput, "root: --gather or --pool is needed") }
+        var options = GatherRootOptions(gather: gather)
+        let sharder = try flags.sharder()
+        if leaf != nil || sharder != nil {
+            // The leaves of an older client have their command in their own flags.
+            options.spec = try flags.spec(id: gather, leaf: leaf ?? "true")
+            options.spec?.sharesSlots = false
+        }
+        (options.input, options.files, options.attached) = (input, files, attached)
+        return options
+    }
+
+    func run() throws {
+        if let pool { return try PoolRun.run(at: try resolveAddress(pool, for: "--pool"), data: data) }
+        let options = try options()
+        try SuppliedRun.run { client, loop in
+            SuppliedRun(
+                GatherRoot(loop: loop, options: options, transport: ClusterGatherTransport(loop: loop, client: client)))
+        }
+    }
+}
+
+struct LeafCommand: StrictCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "leaf", abstract: "The leaf container of a ScatterGather, as expand prints it.",
+        usage: """
+            coterie leaf --gather ID --root POD [--leaf CMD] [options]
+            coterie leaf --pool
+            """,
+        discussion: """
+            With --pool it waits for jobs at the root that --address names.
+
+            coterie expand -f cluster-configs/scatter-gather.yaml
+            coterie leaf --pool --address pool.example:7630 --key pool.key
+            """)
+    @Option(help: ArgumentHelp("The job's id.", valueName: "id")) var gather: String?
+    @Option(help: ArgumentHelp("The name of the root's pod.", valueName: "pod")) var root: String?
+    @Option(parsing: .unconditional, help: ArgumentHelp("The command for one shard.", valueName: "command"))
+    var leaf: String?
+    @Flag(help: "Work for all jobs of a pool.") var pool = false
+    @Flag(help: "The command gets its shard as $1.") var args = false
+    @Option(help: ExitCodeList.help, transform: ExitCodeList.init) var okExit: ExitCodeList?
+    @Option(
+        help: ArgumentHelp("Longest time of one attempt.", valueName: "duration"), transform: parsePositiveDuration)
+    var shardTimeout: TimeSpan?
+    @Option(
+        help: ArgumentHelp("A directory with files for the command.", valueName: "directory"), completion: .directory)
+    var files: String?
+    @Flag(help: .hidden) var streamLeaf = false
+    @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
+
+    func options() throws(CoterieError) -> GatherLeafOptions {
+        guard let gather, let root else {
+            throw CoterieError(.badInput, "leaf: --gather and --root are needed, or --pool")
+        }
+        var options = GatherLeafOptions(gather: gather, root: root)
+        if let leaf {
+            options.spec = ScatterGatherSpec(
+                name: gather, leaf: leaf, sharder: args ? .arguments : .lines(1), shardTimeout: shardTimeout)
+            options.spec?.okExit = okExit?.codes ?? []
+        }
+        options.files = files
+        return options
+    }
+
+    /// Reads the words of a leaf's container.
+    private static func read(_ words: [String]) throws(CoterieError) -> GatherLeafOptions {
+        guard words.count > 2, words[1] == "leaf", let command = try? LeafCommand.parse(Array(words.dropFirst(2)))
+        else {
+            throw CoterieError(.badInput, "the leaf's command is one that this version does not know")
+        }
+        return try command.options()
+    }
+
+    func run() throws {
+        if pool {
+            return try SuppliedRun.run { client, loop in
+                SuppliedRun(GatherPoolLeaf(loop: loop, client: client, options: LeafCommand.read))
+            }
+        }
+        let options = try options()
+        try SuppliedRun.run { client, loop in
+            SuppliedRun(
+                GatherLeaf(loop: loop, options: options, transport: ClusterGatherTransport(loop: loop, client: client)))
+        }
+    }
+}

@@ -1,0 +1,222 @@
+// The command line's attendance of a replicated job, for `scatter` and for `gather attach`, `result` and `retry`. It shows
+// progress and obstacles, passes the results to a ``ResultPrinter``, reacts to signals, and exits with the job's exit code.
+import API
+import ArgumentParser
+import Client
+import EventLoop
+import Glibc
+import JobFiles
+import Model
+import ScatterClient
+import ScatterCore
+import ScatterGather
+import ScatterJobs
+import Transport
+import Wire
+
+/// What happens with the result of a job.
+struct ResultFlags: ParsableArguments {
+    @Option(
+        help: ArgumentHelp("Where to put the files that leaves write into $COTERIE_OUT.", valueName: "directory"),
+        completion: .directory)
+    var out: String?
+    @Option(help: ArgumentHelp("Write the job's figures there, as JSON.", valueName: "file"), completion: .file())
+    var summary: String?
+    @Flag(help: "Exit with the leaf's code if it fails for good.") var propagate = false
+}
+
+struct JobDisplay {
+    let flags: ResultFlags
+    let client: ClusterClient
+    let loop: EventLoop
+    let folder: OutputFolder?
+    /// Otherwise a signal only ends this process.
+    var cancelsOnSignal = false
+    /// Continue behind what a client has acknowledged.
+    var resumes = false
+    /// Acknowledge as results are written, so that they may make room for later ones.
+    var acknowledgesParts = true
+    /// Wait for the job's end.
+    var follows = true
+    /// The results of the shards, also if the job has a merge.
+    var isUnmerged = false
+
+    init(_ flags: ResultFlags, client: ClusterClient, loop: EventLoop) throws(CoterieError) {
+        (self.flags, self.client, self.loop) = (flags, client, loop)
+        folder = try flags.out.map { path throws(CoterieError) in try OutputFolder(path: path) }
+    }
+}
+
+final class JobRun {
+    /// The job has vanished from the cluster while it was shown.
+    private(set) var wasLost = false
+    var delivered: ShardSet { printer.delivered }
+
+    private let display: JobDisplay
+    private let loop: EventLoop
+    private let line = ProgressLine()
+    private let printer: ResultPrinter
+    private var isEnding = false
+
+    init(_ display: JobDisplay) {
+        (self.display, loop) = (display, display.loop)
+        printer = ResultPrinter(display, line: line)
+    }
+
+    private func say(_ text: String) { line.report("scatter: \(text)") }
+
+    /// Closes the handle. Throws ``Invocation/Exit`` unless the job succeeded.
+    func show(_ handle: JobHandle, upload: LoopFuture<[InputWarning]>? = nil, detaches: Bool = false) async throws {
+        signal(SIGPIPE, SIG_IGN)
+        var watchers: [SignalWatcher] = []
+        defer {
+            for watcher in watchers { watcher.close() }
+            handle.close()
+            line.clear()
+        }
+        for number in [SIGINT, SIGTERM] + (JobRun.isIgnored(SIGHUP) ? [] : [SIGHUP]) {
+            watchers.append(
+                try SignalWatcher(loop: loop, signal: number) { [self] in
+                    loop.spawn { await self.interrupt(handle, by: number) }
+                })
+        }
+        handle.onObstacle = { [self] in
+            if let obstacle = handle.obstacle { say("gather \(handle.id) waits: \(obstacle)") }
+        }
+        let uploaded = LoopFuture(on: loop) { [self] () throws(CoterieError) in
+            do throws(CoterieError) { for warning in try await upload?.value() ?? [] { say("\(warning)") } } catch {
+                // A job that has ended for another reason takes no more input, and says why itself.
+                if error.code != .conflict || detaches { handle.close(error) }
+                throw error
+            }
+        }
+        do throws(CoterieError) {
+            if detaches { return try await uploaded.value() }
+            try await handle.refresh()
+            if display.follows { handle.follow() }
+            if display.follows, !handle.job.state.isTerminal { loop.spawn { [self] in await showProgress(handle) } }
+            try await printer.print(handle)
+            // The upload has warnings to give, or the reason why it cancelled the job. Otherwise it may still wait for input.
+            if handle.job.inputEnded { try await uploaded.value() }
+            if handle.job.state == .cancelled, upload != nil {
+                await loop.sleep(.milliseconds(100))
+                try handle.checkOpen()
+            }
+        } catch {
+            while isEnding { await loop.sleep(.seconds(1)) }
+            if printer.isPipeClosed { await end(handle, code: 141, cancels: display.cancelsOnSignal, isQuiet: true) }
+            wasLost = error.code == .notFound
+            if !wasLost, handle.job.inputEnded, !handle.job.state.isTerminal {
+                say("gather \(handle.id) may still run: coterie gather attach \(handle.id)")
+            }
+            throw error
+        }
+        while isEnding { await loop.sleep(.seconds(1)) }
+        let code = try await conclude(handle)
+        if code != 0 { throw Invocation.Exit(code: code) }
+    }
+
+    private static func isIgnored(_ number: Int32) -> Bool {
+        let old = signal(number, SIG_IGN)
+        signal(number, old)
+        return unsafeBitCast(old, to: Int.self) == 1
+    }
+
+    /// Says how the job ended, and returns the exit code.
+    private func conclude(_ handle: JobHandle) async throws(CoterieError) -> Int32 {
+        let job = handle.job
+        let progress = job.progress(now: handle.logTime)
+        var (labels, leafExit): ([Int: String], Int32?) = ([:], nil)
+        for shard in job.failures.prefix(GatherReport.told).compactMap(\.shard) {
+            guard let head = try? await ResultReader(handle, follows: false).result(of: shard)?.head else { continue }
+            (labels[shard], leafExit) = (head.label, leafExit ?? head.facts.exitCode)
+        }
+        let end = GatherEnd(
+            state: job.state, progress: progress, resultBytes: progress.bytesOut, leafExit: leafExit,
+            deadlinePassed: job.end.deadlinePassed,
+            message: job.state == .failed ? job.end.failure?.error : nil)
+        for text in GatherReport.end(end, id: job.id, labels: labels) + printer.hints(job) { say(text) }
+        if job.state == .failed, job.inputEnded {
+            say("finished shards are kept; run the rest with: coterie gather retry \(job.id)")
+        }
+        try writeSummary(progress, job)
+        if !job.state.isTerminal {
+            say("gather \(job.id) still runs: \(job.done.count) of \(progress.total) shards are done")
+        }
+        return printer.isIncomplete
+            ? Model.ExitCode.notFound.rawValue : end.exitCode(propagate: display.flags.propagate)
+    }
+
+    private func writeSummary(_ progress: GatherProgress, _ job: ScatterJob, state: GatherState? = nil)
+        throws(CoterieError)
+    {
+        guard let path = display.flags.summary else { return }
+        try writeFileDurably(
+            path, Array((progress.document(id: job.id, state: state ?? job.state).text() + "\n").utf8), mode: 0o644)
+    }
+
+    // MARK: - Signals
+
+    private func interrupt(_ handle: JobHandle, by signal: Int32) async {
+        if isEnding { Invocation.end(128 + signal) }
+        let cancels = display.cancelsOnSignal && signal != SIGHUP
+        await end(
+            handle, code: signal == SIGHUP ? 129 : Model.ExitCode.interrupted.rawValue, cancels: cancels, isQuiet: false
+        )
+    }
+
+    private func end(_ handle: JobHandle, code: Int32, cancels: Bool, isQuiet: Bool) async -> Never {
+        isEnding = true
+        LoopTimer(loop: loop).start(after: .seconds(5)) { [self] in
+            if cancels { say("the cluster did not confirm that the job is cancelled") }
+            Invocation.end(code)
+        }
+        var progress = handle.job.progress(now: handle.logTime)
+        if cancels {
+            do {
+                try await display.client.schedule(.cancelGather(id: handle.id))
+                if !isQuiet { say(GatherReport.cancelled(progress, id: handle.id)) }
+                progress.cancelRest()
+                try writeSummary(progress, handle.job, state: .cancelled)
+            } catch { say("the job could not be cancelled: \(error.message)") }
+        } else if !isQuiet {
+            await printer.stop(handle)
+            if !handle.job.state.isTerminal { say("gather \(handle.id) goes on: coterie gather attach \(handle.id)") }
+        }
+        line.clear()
+        Invocation.end(code)
+    }
+
+    // MARK: - Progress
+
+    private func showProgress(_ handle: JobHandle) async {
+        let began = loop.now
+        var (rate, rates): (WorkRate, [String: WorkRate]) = (WorkRate(now: began), [:])
+        var (said, turns): ([String], Int) = ([], 0)
+        while true {
+            await loop.sleep(.milliseconds(250))
+            guard (try? handle.checkOpen()) != nil, !handle.job.state.isTerminal, !isEnding else { return }
+            let job = handle.job
+            turns += 1
+            if line.isShown {
+                rate.add(done: UInt64(job.settledCount), now: loop.now)
+                for share in job.status.nodes {
+                    rates[share.node, default: WorkRate(now: began)].add(done: UInt64(share.done), now: loop.now)
+                }
+                let text = GatherReport.progress(
+                    job.progress(now: handle.logTime), rate: rate, knowsTotal: job.inputEnded)
+                line.show(text, more: GatherReport.nodes(job.status.nodes, rates: rates, limit: 12))
+            }
+            // Only the job's document says why its pods have no node.
+            var obstacles = job.status.waiting.isEmpty ? [] : [job.status.waiting]
+            if obstacles.isEmpty, job.status.running == 0 {
+                guard turns % 4 == 0,
+                    let document = try? await display.client.query("gathers/" + percentEncoded(job.id))
+                else { continue }
+                obstacles = document.list("waiting").compactMap(\.stringValue)
+            }
+            if !obstacles.isEmpty, obstacles != said { say(GatherReport.waiting(obstacles, id: job.id)) }
+            said = obstacles
+        }
+    }
+}

@@ -1,0 +1,189 @@
+// Writes the committed results of a job: output to standard output, the standard error of each shard as a group of lines,
+// and output files into `--out`. It tells the cluster how far it has come, for `gather attach` and for retention.
+import EventLoop
+import Glibc
+import JobFiles
+import Model
+import ScatterClient
+import ScatterCore
+import ScatterGather
+import ScatterJobs
+
+final class ResultPrinter {
+    static let bufferBytes = 256 << 10
+
+    /// The shards whose output has been passed on.
+    private(set) var delivered = ShardSet()
+    private(set) var isPipeClosed = false
+    /// Some of the result has been removed to make room.
+    private(set) var isIncomplete = false
+
+    private let display: JobDisplay
+    private let line: ProgressLine
+    private var buffer: [UInt8] = []
+    /// The reader's position behind the last whole result in the buffer, and behind the last one that is written.
+    private var position = (buffered: 0, written: 0)
+    private var isWriting = false
+    private var isStopped = false
+    private var failuresSeen = 0
+    private var leftover: ShardResult?
+    private var shardsWithFiles = 0
+    /// The shell of a shard did not find a program, perhaps within a pipeline that succeeded.
+    private var hasMissingProgram = false
+
+    init(_ display: JobDisplay, line: ProgressLine) { (self.display, self.line) = (display, line) }
+
+    func print(_ handle: JobHandle) async throws(CoterieError) {
+        let isMerged = handle.job.spec.merge != nil && !display.isUnmerged
+        let start = display.resumes && !isMerged ? handle.job.delivered : 0
+        if start > 0 {
+            let place = handle.job.spec.unordered ? "what was delivered" : "shard \(start - 1)"
+            line.report("scatter: continuing after \(place); for all of it: coterie gather result \(handle.id)")
+        }
+        position = (start, start)
+        let reader = ResultReader(handle, from: start, follows: display.follows, onlyNotes: isMerged)
+        var joined: JoinedOutput?
+        if display.acknowledgesParts, handle.job.spec.merge == nil {
+            handle.loop.spawn { [self] in await acknowledgeParts(handle) }
+        }
+        while let result = try await reader.next(beforeWaiting: flush) {
+            try await showNotes(of: result)
+            if !isMerged {
+                if joined == nil {
+                    joined = try await JoinedOutput(handle)
+                    if start > 0 { try await joined?.skipBeginning(of: handle) }
+                }
+                try await joined?.pass(result, to: write)
+                if result.head.state == .done { delivered.insert(result.head.shard..<result.head.shard + 1) }
+            }
+            position.buffered = reader.position
+            if buffer.isEmpty { position.written = position.buffered }
+        }
+        if isMerged, let merged = try await reader.merged() {
+            if merged.head.state == .done { show(try await merged.standardError(), of: "merge", on: merged.head.node) }
+            try await merged.read(.output, write)
+        }
+        try await flush()
+        isIncomplete = reader.releasedCount > 0 && !isMerged && !display.resumes
+        let isWhole =
+            handle.job.state == .succeeded && !display.isUnmerged && (shardsWithFiles == 0 || display.folder != nil)
+        if isWhole, !isIncomplete, !handle.job.isCollected {
+            _ = try? await handle.send(.deliver(position: isMerged ? 0 : position.written, isWhole: true))
+        } else if display.acknowledgesParts {
+            await acknowledge(handle)
+        }
+    }
+
+    /// What the user should know beside the job's outcome.
+    func hints(_ job: ScatterJob) -> [String] {
+        var hints: [String] = []
+        if shardsWithFiles > 0, display.folder == nil {
+            hints.append(
+                "\(shardsWithFiles) of the shards wrote files; fetch them with: coterie gather result \(job.id) --out DIR"
+            )
+        }
+        if let leftover {
+            hints.append(
+                "shard \(leftover.shard) left \(leftover.facts.leftover) in its working directory, which is discarded; "
+                    + "to keep a file, write it into $COTERIE_OUT and add --out DIR")
+        }
+        if hasMissingProgram, job.failures.isEmpty { hints.append(GatherReport.shippingHint) }
+        if isIncomplete { hints.append("a part of the result was delivered before, and has been removed to make room") }
+        if job.spec.merge != nil, !display.isUnmerged, job.end.merged?.done.isEmpty != false, !job.done.isEmpty,
+            job.state.isTerminal
+        {
+            hints.append("the merge has no result; for those of the shards: coterie gather result \(job.id) --unmerged")
+        }
+        return hints
+    }
+
+    /// Stops between two writes, and records how far the output has come.
+    func stop(_ handle: JobHandle) async {
+        isStopped = true
+        for _ in 0..<100 where isWriting { await handle.loop.sleep(.milliseconds(10)) }
+        if display.acknowledgesParts { await acknowledge(handle) }
+    }
+
+    /// Files that nobody has fetched must not be released with their shard's output.
+    private func acknowledge(_ handle: JobHandle) async {
+        guard handle.job.spec.merge == nil, position.written > handle.job.delivered,
+            shardsWithFiles == 0 || display.folder != nil
+        else { return }
+        _ = try? await handle.send(.deliver(position: position.written, isWhole: false))
+    }
+
+    private func acknowledgeParts(_ handle: JobHandle) async {
+        while (try? handle.checkOpen()) != nil {
+            await handle.loop.sleep(.milliseconds(250))
+            await acknowledge(handle)
+        }
+    }
+
+    // MARK: - Standard error and files
+
+    func showNotes(of result: StoredResult) async throws(CoterieError) {
+        let head = result.head
+        if head.state != .done { failuresSeen += 1 }
+        if head.facts.errorBytes > 0 {
+            let text = try await result.standardError()
+            // The report at the end shows the first failures, unless they are long.
+            let isInReport =
+                head.state != .done && failuresSeen <= GatherReport.told
+                && text.count { $0 == 10 } <= GatherReport.lines
+                && text.count <= GatherFailure.standardErrorBytes && display.follows
+            if !isInReport {
+                try await flush()
+                show(text, of: "shard \(head.shard)", on: head.node)
+            }
+            hasMissingProgram = hasMissingProgram || text.suffix(12) == Array(": not found\n".utf8)[...]
+        }
+        if leftover == nil, !head.facts.leftover.isEmpty, head.state == .done { leftover = head }
+        guard head.facts.fileBytes > 0 else { return }
+        shardsWithFiles += 1
+        guard let installation = try display.folder?.begin(shard: head.shard) else { return }
+        let loop = display.loop
+        try await result.read(.files) { piece throws(CoterieError) in
+            try await loop.blocking { Result { () throws(CoterieError) in try installation.take(Array(piece)) } }.get()
+        }
+        try await loop.blocking { Result { () throws(CoterieError) in try installation.finish() } }.get()
+    }
+
+    private func show(_ standardError: [UInt8], of part: String, on node: String) {
+        guard !standardError.isEmpty else { return }
+        line.clear()
+        writeError(ResultPrinter.lines(standardError).map { "[\(part) on \(node)] \($0)" }.joined(separator: "\n"))
+    }
+
+    /// Of a line that was redrawn, as by a progress bar, the last state.
+    static func lines(_ standardError: [UInt8]) -> [String] {
+        let lines = standardError.dropLast(standardError.last == 10 ? 1 : 0).split(
+            separator: 10, omittingEmptySubsequences: false)
+        let cut =
+            standardError.count >= AttemptFacts.errorLimit
+            ? ["(only the last \(AttemptFacts.errorLimit >> 20) MiB is kept)"] : []
+        return standardError.isEmpty
+            ? [] : cut + lines.map { String(decoding: $0.split(separator: 13).last ?? [], as: UTF8.self) }
+    }
+
+    // MARK: - Standard output
+
+    func write(_ bytes: ArraySlice<UInt8>) async throws(CoterieError) {
+        if buffer.count + bytes.count > ResultPrinter.bufferBytes { try await flush() }
+        buffer += bytes
+    }
+
+    /// Writes on another thread, because the reader of the output may be slow.
+    func flush() async throws(CoterieError) {
+        while isStopped { await display.loop.sleep(.seconds(1)) }
+        guard !buffer.isEmpty else { return }
+        let (bytes, reached) = (buffer, position.buffered)
+        (buffer, isWriting) = ([], true)
+        line.output(isAtLineStart: false)
+        let code = await display.loop.blocking { writeAll(1, bytes) }
+        isWriting = false
+        if bytes.last == 10 { line.output(isAtLineStart: true) }
+        isPipeClosed = code == EPIPE
+        if let code { throw CoterieError(.failed, "cannot write the result: \(errnoText(code))") }
+        position.written = reached
+    }
+}

@@ -1,0 +1,87 @@
+// What one node must do so that its content store matches the replicated jobs: fetch the copies that it has lost, pass on
+// blobs that have too few copies, and remove what no job needs.
+import Model
+
+public struct ContentPlan: Sendable {
+    /// A file that the node has.
+    public struct Stored: Sendable {
+        public var size: Int
+        /// Written so long ago that no commit can still be on its way.
+        public var isOld: Bool
+
+        public init(size: Int, isOld: Bool) { (self.size, self.isOld) = (size, isOld) }
+    }
+
+    public struct Repair: Sendable {
+        public var job: String
+        public var blob: Blob
+        /// The holders that count, this node included, and how many more are needed.
+        public var holders: [NodeID]
+        public var missing: Int
+
+        /// The blob with its new holders. Those that are down stay listed, in case they return.
+        public func repaired(adding added: [NodeID]) -> Blob {
+            let all = holders + added + blob.holders.filter { !holders.contains($0) && !added.contains($0) }
+            return Blob(
+                digest: blob.digest, size: blob.size, holders: Array(all.prefix(holders.count + added.count + 2)))
+        }
+    }
+
+    /// Blobs of which this node is a holder without having them.
+    public private(set) var fetches: [(job: String, blob: Blob)] = []
+    public private(set) var repairs: [Repair] = []
+    /// File names by the key of their job.
+    public private(set) var removals: [(key: UInt64, names: [String])] = []
+
+    /// How many copies a job's data needs in a cluster of `members` nodes.
+    public static func copies(of spec: ScatterGatherSpec, members: Int) -> Int {
+        spec.copies > 0 ? spec.copies : min(2, max(1, members))
+    }
+
+    /// - Parameters:
+    ///   - stored: the node's files, by the key of their job and their name.
+    ///   - known: keys of jobs that this node has seen in the state. Others may be too new for it to know.
+    ///   - living: the nodes whose copies count: those that are up, or have not been down for long.
+    public init(
+        node: NodeID, jobs: ScatterJobMachine, stored: [UInt64: [String: Stored]], known: Set<UInt64>,
+        living: Set<NodeID>, members: Int
+    ) {
+        var unknown = stored
+        for job in jobs.jobs {
+            let files = unknown.removeValue(forKey: job.key) ?? [:]
+            var (needed, released): (Set<String>, Set<String>) = ([], [])
+            for blob in job.blobs {
+                let name = blob.digest.digits
+                if blob.isReleased {
+                    released.insert(name)
+                } else if needed.insert(name).inserted {
+                    examine(blob, of: job, isHere: files[name] != nil, node, living, members)
+                }
+            }
+            // A running job may yet commit what it has stored.
+            let useless = files.filter { name, file in
+                !needed.contains(name) && (released.contains(name) || file.isOld && job.state.isTerminal)
+            }
+            if !useless.isEmpty { removals.append((job.key, useless.keys.sorted())) }
+        }
+        for (key, files) in unknown.sorted(by: { $0.key < $1.key })
+        where known.contains(key) || files.values.allSatisfy(\.isOld) {
+            removals.append((key, files.keys.sorted()))
+        }
+    }
+
+    private mutating func examine(
+        _ blob: Blob, of job: ScatterJob, isHere: Bool, _ node: NodeID, _ living: Set<NodeID>, _ members: Int
+    ) {
+        guard isHere else {
+            if blob.holders.contains(node) { fetches.append((job.id, blob)) }
+            return
+        }
+        var holders = blob.holders.filter(living.contains)
+        let wanted = ContentPlan.copies(of: job.spec, members: members)
+        // One node acts: the first holder, or anyone with the file if the holders are gone, as after a recovery.
+        guard holders.count < wanted, holders.first ?? node == node else { return }
+        if holders.isEmpty { holders = [node] }
+        repairs.append(Repair(job: job.id, blob: blob, holders: holders, missing: wanted - holders.count))
+    }
+}

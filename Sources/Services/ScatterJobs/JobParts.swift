@@ -1,0 +1,161 @@
+// What the replicated record of a job says about its data. The bytes themselves are in the content store.
+import Model
+import Wire
+
+/// A file in the content store, and the nodes that have synced it.
+public struct Blob: TaggedRecord, Hashable, Sendable {
+    /// The size at which writers start another blob.
+    public static let usualBytes = 2 << 20
+    public static let largestBytes = 4 << 20
+    public static let holderLimit = 16
+
+    public var digest: ContentDigest
+    public var size: Int
+    /// Empty once the blob has been released to make room.
+    public var holders: [NodeID]
+
+    public init(digest: ContentDigest, size: Int, holders: [NodeID]) {
+        (self.digest, self.size, self.holders) = (digest, size, holders)
+    }
+
+    public var isReleased: Bool { holders.isEmpty }
+    var isValid: Bool { size <= Blob.largestBytes && (1...Blob.holderLimit).contains(holders.count) }
+
+    public static var absent: Blob { Blob(digest: .absent, size: 0, holders: []) }
+
+    public mutating func fields(_ field: inout FieldCoder) {
+        field(1, &digest)
+        field(2, &size)
+        field(3, &holders)
+    }
+}
+
+extension ContentDigest: TaggedValue {
+    public static let absent: ContentDigest = {
+        guard let zeros = ContentDigest(digits: String(repeating: "0", count: 64)) else {
+            preconditionFailure("64 digits")
+        }
+        return zeros
+    }()
+
+    public func write(to writer: inout ByteWriter) { writer.string(digits) }
+
+    public init(reading reader: inout ByteReader) throws(WireError) {
+        let at = reader.position
+        guard let digest = ContentDigest(digits: try reader.string(max: 64)) else {
+            throw .invalid(at: at, what: "digest")
+        }
+        self = digest
+    }
+}
+
+/// A stretch of the input, with the boundaries of the shards that were cut while it was read. Each segment begins
+/// where the one before ends.
+public struct InputSegment: TaggedRecord, Sendable {
+    public var blob = Blob.absent
+    /// The number of input bytes, and of shards, up to the end of this segment.
+    public var endByte = 0
+    public var endShard = 0
+    /// Where the last of those shards ends. Bytes behind it belong to later shards.
+    public var cutByte = 0
+
+    public init() {}
+    public static var absent: InputSegment { InputSegment() }
+
+    public mutating func fields(_ field: inout FieldCoder) {
+        field(1, &blob)
+        field(2, &endByte)
+        field(3, &endShard)
+        field(4, &cutByte)
+    }
+}
+
+/// The results of shards that were committed together. Many small results share one blob; a large one has several.
+public struct ResultBatch: TaggedRecord, Sendable {
+    public var blobs: [Blob] = []
+    public var done = ShardSet()
+    public var failed = ShardSet()
+    public var timedOut = ShardSet()
+    public var outputBytes = 0
+    /// Some shard left more than its standard output: standard error, files, or a failure.
+    public var hasNotes = false
+
+    public init() {}
+    public static var absent: ResultBatch { ResultBatch() }
+
+    public mutating func fields(_ field: inout FieldCoder) {
+        field(1, &blobs)
+        field(2, &done)
+        field(3, &failed)
+        field(4, &timedOut)
+        field(5, &outputBytes)
+        field(6, &hasNotes)
+    }
+}
+
+/// What one node does for a job.
+public struct GatherNodeShare: TaggedRecord, Hashable, Sendable {
+    public static let limit = 1_000
+
+    public var node: String
+    /// Shards that it has finished.
+    public var done: Int
+    public var running: Int
+
+    public init(node: String, done: Int, running: Int) { (self.node, self.done, self.running) = (node, done, running) }
+    public static var absent: GatherNodeShare { GatherNodeShare(node: "", done: 0, running: 0) }
+
+    public mutating func fields(_ field: inout FieldCoder) {
+        field(1, &node)
+        field(2, &done)
+        field(3, &running)
+    }
+}
+
+/// What a root reports for people. Nothing depends on it.
+public struct RootStatus: TaggedRecord, Sendable {
+    public var running = 0
+    public var retried = 0
+    public var hedged = 0
+    /// Why the root cannot store or fetch data at present.
+    public var waiting = ""
+    public var nodes: [GatherNodeShare] = []
+
+    public init() {}
+    public static var absent: RootStatus { RootStatus() }
+
+    public mutating func fields(_ field: inout FieldCoder) {
+        field(1, &running)
+        field(2, &retried)
+        field(3, &hedged)
+        field(4, &waiting)
+        field(5, &nodes)
+    }
+}
+
+/// How a job ended.
+public struct JobEnd: TaggedRecord, Sendable {
+    public var state = GatherState.running
+    /// The result of the merge, also if it failed.
+    public var merged: ResultBatch?
+    public var deadlinePassed = false
+    /// Why the job ended, if its shards were not the reason.
+    public var failure: GatherFailure?
+    /// Shards that the deadline cut off, and that therefore have no stored result.
+    public var unfinished: [GatherFailure] = []
+
+    public init(_ state: GatherState, because reason: String? = nil) {
+        self.state = state
+        failure = reason.map { GatherFailure(shard: nil, node: "", attempts: 1, error: $0) }
+    }
+
+    public static var absent: JobEnd { JobEnd(.running) }
+
+    public mutating func fields(_ field: inout FieldCoder) {
+        field(1, &state)
+        field(2, &merged)
+        field(3, &deadlinePassed)
+        field(4, &failure)
+        field(5, &unfinished)
+    }
+}

@@ -1,0 +1,42 @@
+// The JSON document of a job, as `gather show` prints it. It reveals no input, results or environment values, because the
+// permission `read` is enough to see it.
+import Model
+import Scheduling
+import Wire
+
+extension ScatterGatherSpec {
+    /// The settings that a job's document lists under `options`.
+    public var shownOptions: [String: String] {
+        var options = ["retries": "\(retries)", "hedge": hedge.description]
+        options["deadline"] = deadline?.description
+        options["shard-timeout"] = shardTimeout?.description
+        if unordered { options["unordered"] = "true" }
+        return options
+    }
+}
+
+extension ScatterJob {
+    /// - Parameter pods: the names of the job's pods.
+    public func document(pods: [String], _ scheduling: SchedulingMachine, now: UInt64) -> JSONValue {
+        var members = progress(now: now).document(id: id, state: state).objectValue ?? []
+        var options = spec.shownOptions
+        options["keep"] = spec.keep.description
+        if spec.copies > 0 { options["copies"] = "\(spec.copies)" }
+        let root = ScatterPods.rootName(id)
+        let leaves = pods.filter { $0 != root }
+        members += [
+            .init("client", .string(client)), .init("leaf", .string(spec.leaf)), .init("merge", JSONValue(spec.merge)),
+            .init("sharder", .string(spec.sharder.text)),
+            .init("parallel", JSONValue(spec.sharesSlots ? max(leaves.count, status.nodes.count) : spec.parallel)),
+            .init("minSuccess", .double(spec.minSuccess)), .init("options", JSONValue(options)),
+            .init("pods", .array(([root] + leaves).map { .string($0) })), .init("durable", true),
+            .init("roots", JSONValue(epoch - run)), .init("run", JSONValue(run + 1)),
+            .init("inputStored", .bool(inputEnded)), .init("collected", .bool(isCollected)),
+        ]
+        let obstacles = scheduling.obstacles(ofPods: pods) + (status.waiting.isEmpty ? [] : [status.waiting])
+        if !obstacles.isEmpty, !state.isTerminal {
+            members.append(.init("waiting", .array(obstacles.map { .string($0) })))
+        }
+        return .object(members)
+    }
+}

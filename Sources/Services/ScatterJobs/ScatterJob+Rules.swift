@@ -1,0 +1,158 @@
+// How commands change one job. A command that is sent again after its answer was lost changes nothing and succeeds.
+import Model
+import Scheduling
+import Wire
+
+extension ScatterJob {
+    /// When the job is cancelled for want of input, or removed.
+    var deadline: UInt64? {
+        if state.isTerminal { return endedAt + UInt64(clamping: spec.keep.milliseconds) }
+        return inputEnded ? nil : fedAt + UInt64(clamping: ScatterJobMachine.clientPatience.milliseconds)
+    }
+
+    mutating func apply(_ action: ScatterJobCommand.Action, now: UInt64) -> SchedulingResult {
+        switch action {
+        case .feed(let feed): return take(feed, now: now)
+        case .claim:
+            guard !state.isTerminal else { return hasEnded }
+            epoch += 1
+            (status.running, status.waiting) = (0, "")
+            return .created([UInt64(epoch)])
+        case .commit(let commit): return take(commit)
+        case .finish(let epoch, let end):
+            guard epoch == self.epoch else { return isFenced }
+            let isWhole = inputEnded && done.covers(0..<shardCount)
+            guard end.state.isTerminal, end.state != .succeeded || isWhole,
+                end.merged?.blobs.allSatisfy(\.isValid) ?? true
+            else { return invalid("end") }
+            return finish(end, now: now)
+        case .retry(let retry): return take(retry, now: now)
+        case .deliver(let position, let isWhole):
+            let isCollected = self.isCollected || isWhole && state == .succeeded
+            guard position > delivered || isCollected != self.isCollected else { return .unchanged }
+            (delivered, self.isCollected) = (max(delivered, position), isCollected)
+            return .done
+        case .rootFailed(let reason):
+            guard !state.isTerminal else { return .unchanged }
+            rootFailures += 1
+            guard rootFailures >= ScatterJobMachine.rootFailureLimit else { return .done }
+            return finish(JobEnd(.failed, because: "the root pod failed: \(reason)"), now: now)
+        case .relocate(let blobs):
+            let holders = Dictionary(blobs.filter(\.isValid).map { ($0.digest, $0.holders) }) { first, _ in first }
+            changeBlobs { if !$0.isReleased, let new = holders[$0.digest] { $0.holders = new } }
+            return .done
+        case .create, .reclaim: preconditionFailure("the machine handles these")
+        }
+    }
+
+    /// The first end stands: a root that finishes after its job was cancelled changes nothing.
+    mutating func finish(_ end: JobEnd, now: UInt64) -> SchedulingResult {
+        guard !state.isTerminal else { return .unchanged }
+        self.end = end
+        self.end.failure = end.failure.map(ScatterJob.clipped)
+        self.end.unfinished = ScatterJob.bounded(end.unfinished)
+        (endedAt, status.running, status.waiting) = (now, 0, "")
+        return .done
+    }
+
+    private mutating func take(_ feed: ScatterJobCommand.Feed, now: UInt64) -> SchedulingResult {
+        guard !state.isTerminal else { return inputEnded ? .unchanged : hasEnded }
+        guard !inputEnded else { return .unchanged }
+        if !feed.segments.isEmpty, feed.position != input.count {
+            return input.last?.blob.digest == feed.segments.last?.blob.digest
+                ? .unchanged : invalid("position of input")
+        }
+        var last = input.last ?? InputSegment()
+        for segment in feed.segments {
+            guard segment.blob.isValid, segment.endByte >= last.endByte, segment.cutByte <= segment.endByte,
+                (last.endShard...ScatterGatherSpec.shardLimit).contains(segment.endShard)
+            else { return invalid("input segment") }
+            last = segment
+        }
+        guard (feed.files + feed.header).allSatisfy(\.isValid), isOpen || feed.opens || feed == .absent else {
+            return invalid("start of the input")
+        }
+        if feed.opens, !isOpen { (isOpen, files, header) = (true, feed.files, feed.header) }
+        input += feed.segments
+        (inputEnded, fedAt) = (feed.isLast, now)
+        return .done
+    }
+
+    private mutating func take(_ commit: ScatterJobCommand.Commit) -> SchedulingResult {
+        guard commit.epoch == epoch, epoch > 0 else { return isFenced }
+        guard !state.isTerminal else { return hasEnded }
+        if !commit.batches.isEmpty, commit.position != results.count {
+            let isRepeated = results.last?.blobs.first?.digest == commit.batches.last?.blobs.first?.digest
+            return isRepeated ? .unchanged : invalid("position of results")
+        }
+        var new = ShardSet()
+        for batch in commit.batches {
+            guard !batch.blobs.isEmpty, batch.blobs.allSatisfy(\.isValid) else { return invalid("result batch") }
+            for shards in [batch.done, batch.failed, batch.timedOut] {
+                guard shards.end <= shardCount,
+                    [new, done, failed, timedOut].allSatisfy({ $0.isDisjoint(with: shards) })
+                else { return invalid("shard in a result batch") }
+                new.formUnion(shards)
+            }
+        }
+        for batch in commit.batches { append(batch) }
+        if !commit.batches.isEmpty { rootFailures = 0 }
+        if !commit.failures.isEmpty { failures = ScatterJob.bounded(failures + commit.failures) }
+        status = commit.status
+        (status.retried, status.hedged) = (min(status.retried, 1 << 31), min(status.hedged, 1 << 31))
+        status.waiting = status.waiting.clipped(SchedulingLimits.reasonBytes)
+        status.nodes = status.nodes.prefix(64).filter { $0.node.utf8.count <= Limits.nameBytes }
+        return .done
+    }
+
+    private mutating func take(_ retry: ScatterJobCommand.Retry, now: UInt64) -> SchedulingResult {
+        func refused(_ why: String, _ hint: String) -> SchedulingResult {
+            .refused(.conflict, "gather \(id) \(why)", hint: hint)
+        }
+        guard retry.run == run else { return .unchanged }
+        guard state.isTerminal else { return refused("is running", "wait for it, or cancel it first") }
+        guard inputEnded else { return refused("did not get all its input", "run its scatter command again") }
+        guard rootPod != nil else {
+            return refused("was applied by hand", "delete it and its pods, and apply them again")
+        }
+        var spec = spec
+        (spec.leaf, spec.merge) = (retry.leaf ?? spec.leaf, retry.merge ?? spec.merge)
+        if let why = spec.violation { return .refused(.badInput, why, hint: nil) }
+        guard retry.files.allSatisfy(\.isValid) else { return invalid("shipped file") }
+        guard state != .succeeded || retry.merge != nil else { return .unchanged }
+        guard spec.merge == nil || !results.contains(where: { $0.blobs.contains(where: \.isReleased) }) else {
+            return refused("no longer has all its results, which were delivered", "run its scatter command again")
+        }
+        self.spec = spec
+        if !retry.files.isEmpty { files = retry.files }
+        (run, firstBatchOfRun, startedAt) = (run + 1, results.count, now)
+        (end, failures, rootFailures, delivered, isCollected) = (.absent, [], 0, 0, false)
+        // A root of the last run may still be alive.
+        epoch += 1
+        derive()
+        return .done
+    }
+
+    private var hasEnded: SchedulingResult {
+        .refused(.conflict, "gather \(id) has ended (\(state.rawValue))", hint: nil)
+    }
+    private var isFenced: SchedulingResult { .refused(.conflict, "gather \(id) has a newer root", hint: nil) }
+    private func invalid(_ what: String) -> SchedulingResult {
+        .refused(.badInput, "gather \(id): invalid \(what)", hint: nil)
+    }
+
+    private static func clipped(_ failure: GatherFailure) -> GatherFailure {
+        GatherFailure(
+            shard: failure.shard, node: failure.node.clipped(Limits.nameBytes), attempts: failure.attempts,
+            error: failure.error.clipped(GatherFailure.errorBytes),
+            standardError: failure.standardError.ending(bytes: GatherFailure.standardErrorBytes))
+    }
+
+    /// The failures of the lowest shards, within the limits of a job's document.
+    private static func bounded(_ failures: [GatherFailure]) -> [GatherFailure] {
+        let first = failures.sorted { $0.shard ?? 0 < $1.shard ?? 0 }.prefix(GatherProgress.failureLimit)
+        var progress = GatherProgress(failures: first.map(clipped))
+        progress.shortenStandardErrors()
+        return progress.failures
+    }
+}

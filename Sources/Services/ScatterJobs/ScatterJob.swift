@@ -1,0 +1,222 @@
+// The replicated record of one scatter job. Its lists of input and results only grow, so that a client can follow a
+// job by asking for what it has not seen.
+import Model
+import Wire
+
+public struct ScatterJob: TaggedRecord, Sendable {
+    public var id = ""
+    /// Random. Names the job's directory in the content store, and tells it from an earlier job with the same id.
+    public var key: UInt64 = 0
+    /// The credential or pod that submitted the job, for its share of the disk; empty for an operator.
+    public var owner = ""
+    /// The client's host, for people.
+    public var client = ""
+    public var spec = ScatterGatherSpec.absent
+    /// The pods that the leader keeps running. Nil if they were applied by hand.
+    public var rootPod: PodSpec?
+    public var leafPod: PodSpec?
+    /// Shards whose results the client has from an earlier job, which a pool has lost.
+    public var skipped = ShardSet()
+
+    /// Orders jobs by creation.
+    public internal(set) var uid: UInt64 = 0
+    /// Rises with every change.
+    public internal(set) var revision = 0
+    /// An archive of the shipped files, and the header that precedes every shard. Both come with the first input.
+    public internal(set) var files: [Blob] = []
+    public internal(set) var header: [Blob] = []
+    public internal(set) var isOpen = false
+    public internal(set) var input: [InputSegment] = []
+    public internal(set) var inputEnded = false
+    public internal(set) var results: [ResultBatch] = []
+    /// The number of roots so far. Only the last one may commit.
+    public internal(set) var epoch = 0
+    /// The number of retries, and the first batch of the last one. Failures in earlier batches no longer count.
+    public internal(set) var run = 0
+    public internal(set) var firstBatchOfRun = 0
+    public internal(set) var status = RootStatus()
+    /// The first failures, for the job's document. The batches have all of them.
+    public internal(set) var failures: [GatherFailure] = []
+    /// Roots that have failed since the last commit.
+    var rootFailures = 0
+    public internal(set) var end = JobEnd.absent
+    /// Log times: the start of the last run, its end, and the last sign of the client that sends the input.
+    public internal(set) var startedAt: UInt64 = 0
+    public internal(set) var endedAt: UInt64 = 0
+    var fedAt: UInt64 = 0
+    /// How much of the result a client has acknowledged: a number of shards, or of batches if the job is unordered.
+    public internal(set) var delivered = 0
+    /// The job succeeded, and a client has acknowledged the whole result.
+    public internal(set) var isCollected = false
+
+    // Derived from `results`.
+    public private(set) var done = ShardSet()
+    public private(set) var failed = ShardSet()
+    public private(set) var timedOut = ShardSet()
+    public private(set) var outputBytes = 0
+
+    public init(id: String, spec: ScatterGatherSpec) { (self.id, self.spec) = (id, spec.stored) }
+    public static var absent: ScatterJob { ScatterJob(id: "", spec: .absent) }
+
+    public mutating func fields(_ field: inout FieldCoder) {
+        field(1, &id)
+        field(2, &key)
+        field(3, &owner)
+        field(4, &client)
+        field(5, &spec)
+        field(6, &rootPod)
+        field(7, &leafPod)
+        field(8, &skipped)
+        field(9, &uid)
+        field(10, &revision)
+        field(11, &files)
+        field(12, &header)
+        field(13, &isOpen)
+        field(14, &input)
+        field(15, &inputEnded)
+        field(16, &results)
+        field(17, &epoch)
+        field(18, &run)
+        field(19, &firstBatchOfRun)
+        field(20, &status)
+        field(21, &failures)
+        field(22, &rootFailures)
+        field(23, &end)
+        field(24, &startedAt)
+        field(25, &endedAt)
+        field(26, &fedAt)
+        field(27, &delivered)
+        field(28, &isCollected)
+    }
+
+    public var state: GatherState { end.state }
+
+    /// The number of shards that can run.
+    public var shardCount: Int {
+        if case .index(let count) = spec.sharder { return isOpen ? count : 0 }
+        return input.last?.endShard ?? 0
+    }
+
+    public var settledCount: Int { done.count + failed.count + timedOut.count }
+    public func isSettled(_ shard: Int) -> Bool {
+        done.contains(shard) || failed.contains(shard) || timedOut.contains(shard)
+    }
+
+    /// Every blob that the record names, released ones included.
+    public var blobs: [Blob] {
+        files + header + input.map(\.blob) + results.flatMap(\.blobs) + (end.merged?.blobs ?? [])
+    }
+
+    mutating func changeBlobs(_ change: (inout Blob) -> Void) {
+        for i in files.indices { change(&files[i]) }
+        for i in header.indices { change(&header[i]) }
+        for i in input.indices { change(&input[i].blob) }
+        for i in results.indices { for j in results[i].blobs.indices { change(&results[i].blobs[j]) } }
+        if var merged = end.merged {
+            for j in merged.blobs.indices { change(&merged.blobs[j]) }
+            end.merged = merged
+        }
+    }
+
+    mutating func append(_ batch: ResultBatch) {
+        done.formUnion(batch.done)
+        outputBytes += batch.outputBytes
+        if results.count >= firstBatchOfRun {
+            failed.formUnion(batch.failed)
+            timedOut.formUnion(batch.timedOut)
+        }
+        results.append(batch)
+    }
+
+    /// Computes the derived values again.
+    mutating func derive() {
+        let batches = results
+        (results, done, failed, timedOut, outputBytes) = ([], skipped, ShardSet(), ShardSet(), 0)
+        for batch in batches { append(batch) }
+    }
+
+    /// The job's figures at log time `now`. Only committed shards count as successful or failed.
+    public func progress(now: UInt64) -> GatherProgress {
+        let total = max(shardCount, spec.sharder.fixedCount ?? 0, settledCount)
+        let rest = total - settledCount
+        let running = min(status.running, rest)
+        var progress = GatherProgress(
+            total: total, successful: done.count, failed: failed.count, timedOut: timedOut.count, running: running,
+            pending: rest - running, retried: status.retried, hedged: status.hedged,
+            milliseconds: max(state.isTerminal ? endedAt : now, startedAt) - startedAt,
+            bytesIn: UInt64(input.last?.endByte ?? 0), bytesOut: UInt64(end.merged?.outputBytes ?? outputBytes),
+            failures: Array((failures + end.unfinished).prefix(GatherProgress.failureLimit)))
+        if end.deadlinePassed {
+            (progress.timedOut, progress.running, progress.pending) = (timedOut.count + rest, 0, 0)
+        }
+        if state.isTerminal { progress.cancelRest() }
+        if let failure = end.failure { progress.fail(failure) }
+        return progress
+    }
+}
+
+/// What a follower of a job has not seen yet.
+public struct ScatterJobUpdate: TaggedRecord, Sendable {
+    /// The most segments, and the most batches, in one update.
+    static let pageItems = 2_000
+
+    /// The record without its pods, and with only the new parts of its lists.
+    private var job = ScatterJob.absent
+    /// Further updates are needed before the follower's copy is whole.
+    public private(set) var isPartial = false
+    /// The present log time.
+    public private(set) var now: UInt64 = 0
+
+    public static var absent: ScatterJobUpdate { ScatterJobUpdate() }
+    private init() {}
+
+    /// - Parameters:
+    ///   - segments: the number of input segments that the follower has.
+    ///   - batches: the number of result batches that it has.
+    public init(of whole: ScatterJob, segments: Int, batches: Int, now: UInt64) {
+        (job, self.now) = (whole, now)
+        (job.rootPod, job.leafPod) = (nil, nil)
+        job.input = Array(whole.input.dropFirst(segments).prefix(ScatterJobUpdate.pageItems))
+        var blobs = 0
+        job.results = Array(
+            whole.results.dropFirst(batches).prefix { batch in
+                defer { blobs += batch.blobs.count }
+                return blobs < ScatterJobUpdate.pageItems
+            })
+        isPartial = segments + job.input.count < whole.input.count || batches + job.results.count < whole.results.count
+    }
+
+    public mutating func fields(_ field: inout FieldCoder) {
+        field(1, &job)
+        field(2, &isPartial)
+        field(3, &now)
+    }
+
+    /// Brings a follower's copy up to date.
+    public func apply(to copy: inout ScatterJob) {
+        let (segments, batches) = (job.input, job.results)
+        if copy.revision == 0 || copy.run != job.run {
+            let (input, results) = (copy.input, copy.results)
+            copy = job
+            (copy.input, copy.results) = (input, results)
+            copy.derive()
+        } else {
+            copy.takeAllButLists(from: job)
+        }
+        copy.input += segments
+        for batch in batches { copy.append(batch) }
+    }
+
+    public var key: UInt64 { job.key }
+    public var revision: Int { job.revision }
+    public var segmentCount: Int { job.input.count }
+    public var batchCount: Int { job.results.count }
+}
+
+extension ScatterJob {
+    fileprivate mutating func takeAllButLists(from other: ScatterJob) {
+        let kept = (input, results, done, failed, timedOut, outputBytes)
+        self = other
+        (input, results, done, failed, timedOut, outputBytes) = kept
+    }
+}

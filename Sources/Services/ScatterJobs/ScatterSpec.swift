@@ -1,0 +1,141 @@
+// The stored form of a job's specification, and the rules that it must obey.
+import Model
+import Wire
+
+/// The name is the job's id, and input and files are in the content store, so none of them is a field.
+extension ScatterGatherSpec: TaggedRecord {
+    public static var absent: ScatterGatherSpec { ScatterGatherSpec(name: "", leaf: "", sharder: .absent) }
+
+    public mutating func fields(_ field: inout FieldCoder) {
+        field(1, &leaf)
+        field(2, &merge)
+        field(3, &mergeFiles)
+        field(4, &sharder)
+        field(5, &parallel)
+        field(6, &shardTimeout)
+        field(7, &deadline)
+        field(8, &retries)
+        field(9, &hedge)
+        field(10, &okExit)
+        field(11, &minSuccess)
+        field(12, &unordered)
+        field(13, &streamLeaf)
+        field(14, &image)
+        field(15, &nodeSelector)
+        field(16, &sharesSlots)
+        field(17, &copies)
+        field(18, &keep)
+        field(19, &environment)
+        field(20, &setup)
+        field(21, &resources.cpuMilli)
+        field(22, &resources.memoryBytes)
+        field(23, &streamFrames)
+        field(24, &shardsAreFiles)
+        field(25, &grid)
+    }
+
+    /// The specification as the cluster keeps it.
+    public var stored: ScatterGatherSpec {
+        var spec = self
+        (spec.name, spec.files, spec.input) = ("", [:], nil)
+        return spec
+    }
+
+    /// Why no job can have this specification; nil if it is valid.
+    public var violation: String? {
+        let commands: [String] = [leaf] + [merge, setup].compactMap { $0 }
+        if commands.contains(where: { $0.isEmpty || $0.utf8.contains(0) }) {
+            return "a command is empty or holds a zero byte"
+        }
+        if commands.contains(where: { $0.utf8.count >= PodLimits.textBytes }) {
+            return "a command is longer than 128 KiB"
+        }
+        if !(1...ScatterGatherSpec.parallelLimit).contains(parallel) { return "parallel is out of range" }
+        if !(0...ScatterGatherSpec.retryLimit).contains(retries) { return "retries is out of range" }
+        if !(0...ScatterGatherSpec.copyLimit).contains(copies) { return "copies is out of range" }
+        if !(0...1).contains(minSuccess) { return "the share that must succeed is from 0 to 1" }
+        if unordered && merge != nil { return "unordered results cannot be merged" }
+        if let count = sharder.fixedCount, !(1...ScatterGatherSpec.shardLimit).contains(count) {
+            return "a job has 1 to \(ScatterGatherSpec.shardLimit) shards"
+        }
+        return encoded.count > 512 << 10 ? "the commands and the environment exceed 512 KiB" : nil
+    }
+}
+
+extension ScatterGatherSpec.Sharder: TaggedValue {
+    public static var absent: Self { .arguments }
+
+    /// The number of shards, if it does not depend on the input.
+    public var fixedCount: Int? {
+        switch self {
+        case .shards(let count), .index(let count): count
+        case .lines, .bytes, .arguments: nil
+        }
+    }
+
+    /// As documents show it: `lines 1000`, `args`.
+    public var text: String {
+        switch self {
+        case .lines(let count): "lines \(count)"
+        case .shards(let count): "shards \(count)"
+        case .bytes(let count): "bytes \(count)"
+        case .index(let count): "index \(count)"
+        case .arguments: "args"
+        }
+    }
+
+    public func write(to writer: inout ByteWriter) { writer.string(text) }
+
+    public init(reading reader: inout ByteReader) throws(WireError) {
+        let at = reader.position
+        let words = try reader.string(max: 64).split(separator: " ")
+        switch (words.first, words.last.flatMap { UInt64($0) }) {
+        case ("lines", let count?): self = .lines(Int(clamping: count))
+        case ("shards", let count?): self = .shards(Int(clamping: count))
+        case ("bytes", let count?): self = .bytes(count)
+        case ("index", let count?): self = .index(Int(clamping: count))
+        case ("args", nil): self = .arguments
+        default: throw .invalid(at: at, what: "sharder")
+        }
+    }
+}
+
+extension ScatterGatherSpec.Hedge: TaggedValue {
+    public static var absent: Self { .off }
+
+    public func write(to writer: inout ByteWriter) {
+        switch self {
+        case .off: writer.u8(0)
+        case .automatic: writer.u8(1)
+        case .after(let span):
+            writer.u8(2)
+            span.write(to: &writer)
+        }
+    }
+
+    public init(reading reader: inout ByteReader) throws(WireError) {
+        let at = reader.position
+        switch try reader.u8() {
+        case 0: self = .off
+        case 1: self = .automatic
+        case 2: self = .after(try reader.timeSpan())
+        default: throw .invalid(at: at, what: "hedge")
+        }
+    }
+}
+
+extension GatherState: TaggedName {
+    public static var absent: GatherState { .running }
+}
+
+extension GatherFailure: TaggedRecord {
+    public static var absent: GatherFailure { GatherFailure(shard: nil, node: "", attempts: 0, error: "") }
+
+    public mutating func fields(_ field: inout FieldCoder) {
+        field(1, &shard)
+        field(2, &node)
+        field(3, &attempts)
+        field(4, &error)
+        field(5, &standardError)
+    }
+}
