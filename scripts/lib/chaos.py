@@ -33,6 +33,7 @@ scripts/chaos [options]     breaks a cluster in many ways while clients work, an
   --binary PATH    the program `coterie`: else COTERIE_BINARIES, .build/release, .build/debug
   --keep           leaves records and logs where the last line says
   --judge DIR      judges the records of an earlier run again, and does nothing else
+  --scatter        runs scatter jobs instead of a queue, with other options: see scripts/chaos --scatter --help
 
 Kinds of faults:
 {kinds}
