@@ -31,6 +31,7 @@ from release_cluster import (
 from release_state import has_levels, have_pods_settled
 
 BUILD_TIMEOUT = 2 * 3600
+REPLICATED_JOBS_LEVEL = 2
 
 
 def export(commit: str) -> Path:
@@ -87,11 +88,11 @@ def roll(nodes: list[Node], old: Client, new: Client) -> None:
 
     with load.streaming(old) as stream:
         def check(stage: int) -> None:
-            await_level(nodes)
+            is_old_client_behind = first_level < REPLICATED_JOBS_LEVEL <= await_level(nodes)
             stream.check_progress()
             for name, client, other in (("old", old, new), ("new", new, old)):
                 servers.check(client)
-                load.check_scatter(client, other, f"{name}-client-{stage}")
+                load.check_scatter(client, other, f"{name}-client-{stage}", other_can_fetch=other is new or not is_old_client_behind)
             if lost := containers - load.running_containers(old):
                 raise Failure(f"no longer running: {sorted(lost)}")
             print(f"ok  {stage} of {len(nodes)} nodes upgraded, feature level {await_level(nodes)}", flush=True)
@@ -104,6 +105,11 @@ def roll(nodes: list[Node], old: Client, new: Client) -> None:
             servers.add(new, f"new-{node.name}", node.name)
             check(stage)
         print(f"ok  {stream.finish()}")
+
+    if await_level(nodes) >= REPLICATED_JOBS_LEVEL:
+        load.check_old_job(old)
+        load.check_retry(new)
+        print("ok  the old client's jobs still run, and gather retry runs only the failed shard")
 
     with load.worker(new, "backlog"):
         load.expect_lines("the backlog", load.finished_jobs(new, "backlog"), backlog)

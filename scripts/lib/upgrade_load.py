@@ -89,15 +89,46 @@ def running_containers(client: Client) -> set[str]:
     }
 
 
-def check_scatter(client: Client, reader: Client, label: str) -> None:
-    """An attached job with a shipped file and a merge, and a detached job whose result the other client fetches."""
+def check_scatter(client: Client, other: Client, label: str, *, other_can_fetch: bool) -> None:
+    """An attached job with a shipped file and a merge, and a detached job whose result the other client fetches.
+
+    A client from before feature level 2 cannot fetch the result of a replicated job, but can wait for, list and cancel one.
+    """
     lines = [f"{label}-{number}" for number in range(24)]
     text, wanted = "\n".join(lines) + "\n", [f"done-{line}" for line in lines]
     (client.directory / "step.sh").write_text(LEAF)
     output = client.run("scatter", "--lines", "2", "--file", "step.sh", "--leaf", "sh step.sh", "--merge", "tac", stdin=text)
     expect_lines(f"attached scatter {label}", output.splitlines(), reversed(wanted))
     job = client.run("scatter", "--args", "--leaf", 'echo "done-$1"', "--detach", stdin=text).strip()
+    if not other_can_fetch:
+        other.run("gather", "wait", job)
+        expect_state(other, job, "succeeded")
+        endless = client.run("scatter", "--index", "1", "--leaf", "sleep 1000", "--detach").strip()
+        other.run("gather", "cancel", endless)
+        expect_state(client, endless, "cancelled")
+    reader = other if other_can_fetch else client
     expect_lines(f"detached scatter {label}", reader.run("gather", "result", job).splitlines(), wanted)
+
+
+def expect_state(client: Client, job: str, state: str) -> None:
+    listed = [row["state"] for row in client.json("gather", "list")["gathers"] if row["id"] == job]
+    expect_lines(f"the listed state of gather {job}", listed, [state])
+
+
+def check_old_job(old: Client) -> None:
+    """An old client's detached job runs at feature level 2, and that client fetches its result."""
+    job = old.run("scatter", "--lines", "1", "--leaf", LEAF, "--detach", stdin="a\nb\n").strip()
+    old.run("gather", "wait", job)
+    expect_lines("the old client's job", old.run("gather", "result", job).splitlines(), ["done-a", "done-b"])
+
+
+def check_retry(client: Client) -> None:
+    """The retry has another command, so its output shows which shards ran again."""
+    leaf = '[ "$1" != b ] || exit 65; echo "first-$1"'
+    output = client.run("scatter", "--name", "retried", "--args", "--leaf", leaf, stdin="a\nb\nc\n", code=7)
+    expect_lines("the job with a failed shard", output.splitlines(), ["first-a", "first-c"])
+    output = client.run("gather", "retry", "retried", "--leaf", 'echo "second-$1"')
+    expect_lines("the retried job", output.splitlines(), ["first-a", "second-b", "first-c"])
 
 
 def put_jobs(client: Client, tube: str, bodies: list[str]) -> list[str]:
