@@ -69,6 +69,46 @@ extension Integration {
             }
         }
 
+        @Test(.enabled(if: Programs.canRunPods, "pods need root, coterie-init and a kernel that gives namespaces"))
+        func scalingDownKeepsTheBusyWorkerOfPodsThatEndWithTheirAgent() async throws {
+            try await withCluster(1, extra: ["--pods-on-exit", "end"]) { cluster in
+                let manifest = """
+                    apiVersion: coterie.internal/v1alpha1
+                    kind: WorkQueue
+                    metadata: {name: w}
+                    spec:
+                      workers: 2
+                      image: localhost/host
+                      terminationGracePeriodSeconds: 3
+                      command: [/bin/sh, -c, 'sleep 600']
+                    """
+                try await cluster.ok(["apply", "-f", "-"], input: manifest)
+                try await cluster.ok(["rollout", "status", "workqueue/w"])
+                try await cluster.ok(["queue", "put", "w", "--lines", "--ttr", "6s"], input: "a\nb\n")
+                @Sendable func jobs() async throws -> [JSONValue] {
+                    try await cluster.json(["queue", "jobs", "w"])["jobs"]?.arrayValue ?? []
+                }
+                try await eventually("both work", within: 40) {
+                    try await jobs().compactMap { $0["pod"]?.stringValue }.sorted() == ["w-0", "w-1"]
+                }
+                // A pod counts as ready after a second, and the first touches come after two.
+                try await eventually("both have renewed") {
+                    try await cluster.json(["queue", "stats"])["cmd-touch"]?.intValue ?? 0 >= 2
+                }
+                let first = try #require(try await jobs().first { $0["pod"] == "w-0" }?["id"]?.intValue)
+                try await cluster.ok(["queue", "cancel", "\(first)"])
+                try await cluster.ok(["scale", "workqueue/w", "--replicas", "1"])
+                try await eventually("the idle worker is gone", within: 40) {
+                    try await cluster.json(["get", "pods"])["items"]?.arrayValue?.map { $0["metadata"]?["name"] } == [
+                        "w-1"
+                    ]
+                }
+                try await cluster.ok(["rollout", "status", "workqueue/w"])
+                let left = try await jobs()
+                #expect(left.count == 1 && left[0]["pod"] == "w-1" && left[0]["attempts"] == 1, "\(left)")
+            }
+        }
+
         @Test func downtimeAgesJobs() async throws {
             try await withCluster(1) { cluster in
                 try await cluster.ok(["queue", "put", "t", "--delay", "1h"], input: "x")

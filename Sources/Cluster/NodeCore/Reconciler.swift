@@ -202,9 +202,10 @@ struct Reconciler: Sendable {
     // MARK: - Pods
 
     private mutating func tendWorkloads(_ view: View) -> [WorkloadCommand] {
+        let workers = WorkerIndex(view.queues)
         let surroundings = WorkloadSurroundings(
             nodes: { view.nodes }, minute: view.minute, jobs: { view.queues.openJobs(in: $0) },
-            isBusy: { $0.holders.contains(where: view.queues.holdsJobs) })
+            isBusy: workers.isBusy)
         return workloads.commands(view.scheduling, surroundings, now: view.now)
     }
 

@@ -48,8 +48,9 @@ extension NodeCore {
         for holder in holders {
             if let run = ConnectionHolders(of: holder), let node = nodes[run] { workers[holder] = (node, nil) }
         }
+        let index = WorkerIndex(state.queues)
         for pod in state.scheduling.pods {
-            for holder in pod.holders where holders.contains(holder) {
+            for holder in index.holders(of: pod) where holders.contains(holder) {
                 workers[holder] = (pod.node.map { displayName($0) }, pod.name)
             }
         }

@@ -230,7 +230,7 @@ public final class Agent {
             podRead += 1
             input(.localRead(podRead))
         }
-        pods.newHolder = { [weak self] in self?.queueServer.nextHolder().holder ?? 0 }
+        pods.agentHolders = queueServer.holders
         pods.onContainersEnded = { [weak self] holders, pod in self?.input(.containersEnded(holders, pod: pod)) }
         pods.onLog = { [weak self] level, text in self?.log(level, text) }
         watches.document = { [weak self] path in

@@ -6,6 +6,7 @@ import Model
 import NodeCore
 import Pods
 import Protocol
+import Queues
 import Scheduling
 import Security
 import Wire
@@ -41,8 +42,8 @@ final class PodAgent {
     var onReports: (([PodReport]) -> Void)?
     var onConnection: ((String, ByteStream) -> Void)?
     var onLog: ((LogLevel, String) -> Void)?
-    /// A new number under which a container can hold jobs and leases until this process ends.
-    var newHolder: (() -> UInt64)?
+    /// The numbers under which this agent's connections hold jobs.
+    var agentHolders: ConnectionHolders?
     /// The name of the CronJob to which a pod belongs, if any.
     var cronJob: ((PodRecord) -> String?)?
     /// All Services of the cluster.
@@ -364,7 +365,8 @@ final class PodAgent {
     /// The leader gives back what containers held whose agent has ended, if they end with it. If not, their numbers must outlive
     /// the agent too.
     private func holder(_ record: PodRecord, _ index: Int) -> UInt64 {
-        options.outlivesAgent ? record.holder(ofContainer: index) : newHolder?() ?? record.holder(ofContainer: index)
+        let own = record.holder(ofContainer: index)
+        return options.outlivesAgent ? own : agentHolders?.holder(ofContainer: own) ?? own
     }
 
     private func number(

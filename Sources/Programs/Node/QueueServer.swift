@@ -20,7 +20,7 @@ final class QueueServer {
     private var connections: [UInt64: QueueConnection] = [:]
     private var asked: [UInt64: QueueConnection] = [:]
     private var nextConnection: UInt64 = 1
-    private let holders: ConnectionHolders
+    let holders: ConnectionHolders
     private var nextID: UInt64 = 1
     /// What `stats` tells of this node. Always up to date, except for what the system counts.
     private var figures = NodeFigures()
@@ -118,7 +118,7 @@ final class QueueServer {
     }
 
     /// A number that nobody else has, under which jobs can be reserved.
-    func nextHolder() -> (connection: UInt64, holder: UInt64) {
+    private func nextHolder() -> (connection: UInt64, holder: UInt64) {
         defer { nextConnection += 1 }
         return (nextConnection, holders.holder(ofConnection: nextConnection))
     }

@@ -38,7 +38,9 @@ struct QueueJobs: ParsableCommand {
     }
 
     private static func text(_ document: JSONValue) -> String {
-        func span(_ milliseconds: Int64) -> String { "\(TimeSpan.seconds(milliseconds / 1_000))" }
+        func span(_ milliseconds: Int64) -> String {
+            milliseconds < 1_000 ? "0s" : "\(TimeSpan.seconds(milliseconds / 1_000))"
+        }
         var table = Table("ID", "STATE", "PRIORITY", "AGE", "LEFT", "ATTEMPTS", "WORKER", "LAST FAILURE")
         let jobs = document.list("jobs")
         for job in jobs {
@@ -135,8 +137,9 @@ struct QueueSettings: ParsableCommand {
                 for name in ["max-attempts", "max-jobs", "max-bytes", "job-size"] {
                     table.add(name, settings.cell(name))
                 }
-                table.add("backoff", "\(TimeSpan.milliseconds(settings.int("backoffMilliseconds")))")
-                table.add("dedupe-window", "\(TimeSpan.milliseconds(settings.int("dedupeWindowMilliseconds")))")
+                for (name, key) in [("backoff", "backoffMilliseconds"), ("dedupe-window", "dedupeWindowMilliseconds")] {
+                    table.add(name, settings.int(key) == 0 ? "0" : "\(TimeSpan.milliseconds(settings.int(key)))")
+                }
                 return table.text(headers: false)
             }
         }
