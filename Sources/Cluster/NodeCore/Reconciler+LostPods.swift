@@ -56,9 +56,10 @@ extension Reconciler {
         guard view.levelToJoin >= 2, !hasEnded(id, view), view.now - downSince < view.options.silentNodeGrace else {
             return []
         }
+        let workers = WorkerIndex(view.queues)
         return pods.filter { pod in
             guard pod.canBeSpared, case .pattern(let kind, _) = pod.owner else { return false }
-            return kind == "Job" || pod.holders.contains { view.queues.holdsJobs($0) }
+            return kind == "Job" || workers.isBusy(pod)
         }
     }
 

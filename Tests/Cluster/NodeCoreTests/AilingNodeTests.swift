@@ -13,7 +13,7 @@ import Testing
         let leader: Int
         let node: Int
 
-        init(level: Int = 2, timeToRun: UInt64 = 3_600_000) throws {
+        init(level: Int = 2, timeToRun: UInt64 = 3_600_000, endsWithAgent: Bool = false) throws {
             trio = try Trio(level: level)
             leader = try #require(trio.leader)
             node = (leader + 1) % 3
@@ -36,7 +36,9 @@ import Testing
                 PodReport(name: $0.name, uid: $0.uid, generation: $0.generation, node: id, status: status)
             }
             trio.cores[node].handle(.podReports(reports), now: trio.now)
-            let holder = try #require(pods.last?.holders.first)
+            let own = try #require(pods.last?.holders.first)
+            let agent = try #require(trio.cores[node].options.connectionHolders)
+            let holder = endsWithAgent ? agent.holder(ofContainer: own) : own
             _ = trio.ask(.reserve(tubes: ["t"], holder: holder, count: 1), 5, at: leader)
             trio.run(.milliseconds(100))
             try #require(kept == ["job-0", "web-0", "worker-0"] && reserved == 1)
@@ -69,8 +71,9 @@ import Testing
         #expect(scene.kept.isEmpty)
     }
 
-    @Test func aWorkerIsReplacedWhenItsReservationEnds() throws {
-        var scene = try Scene(timeToRun: 22_000)
+    @Test(arguments: [false, true])
+    func aWorkerIsReplacedWhenItsReservationEnds(endsWithAgent: Bool) throws {
+        var scene = try Scene(timeToRun: 22_000, endsWithAgent: endsWithAgent)
         scene.silence()
         #expect(scene.kept == ["job-0", "worker-0"])
         while scene.reserved > 0 { scene.trio.run(.milliseconds(500)) }
