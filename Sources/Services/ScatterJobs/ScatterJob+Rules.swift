@@ -27,7 +27,9 @@ extension ScatterJob {
             else { return invalid("end") }
             return finish(end, now: now)
         case .retry(let retry): return take(retry, now: now)
-        case .deliver(let position, let isWhole):
+        case .deliver(let position, let isWhole, let run):
+            // A reader of an earlier run has passed over shards that a retry has run since.
+            guard run == self.run else { return .unchanged }
             let isCollected = self.isCollected || isWhole && state == .succeeded
             guard position > delivered || isCollected != self.isCollected else { return .unchanged }
             (delivered, self.isCollected) = (max(delivered, position), isCollected)

@@ -14,8 +14,8 @@ public struct ScatterJobCommand: TaggedRecord, Sendable {
         case finish(epoch: Int, JobEnd)
         /// Runs an ended job's missing shards, and its merge, again.
         case retry(Retry)
-        /// A client has the result up to here: see ``ScatterJob/delivered``.
-        case deliver(position: Int, isWhole: Bool)
+        /// A client has the result up to here: see ``ScatterJob/delivered``. `run` is the one in which it began to read.
+        case deliver(position: Int, isWhole: Bool, run: Int)
         /// From the leader: the root's pod has failed.
         case rootFailed(String)
         /// From a node that needs room: releases data that nobody needs any more. Names no job.
@@ -146,7 +146,7 @@ extension ScatterJobCommand.Action: TaggedValue {
         case .commit(let commit): put(4, commit)
         case .finish(let epoch, let end): put(5, epoch, end)
         case .retry(let retry): put(6, retry)
-        case .deliver(let position, let isWhole): put(7, position, isWhole)
+        case .deliver(let position, let isWhole, let run): put(7, position, isWhole, run)
         case .rootFailed(let reason): put(8, reason)
         case .reclaim(let reclaim): put(9, reclaim)
         case .relocate(let blobs): put(10, blobs)
@@ -162,7 +162,10 @@ extension ScatterJobCommand.Action: TaggedValue {
         case 4: self = .commit(try .init(reading: &reader))
         case 5: self = .finish(epoch: try .init(reading: &reader), try .init(reading: &reader))
         case 6: self = .retry(try .init(reading: &reader))
-        case 7: self = .deliver(position: try .init(reading: &reader), isWhole: try .init(reading: &reader))
+        case 7:
+            self = .deliver(
+                position: try .init(reading: &reader), isWhole: try .init(reading: &reader),
+                run: try .init(reading: &reader))
         case 8: self = .rootFailed(try .init(reading: &reader))
         case 9: self = .reclaim(try .init(reading: &reader))
         case 10: self = .relocate(try .init(reading: &reader))

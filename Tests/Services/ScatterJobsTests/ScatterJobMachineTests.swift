@@ -81,12 +81,26 @@ import Wire
         bench.finish(.succeeded)
         bench.reclaim()
         #expect(bench.job.blobs.allSatisfy { !$0.isReleased })
-        bench.send(.deliver(position: 3, isWhole: false))
+        bench.send(.deliver(position: 3, isWhole: false, run: 0))
         bench.reclaim()
         #expect(bench.job.blobs.map(\.isReleased) == [true, false])
-        bench.send(.deliver(position: 4, isWhole: true))
+        bench.send(.deliver(position: 4, isWhole: true, run: 0))
         bench.reclaim()
         #expect(bench.job.blobs.allSatisfy { $0.isReleased })
+    }
+
+    @Test func aReaderOfAnEarlierRunAcknowledgesNothing() {
+        var bench = JobBench()
+        bench.settle(done: [0, 2, 3], failed: [1])
+        bench.finish(.failed)
+        #expect(bench.send(.retry(ScatterJobCommand.Retry())) == .done)
+        bench.settle(done: [1])
+        bench.finish(.succeeded)
+        bench.send(.deliver(position: 4, isWhole: true, run: 0))
+        bench.reclaim()
+        #expect(!bench.job.isCollected && bench.job.blobs.allSatisfy { !$0.isReleased })
+        bench.send(.deliver(position: 4, isWhole: true, run: 1))
+        #expect(bench.job.isCollected)
     }
 
     @Test func inputIsReleasedOnlyWhenEveryShardThatUsesItIsDone() {

@@ -216,7 +216,7 @@ final class LegacyClients {
         let reader = ResultReader(handle, follows: true)
         var leafExit: (shard: Int, code: Int32)?
         while let result = try await reader.next(beforeWaiting: { () throws(CoterieError) in
-            try await handle.send(.deliver(position: reader.position, isWhole: false))
+            try await handle.send(.deliver(position: reader.position, isWhole: false, run: handle.job.run))
         }) {
             if result.head.state != .done, let code = result.head.facts.exitCode,
                 result.head.shard < leafExit?.shard ?? .max

@@ -23,6 +23,8 @@ final class ResultPrinter {
     private var buffer: [UInt8] = []
     /// The reader's position behind the last whole result in the buffer, and behind the last one that is written.
     private var position = (buffered: 0, written: 0)
+    /// The job's run when the output began.
+    private var run = 0
     private var isWriting = false
     private var isStopped = false
     private var failuresSeen = 0
@@ -40,7 +42,7 @@ final class ResultPrinter {
             let place = handle.job.spec.unordered ? "what was delivered" : "shard \(start - 1)"
             line.report("scatter: continuing after \(place); for all of it: coterie gather result \(handle.id)")
         }
-        position = (start, start)
+        (position, run) = ((start, start), handle.job.run)
         let reader = ResultReader(handle, from: start, follows: display.follows, onlyNotes: isMerged)
         var joined: JoinedOutput?
         if display.acknowledgesParts, handle.job.spec.merge == nil {
@@ -68,7 +70,7 @@ final class ResultPrinter {
         let isWhole =
             handle.job.state == .succeeded && !display.isUnmerged && (shardsWithFiles == 0 || display.folder != nil)
         if isWhole, !isIncomplete, !handle.job.isCollected {
-            _ = try? await handle.send(.deliver(position: isMerged ? 0 : position.written, isWhole: true))
+            _ = try? await handle.send(.deliver(position: isMerged ? 0 : position.written, isWhole: true, run: run))
         } else if display.acknowledgesParts {
             await acknowledge(handle)
         }
@@ -109,7 +111,7 @@ final class ResultPrinter {
         guard handle.job.spec.merge == nil, position.written > handle.job.delivered,
             shardsWithFiles == 0 || display.folder != nil
         else { return }
-        _ = try? await handle.send(.deliver(position: position.written, isWhole: false))
+        _ = try? await handle.send(.deliver(position: position.written, isWhole: false, run: run))
     }
 
     private func acknowledgeParts(_ handle: JobHandle) async {
