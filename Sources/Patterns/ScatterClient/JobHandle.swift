@@ -14,6 +14,8 @@ public final class JobHandle {
     public let loop: EventLoop
     public let id: String
     public private(set) var job = ScatterJob.absent
+    /// ``job`` has everything that was committed before this time.
+    public private(set) var confirmedAt = MonotonicTime.zero
     /// Why data cannot be stored or fetched at present.
     public private(set) var obstacle: CoterieError?
     /// Called when ``obstacle`` has changed.
@@ -112,7 +114,7 @@ public final class JobHandle {
     /// - Parameter whole: also read again what is known, to learn which blobs have been released.
     public func refresh(whole: Bool = false) async throws(CoterieError) {
         while true {
-            let revision = job.revision
+            let (revision, began) = (job.revision, loop.now)
             var (segments, batches) = whole ? (0, 0) : (job.input.count, job.results.count)
             var pages: [ScatterJobUpdate] = []
             repeat {
@@ -120,11 +122,14 @@ public final class JobHandle {
                 (segments, batches) = (segments + page.segmentCount, batches + page.batchCount)
                 pages.append(page)
             } while pages.last?.isPartial == true
-            guard let latest = pages.last?.revision, latest >= job.revision + (whole ? 0 : 1) else { return }
+            guard let latest = pages.last?.revision, latest >= job.revision + (whole ? 0 : 1) else {
+                return confirmedAt = max(confirmedAt, began)
+            }
             // Another task has changed the lists meanwhile, so these pages do not fit any more.
             guard whole || job.revision == revision else { continue }
             if whole { job = .absent }
             for page in pages { page.apply(to: &job) }
+            confirmedAt = max(confirmedAt, began)
             return changed.signal()
         }
     }

@@ -138,6 +138,9 @@ public struct GatherMachine: Sendable {
         assign(now)
     }
 
+    /// No shard is given out until the next ``open(now:)``. Running attempts continue.
+    public mutating func pause() { isOpen = false }
+
     /// A leaf is ready for a shard more. The first ask makes it known.
     public mutating func ask(_ leaf: LeafID, node: String, now: MonotonicTime) {
         guard state == .running else { return }

@@ -43,6 +43,19 @@ private struct Bench {
 }
 
 @Suite struct GatherMachineTests {
+    @Test func aPausedRootAcceptsResultsButStartsNothing() {
+        var job = Bench(shards: 3)
+        let (first, lost) = (job.ask(1), job.ask(2))
+        job.machine.pause()
+        job.end(first, .exited(0))
+        job.machine.lost(LeafID(2), now: job.now)
+        #expect(job.ask(1) == nil && job.progress.successful == 1)
+        job.pass(.seconds(10))
+        #expect(job.grants().isEmpty)
+        job.machine.open(now: job.now)
+        #expect(job.grants().map(\.shard) == [lost?.shard])
+    }
+
     @Test func exitCodesDecideAsTheContractSays() {
         for code: Int32 in 0...255 {
             let verdict = AttemptOutcome.exited(code).verdict

@@ -144,7 +144,7 @@ public final class GatherLeaf: SuppliedContainer {
             case .cancel(let attempt, let grace): if let task = tasks[attempt] { drop(task, grace: grace) }
             case .release(let attempts): for attempt in attempts { if let task = tasks[attempt] { drop(task) } }
             case .stop: end(0)
-            case .alive: return
+            case .alive: if waiting.isEmpty { return }
             default: channel?.fail("it sent a message that is not for a leaf")
             }
         } catch { channel?.fail(error.message) }
@@ -261,7 +261,11 @@ public final class GatherLeaf: SuppliedContainer {
             if task.isDropped || sendPiece(of: task, channel) { outbox.popFirst() }
         }
         if runner.isIdle { slot?.release(unlessFresh: !waiting.isEmpty && runner.window > 1) }
-        while let task = waiting.first, task.isDropped || runner.hasRoom && slot?.acquire() ?? true {
+        // A root that does not hear from us gives our shards to others.
+        let isInTouch = channel.map { $0.silence < Dispatcher.lease } ?? false
+        while let task = waiting.first,
+            task.isDropped || isInTouch && task.isAdopted && runner.hasRoom && slot?.acquire() ?? true
+        {
             waiting.popFirst()
             if !task.isDropped { runner.run(task) }
         }

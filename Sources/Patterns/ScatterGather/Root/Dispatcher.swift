@@ -14,6 +14,10 @@ final class Dispatcher {
         var body: ResultBuffer
     }
 
+    /// A root dispatches only this long after the cluster last confirmed its epoch. Gossip needs longer to declare a silent
+    /// node dead, so a root that is cut off has stopped before its successor starts.
+    static let lease = TimeSpan.seconds(3)
+
     let handle: JobHandle
     let input: InputReader
     /// Nil for a replicated job.
@@ -33,6 +37,8 @@ final class Dispatcher {
     private var lastFailures: [Int: Attempt] = [:]
     private var failure: GatherFailure?
     private var isCancelled = false
+    private var mayOpen = false
+    private var isOpen = false
     private var isScheduled = false
     private var isClosed = false
     private let tick: LoopTimer
@@ -58,6 +64,7 @@ final class Dispatcher {
         beat.start(every: .milliseconds(250)) { [weak self] in
             guard let self else { return }
             for leaf in leaves.values { leaf.beat(silence: options.leafSilence) }
+            if !isOpen { change { _, _ in } }
         }
     }
 
@@ -72,7 +79,10 @@ final class Dispatcher {
     }
 
     func open(after delay: TimeSpan) {
-        opening.start(after: delay) { [weak self] in self?.change { $0.open(now: $1) } }
+        opening.start(after: delay) { [weak self] in
+            self?.mayOpen = true
+            self?.change { _, _ in }
+        }
     }
 
     /// The job's record has changed.
@@ -189,6 +199,11 @@ final class Dispatcher {
         if !isScheduled {
             isScheduled = true
             loop.beforeWaiting { [weak self] in self?.carryOut() }
+        }
+        let hasLease = legacy != nil || handle.job.epoch == epoch && loop.now - handle.confirmedAt < Dispatcher.lease
+        if isOpen != (mayOpen && hasLease) {
+            isOpen.toggle()
+            if isOpen { machine.open(now: loop.now) } else { machine.pause() }
         }
         return edit(&machine, loop.now)
     }
