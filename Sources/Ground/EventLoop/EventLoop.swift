@@ -212,7 +212,8 @@ public final class EventLoop {
     /// never ends if the loop is closed before.
     nonisolated(nonsending) public func sleep(_ span: TimeSpan) async {
         precondition(isOnLoop, "this runs on the loop's thread only")
-        await withCheckedContinuation { continuation in
+        // Unchecked, because a loop may close while tasks sleep, and the runtime would print a warning for each.
+        await withUnsafeContinuation { continuation in
             let timer = LoopTimer(loop: self)
             timer.start(after: span) {
                 timer.close()

@@ -17,11 +17,12 @@ extension EventLoop {
 
 /// A condition variable for the tasks of one loop: check the condition, ``wait()``, and check again.
 public final class LoopCondition {
-    private var waiting: [CheckedContinuation<Void, Never>] = []
+    /// Unchecked, because tasks may still wait when their loop closes.
+    private var waiting: [UnsafeContinuation<Void, Never>] = []
 
     public init() {}
 
-    nonisolated(nonsending) public func wait() async { await withCheckedContinuation { waiting.append($0) } }
+    nonisolated(nonsending) public func wait() async { await withUnsafeContinuation { waiting.append($0) } }
 
     /// Like ``wait()``, but returns after `span` at the latest.
     nonisolated(nonsending) public func wait(atMost span: TimeSpan, on loop: EventLoop) async {
