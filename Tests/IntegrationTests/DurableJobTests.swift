@@ -177,6 +177,18 @@ extension Integration {
             }
         }
 
+        @Test func shortJobsThatAreDeletedLeaveNoData() async throws {
+            try await withCluster(1) { cluster in
+                let made = try await cluster.shell(
+                    "for i in 1 2 3; do echo $i | coterie scatter --name j --leaf cat && coterie gather delete j || exit; done"
+                )
+                #expect(made.code == 0, "\(made)")
+                try await eventually("the data is gone", within: 30) {
+                    cluster.running.flatMap(cluster.storedFiles).isEmpty
+                }
+            }
+        }
+
         @Test func aJobWaitsForItsCopiesAndSaysSo() async throws {
             try await withCluster(1) { cluster in
                 let scatter = try cluster.launch(

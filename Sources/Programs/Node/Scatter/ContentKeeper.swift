@@ -39,6 +39,9 @@ final class ContentKeeper {
         client.close()
     }
 
+    /// Remembers the running jobs, so that the data of one that is deleted before the next plan goes at once too.
+    func notice(_ jobs: ScatterJobMachine) { known.formUnion(jobs.running.compactMap { jobs[$0]?.key }) }
+
     private func turn() async {
         let (view, now) = (copies.view, loop.now)
         for peer in view.peers where peer.isAlive || lastAlive[peer.id] == nil { lastAlive[peer.id] = now }

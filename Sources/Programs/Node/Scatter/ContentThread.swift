@@ -83,6 +83,7 @@ final class ContentThread {
     func follow(_ view: ContentView, key: ClusterKey, revoked: Set<Authority> = []) {
         inside.loop.post { [inside] in
             inside.copies?.follow(view, key: key)
+            inside.keeper?.notice(view.jobs)
             for connection in inside.connections {
                 let isJobGone = connection.job.map { view.jobs[$0.id]?.key != $0.key } ?? false
                 if isJobGone || revoked.contains(connection.authority) { connection.close() }
