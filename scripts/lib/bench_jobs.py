@@ -76,7 +76,7 @@ class Bench:
         print(f"  {name}: {value:,.2f}", file=sys.stderr)
 
     def seconds(self, command: str, expected: str = "") -> float:
-        """Afterwards the command's job is deleted, and its pods and data are gone before the next measurement."""
+        """Afterwards the command's job is deleted, and its pods are gone before the next measurement."""
         began = time.monotonic()
         done = subprocess.run(["bash", "-o", "pipefail", "-c", command], stdin=subprocess.DEVNULL, capture_output=True, text=True,
                               env=self.client.environment, cwd=self.directory, timeout=COMMAND_TIMEOUT, check=False)
@@ -87,7 +87,6 @@ class Bench:
         if command.startswith(self.scatter):
             self.client.run("gather", "delete", self.job)
             until("the job's pods are gone", lambda: not self.client.json("get", "pods")["items"])
-            until("the job's data is gone", lambda: not any(self.directory.glob("n*/content/*/*")))
         return seconds
 
     def commands_seconds(self, count: int) -> tuple[float, float]:

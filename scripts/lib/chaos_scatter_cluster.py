@@ -143,8 +143,9 @@ def running_cluster(programs: Path, directory: Path) -> Iterator[Cluster]:
     made = hosts.Hosts.load(str(place))
     try:
         hosts.run(["ip", "-n", made.switch, "addr", "add", f"{CHECKER[0]}/24", "dev", "bridge"])
+        (directory / "cluster.key").symlink_to(made.state["key"])
         cluster = Cluster(programs, directory, made)
-        until("feature level 2", lambda: cluster.ask("status")["featureLevel"]["cluster"] >= 2)
+        until("feature level 2", lambda: cluster.client().json("status")["featureLevel"]["cluster"] >= 2)
         yield cluster
     finally:
         try:

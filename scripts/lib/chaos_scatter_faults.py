@@ -39,7 +39,8 @@ class Faults:
             self.load.raise_failure()
             for name, node in self.cluster.roots().items():
                 job = self.load.jobs[name]
-                if OWN_SLOTS[0] in job.flags and "--stream-leaf" not in job.flags and 0 < len(job.starts) < job.shards - 6:
+                begun = {start.shard for start in list(job.starts.values())}
+                if OWN_SLOTS[0] in job.flags and "--stream-leaf" not in job.flags and 0 < len(begun) < job.shards - 6:
                     return job, node
             return None
 
@@ -71,7 +72,8 @@ class Faults:
         if not starts(placed):
             return node
         self.redispatch[cause].append(delay := min(starts(placed)) - detected)
-        return f"{node}: detected after {detected - since:.2f} s, {job.name} dispatched {delay:.2f} s later"
+        return (f"{node}: detected after {detected - since:.2f} s; from then, {job.name} has a root placed in "
+                f"{placed - detected:.2f} s and dispatches in {delay:.2f} s")
 
     def kill_root(self) -> str:
         """a root's host is killed, and stays down until shards are dispatched again"""
@@ -83,11 +85,12 @@ class Faults:
         return report
 
     def cut_root(self) -> str:
-        """a root's host is cut off until shards are dispatched again, so two roots run"""
+        """a root's host is cut off until a new root has worked for a while"""
         job, node = self.timed_root()
         since = time.time()
         self.cluster.isolate(node)
         report = self.time_redispatch("cut off", job, node, since)
+        self.pause(1, 3)
         self.cluster.heal()
         return report
 
