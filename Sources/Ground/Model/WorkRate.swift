@@ -8,8 +8,9 @@ public struct WorkRate: Sendable {
 
     public init(now: MonotonicTime) { samples = [(now, 0)] }
 
-    /// - Parameter done: the total completed so far.
+    /// - Parameter done: the total completed so far. If it falls, the work has started again.
     public mutating func add(done: UInt64, now: MonotonicTime) {
+        if let last = samples.last, done < last.done { samples = [] }
         samples.append((now, done))
         // Keep the first sample, because it marks the beginning.
         if samples.count > 64 { samples = [samples[0]] + samples.dropFirst(32) }

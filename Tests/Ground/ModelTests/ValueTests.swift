@@ -186,6 +186,15 @@ import Testing
         func text(_ count: Int) -> String { String(repeating: "x", count: count) }
     }
 
+    @Test func workThatStartsAgainGetsANewRate() {
+        var rate = WorkRate(now: .zero)
+        rate.add(done: 49, now: .zero + .seconds(30))
+        rate.add(done: 3, now: .zero + .seconds(31))
+        #expect(rate.text == nil)
+        rate.add(done: 23, now: .zero + .seconds(33))
+        #expect(rate.text == "10/s")
+    }
+
     @Test func aRateIsThatOfTheRecentPast() {
         var now = MonotonicTime(nanoseconds: 1_000_000_000)
         var rate = WorkRate(now: now)

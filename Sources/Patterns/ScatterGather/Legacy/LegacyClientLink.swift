@@ -4,7 +4,11 @@ import ScatterCore
 import ScatterJobs
 
 final class LegacyClientLink {
+    /// A client of 0.1.0 crashes if a count is below one that it received within the last 20 s, unless the count is zero.
+    private static let rateWindow = TimeSpan.seconds(21)
+
     private weak var job: LegacyClients?
+    private let connectedAt: MonotonicTime
     private(set) var channel: GatherChannel?
     private var isKnown = false
     private var fetches = false
@@ -17,7 +21,7 @@ final class LegacyClientLink {
     private var saidFinal = false
 
     init(_ job: LegacyClients, _ stream: any GatherStream) {
-        self.job = job
+        (self.job, connectedAt) = (job, job.loop.now)
         channel = GatherChannel(
             stream, loop: job.loop, onMessage: { [weak self] message in self?.received(message) },
             onClosed: { [weak self] _ in
@@ -80,7 +84,13 @@ final class LegacyClientLink {
     }
 
     func beat(_ progress: GatherProgress, nodes: [GatherNodeShare]?) {
-        guard isKnown, !saidFinal else { return }
+        guard isKnown, !saidFinal, let job else { return }
+        var (progress, nodes) = (progress, nodes)
+        if job.mayFollowEarlierRoot, job.loop.now - connectedAt < LegacyClientLink.rateWindow {
+            progress.pending += progress.successful + progress.failed + progress.timedOut
+            (progress.successful, progress.failed, progress.timedOut) = (0, 0, 0)
+            nodes = nodes?.map { GatherNodeShare(node: $0.node, done: 0, running: $0.running) }
+        }
         channel?.send(.progress(progress))
         if let nodes, !fetches, !detaches { channel?.send(.nodes(nodes)) }
         pump()

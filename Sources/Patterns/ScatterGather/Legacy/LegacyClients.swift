@@ -40,6 +40,8 @@ final class LegacyClients {
     /// The cluster knows the end, so clients may hear it.
     private(set) var isEndTold = false
     private(set) var isTellingEnd = false
+    /// False once it is known that no earlier root has reported progress to the client.
+    private(set) var mayFollowEarlierRoot = true
 
     private let handle: JobHandle
     private let backend: LocalBackend
@@ -173,11 +175,11 @@ final class LegacyClients {
 
     /// A detached client leaves when a root has all input, so a successor of that root would wait for it in vain.
     private func askForEarlierRoot() async throws(CoterieError) {
-        guard options.attached, let document = try? await transport.gather(options.gather), feeder == nil,
-            attendance == .awaited
-        else { return }
+        guard let document = try? await transport.gather(options.gather) else { return }
         // Only a root sets the job's `milliseconds`.
-        guard document["options"]?["detach"] == "true", document["milliseconds"]?.intValue ?? 0 > 0 else { return }
+        mayFollowEarlierRoot = document["milliseconds"]?.intValue ?? 0 > 0
+        guard mayFollowEarlierRoot, feeder == nil, attendance == .awaited, document["options"]?["detach"] == "true"
+        else { return }
         attendance = .doubtful
         waitForClient()
     }
