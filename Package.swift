@@ -159,7 +159,7 @@ let proof = inFolder(
             name: "Simulator",
             dependencies: [
                 "Model", "Wire", "Leases", "Queues", "Scheduling", "Membership", "Consensus", "Journal", "Protocol",
-                "NodeCore", "Linearizability",
+                "NodeCore", "Linearizability", "ScatterJobs", "ScatterCore",
             ]),
         .executableTarget(name: "coterie-simulate", dependencies: ["Linearizability", "Simulator"]),
         .executableTarget(

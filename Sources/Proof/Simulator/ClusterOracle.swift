@@ -283,6 +283,7 @@ struct ClusterOracle {
         }
         try checkLevel(entry, applied, world)
         try checkMemory(world)
+        try checkScatterJobs(applied, world)
         var hasScheduling = false
         for item in applied {
             let command = Command(session: item.command.session, sequence: item.command.sequence)

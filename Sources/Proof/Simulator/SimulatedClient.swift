@@ -52,7 +52,7 @@ enum Ending {
 }
 
 final class SimulatedClient {
-    enum Role: String, CaseIterable { case producer, worker, elector, observer, keeper, porter, probe }
+    enum Role: String, CaseIterable { case producer, worker, elector, observer, keeper, porter, probe, submitter, root }
 
     struct Lane {
         let id: SessionID
@@ -75,6 +75,8 @@ final class SimulatedClient {
     var generator: SeededGenerator
     var lanes: [Lane] = []
     var connection: Connection?
+    /// The node of a client that runs in a pod. It always reaches that node, and no other.
+    var home: Int?
     var nextChannel: UInt32 = 1
     /// Operations without an end yet, by number.
     var operations: [UInt64: Operation] = [:]

@@ -48,6 +48,11 @@ final class SimulatedPods {
         runs.filter { !$0.value.isGone }.keys.sorted { ($0.uid, $0.generation) < ($1.uid, $1.generation) }
     }
 
+    /// The pods whose containers have started and not ended.
+    var running: [(key: Key, name: String)] {
+        live.compactMap { key in runs[key].flatMap { $0.status.phase == .running ? (key, $0.name) : nil } }
+    }
+
     /// Names of the running pods of which there may be one only.
     var liveSingles: [String] { runs.values.filter { !$0.isGone && $0.isSingle }.map(\.name).sorted() }
 
@@ -94,6 +99,8 @@ final class SimulatedPods {
         }
         runs[key] = run
         onStep?(key, .starts)
+        // The root of a scatter job ends when its program does: see ``SimulatedRoot``.
+        if case .gather = record.owner { return }
         if record.spec.restartPolicy == .never { onStep?(key, .ends) }
     }
 

@@ -79,7 +79,7 @@ extension World {
     private func search(_ client: SimulatedClient) {
         guard client.connection == nil, !client.isSearching else { return }
         client.isSearching = true
-        let host = Int(client.generator.next() % UInt64(hosts.count))
+        let host = client.home ?? Int(client.generator.next() % UInt64(hosts.count))
         schedule(after: clientLatency(), .connected(client: client.index, host: host, attempt: 0))
     }
 
@@ -89,7 +89,7 @@ extension World {
         guard client.connection == nil, !client.operations.isEmpty else { return }
         guard clientReaches(index, host), hosts[host].isUp, hosts[host].pausedUntil <= now else {
             client.isSearching = true
-            let next = Int(client.generator.next() % UInt64(hosts.count))
+            let next = client.home ?? Int(client.generator.next() % UInt64(hosts.count))
             schedule(after: client.random(5_000..<100_000), .connected(client: index, host: next, attempt: attempt + 1))
             return
         }
@@ -109,6 +109,12 @@ extension World {
         schedule(after: clientLatency(), .connectionClosed(connection: connection.id))
         for number in client.operations.keys.sorted() { client.operations[number]?.channel = nil }
         if !client.operations.isEmpty { search(client) }
+    }
+
+    /// The client's process ends. What it has sent may still be executed.
+    func kill(_ client: SimulatedClient) {
+        (client.operations, client.active, client.isDone) = ([:], 0, true)
+        drop(client)
     }
 
     func connectionBroken(_ id: UInt64) {

@@ -173,6 +173,7 @@ extension World {
         note(20, UInt64(i), text: "wipe \(i)")
         retired.append((hosts[i].id, i))
         hosts[i].wipe(newID: NodeID(high: generator.next(), low: seed))
+        loseContent(of: i)
         figures.wipes += 1
     }
 

@@ -97,7 +97,7 @@ extension World {
         case .response(let connection, let channel, let response): try answered(connection, channel, response)
         case .connected(let client, let host, let attempt): connected(client, host, attempt: attempt)
         case .connectionBroken(let connection): connectionBroken(connection)
-        case .clientTurn(let i): takeTurn(clients[i])
+        case .clientTurn(let i): try takeTurn(clients[i])
         case .clientClock(let i): try clientClock(clients[i])
         case .resend(let client, let number):
             if let operation = clients[client].operations[number], operation.channel == nil {

@@ -42,6 +42,18 @@ extension World {
         public var reflections = 0
         /// Puts that were refused because the queues were full.
         public var refusedPuts = 0
+        /// Scatter jobs: results that were committed, attempts that a root took over, and retries.
+        public var committedShards = 0
+        public var adoptedShards = 0
+        public var retriedGathers = 0
+        /// Claims that deposed a root, and commits of deposed roots that were refused.
+        public var replacedRoots = 0
+        public var fencedCommits = 0
+        /// Content stores that were lost, blobs that a holder fetched again or passed on, and releases of data.
+        public var lostStores = 0
+        public var restoredCopies = 0
+        public var movedCopies = 0
+        public var reclaims = 0
         public var suspensions = 0
         public var clockJumps = 0
         /// False statements that were gossiped.
@@ -87,6 +99,15 @@ extension World {
             a.copies += b.copies
             a.reflections += b.reflections
             a.refusedPuts += b.refusedPuts
+            a.committedShards += b.committedShards
+            a.adoptedShards += b.adoptedShards
+            a.retriedGathers += b.retriedGathers
+            a.replacedRoots += b.replacedRoots
+            a.fencedCommits += b.fencedCommits
+            a.lostStores += b.lostStores
+            a.restoredCopies += b.restoredCopies
+            a.movedCopies += b.movedCopies
+            a.reclaims += b.reclaims
             a.suspensions += b.suspensions
             a.clockJumps += b.clockJumps
             a.lies += b.lies

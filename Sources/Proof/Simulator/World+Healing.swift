@@ -41,6 +41,7 @@ extension World {
 
     private var waitingClients: String {
         clients.filter { !$0.isDone }.map { client in
+            if let submission = scatter.submissions[client.index] { return describe(submission) }
             let pods = client.podNames.joined(separator: " ")
             return
                 "\(client.index) \(client.role) operations \(client.operations.keys.sorted()) in hand \(client.jobsInHand) pods \(pods)"
@@ -87,7 +88,7 @@ extension World {
         if oracle.replica.level != level { return "the cluster runs feature level \(oracle.replica.level) of \(level)" }
         if !oracle.replica.pods.isEmpty { return "pods are left: \(oracle.replica.pods.map(\.name))" }
         if oracle.replica.jobCount != 0 { return "\(oracle.replica.jobCount) jobs are left" }
-        return nil
+        return scatterLeftovers
     }
 
     func probeTurn(_ client: SimulatedClient) {

@@ -206,5 +206,7 @@ extension World {
         }
     }
 
-    func clientReaches(_ client: Int, _ host: Int) -> Bool { clientSides[client] == sides[host] }
+    func clientReaches(_ client: Int, _ host: Int) -> Bool {
+        clients[client].home.map { $0 == host } ?? (clientSides[client] == sides[host])
+    }
 }

@@ -13,7 +13,7 @@ extension World {
 
     var stragglersAreIn: Bool { isPeaceful && now - peaceSince >= World.stragglers }
 
-    func takeTurn(_ client: SimulatedClient) {
+    func takeTurn(_ client: SimulatedClient) throws {
         guard !client.isDone else { return }
         if client.role != .probe, isPeaceful, isOver(client) { return endSessions(of: client) }
         switch client.role {
@@ -24,6 +24,8 @@ extension World {
         case .keeper: if settings.workloads { keepWorkload(client) } else { keepPods(client) }
         case .porter: if stage == .chaos { takeLocalTurn(client) }
         case .probe: probeTurn(client)
+        case .submitter: try submit(client)
+        case .root: break
         }
         schedule(after: client.random(3_000..<60_000), .clientTurn(client.index))
     }
@@ -39,7 +41,8 @@ extension World {
         case .elector: return client.held == nil
         case .keeper: return client.podNames.isEmpty
         case .porter: return client.active == 0 && client.jobsInHand == 0
-        case .probe: return true
+        case .submitter: return scatter.submissions[client.index] == nil
+        case .probe, .root: return true
         }
     }
 

@@ -40,6 +40,7 @@ public final class World {
     var hosts: [SimulatedHost] = []
     var clients: [SimulatedClient] = []
     var oracle = ClusterOracle()
+    let scatter = ScatterScene()
     var stage = Stage.chaos
     var peaceSince = MonotonicTime.distantFuture
     var isPeaceful: Bool { stage > .chaos }
@@ -104,6 +105,7 @@ public final class World {
         if settings.workloads { roles = [.keeper, .keeper, .observer] }
         if settings.queueMemory != nil { roles = [.producer, .producer, .producer, .observer] }
         roles = settings.resignations ? [.observer] + roles.map { _ in .elector } : [.producer, .worker] + roles
+        if settings.scatterJobs { roles = [.submitter] }
         for i in 0..<settings.clients {
             clients.append(SimulatedClient(index: i, role: roles[i % roles.count], generator: generator.fork()))
         }
@@ -122,6 +124,7 @@ public final class World {
         planFences()
         planUpgrade()
         planCopies()
+        planScatterJobs()
     }
 
     /// Runs all stages. Throws a ``Violation`` that names the seed.

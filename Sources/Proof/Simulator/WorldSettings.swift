@@ -85,6 +85,8 @@ public struct WorldSettings: Sendable, CustomStringConvertible {
     /// The least time that each write takes, also after the last fault, on all nodes but the first `fastDisks`.
     public var syncTime = TimeSpan.zero
     public var fastDisks = 0
+    /// All clients submit scatter jobs.
+    public var scatterJobs = false
     /// Slow down the disks of outgoing voters now and then.
     public var slowOutgoing = false
     /// Fraction of jobs with bodies of up to 3 KB, which take several sectors of the log.

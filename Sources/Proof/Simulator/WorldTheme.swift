@@ -19,6 +19,8 @@ public enum WorldTheme: String, Sendable, CaseIterable {
     case locks
     /// Disks whose writes take about as long as an election timeout, for good.
     case slowDisks = "slow-disks"
+    /// Scatter jobs, whose roots are replaced and whose data is lost and repaired: see `Scatter/World+Scatter.swift`.
+    case scatter
 }
 
 extension WorldSettings {
@@ -44,6 +46,7 @@ extension WorldSettings {
             (nodes, expect, founders, clients) = (3, 3, 3, 2)
             (crashes, diskFaults, loss, snapshotEntries) = (true, false, min(loss, 0.02), 200)
             (chaos, faultPause, patience) = (.seconds(15), .seconds(6), .seconds(150))
+        case .scatter: submitScatterJobs(seed)
         case .locks:
             self = withoutLaterFaults()
             (resignations, vanishing, clockDrift) = (true, 0.1, 20_000)
@@ -70,6 +73,14 @@ extension WorldSettings {
         (onlyPausesLeaders, damage, loss) = (false, .none, 0)
         // Long enough for a node to be given up while it runs on.
         (chaos, faultPause) = (.seconds(12), .seconds(4))
+    }
+
+    /// All faults of the ordinary seeds. A quarter of the worlds also have an upgrade, and another quarter damaged disks.
+    private mutating func submitScatterJobs(_ seed: UInt64) {
+        (nodes, expect, founders) = (min(max(nodes, 3), 5), 3, 3)
+        if seed % 4 == 3 { upgradeNodes(seed) }
+        if seed % 4 == 1 { (crashes, damage) = (true, .withinBudget) }
+        (scatterJobs, clients, patience) = (true, 2, .seconds(90))
     }
 
     private mutating func upgradeNodes(_ seed: UInt64) {

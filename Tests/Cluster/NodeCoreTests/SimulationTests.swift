@@ -203,6 +203,15 @@ import Testing
         #expect(total.refusedPuts > 50, "\(total)")
     }
 
+    /// Scatter jobs lose, repeat and change no result while their roots are replaced and their data is lost and repaired.
+    @Test func scatterJobsKeepEveryCommittedResult() {
+        let total = figures(of: .scatter, 0..<16)
+        #expect(total.committedShards > 500 && total.retriedGathers > 2 && total.reclaims > 10, "\(total)")
+        #expect(total.replacedRoots > 10 && total.adoptedShards > 2, "\(total)")
+        #expect(total.lostStores > 3 && total.restoredCopies > 10, "\(total)")
+        #expect(total.crashes > 5 && total.upgrades > 0 && total.snapshotsInstalled > 0, "\(total)")
+    }
+
     /// If any number of nodes may be damaged, there may be no answer, but never a wrong one.
     @Test func damageToAnyNumberOfNodesNeverGivesAWrongAnswer() throws {
         var damages = 0

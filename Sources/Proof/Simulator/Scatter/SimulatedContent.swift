@@ -1,0 +1,134 @@
+// The content stores of nodes. Replaces `ContentDisk`, `ContentCopies` and `ContentKeeper` around the real ``ContentPlan``.
+// A file is synced when it is written, so it survives crashes and power cuts.
+import Model
+import NodeCore
+import Protocol
+import ScatterJobs
+import Wire
+
+final class SimulatedContent {
+    /// A node's copies are replaced when it has been down for this long.
+    static let grace = TimeSpan.milliseconds(700)
+
+    /// When each file was written, by the key of its job and its name.
+    private(set) var files: [UInt64: [String: MonotonicTime]] = [:]
+    /// What the keeper remembers in this life of the process.
+    var life = 0
+    var known: Set<UInt64> = []
+    var lastAlive: [NodeID: MonotonicTime] = [:]
+
+    func has(_ blob: Blob, of key: UInt64) -> Bool { files[key]?[blob.digest.digits] != nil }
+    func write(_ blob: Blob, of key: UInt64, now: MonotonicTime) { files[key, default: [:]][blob.digest.digits] = now }
+    func wipe() { files = [:] }
+
+    func remove(_ names: [String], of key: UInt64) {
+        for name in names { files[key]?[name] = nil }
+        if files[key]?.isEmpty == true { files[key] = nil }
+    }
+}
+
+extension World {
+    func isWorking(_ i: Int) -> Bool { hosts[i].isUp && hosts[i].pausedUntil <= now }
+    func canTalk(_ i: Int, _ j: Int) -> Bool { isWorking(i) && isWorking(j) && reaches(i, j) && reaches(j, i) }
+
+    /// Node `i`, and then in random order the nodes that it knows as alive and that answer.
+    private func contentPeers(of i: Int) -> [Int] {
+        guard isWorking(i), let view = hosts[i].core?.contentView else { return [] }
+        let alive = Set(view.peers.filter(\.isAlive).map(\.id))
+        return [i] + hosts.indices.filter { alive.contains(hosts[$0].id) && canTalk(i, $0) }.shuffled(using: &generator)
+    }
+
+    /// Stores a new blob on two nodes through node `i`. Nil if there are too few.
+    func store(_ values: [Int: UInt64], size: Int, of key: UInt64, through i: Int) -> Blob? {
+        let digest = ContentDigest(digits: String(repeating: hexadecimal(generator.next()), count: 4)) ?? .absent
+        var blob = Blob(digest: digest, size: size, holders: [])
+        guard let holders = copy(blob, of: key, from: i, count: 2, besides: []) else { return nil }
+        blob.holders = holders
+        scatter.values[digest] = values
+        return blob
+    }
+
+    private func copy(_ blob: Blob, of key: UInt64, from i: Int, count: Int, besides holders: [NodeID]) -> [NodeID]? {
+        let targets = contentPeers(of: i).filter { !holders.contains(hosts[$0].id) }.prefix(count)
+        guard targets.count == count else { return nil }
+        for target in targets { scatter.stores[target].write(blob, of: key, now: now) }
+        return targets.map { hosts[$0].id }
+    }
+
+    func canFetch(_ blob: Blob, of key: UInt64, through i: Int) -> Bool {
+        hosts.indices.contains { canTalk(i, $0) && scatter.stores[$0].has(blob, of: key) }
+    }
+
+    /// Whether two nodes have each blob that the job needs.
+    func hasAllCopies(_ job: ScatterJob) -> Bool {
+        job.blobs.allSatisfy { blob in blob.isReleased || scatter.stores.count { $0.has(blob, of: job.key) } >= 2 }
+    }
+
+    /// Empties a node's store, unless it has the last copy of something: then an earlier loss is not repaired yet.
+    func loseContent(of i: Int) {
+        guard settings.scatterJobs else { return }
+        let store = scatter.stores[i]
+        let others = scatter.stores.filter { $0 !== store }
+        let isRedundant = store.files.allSatisfy { key, files in
+            files.keys.allSatisfy { name in others.contains { $0.files[key]?[name] != nil } }
+        }
+        guard isRedundant, !store.files.isEmpty else { return }
+        note(40, UInt64(i), text: "node \(i) loses its job data")
+        store.wipe()
+        figures.lostStores += 1
+    }
+
+    /// One turn of a node's keeper.
+    func keepContent(of i: Int) throws {
+        let (host, store) = (hosts[i], scatter.stores[i])
+        guard isWorking(i), !host.isFlushScheduled, let view = host.core?.contentView else { return }
+        if store.life != host.life { (store.life, store.known, store.lastAlive) = (host.life, [], [:]) }
+        for peer in view.peers where peer.isAlive || store.lastAlive[peer.id] == nil { store.lastAlive[peer.id] = now }
+        guard view.isCurrent else { return }
+        view.jobs.checkInvariants()
+        let living = view.peers.map(\.id).filter { now - (store.lastAlive[$0] ?? now) < SimulatedContent.grace }
+        // The agent waits ten minutes before it calls a file old, which is longer than all faults of a world.
+        let stored = store.files.mapValues { files in
+            files.mapValues { ContentPlan.Stored(size: 1, isOld: stragglersAreIn && now - $0 >= World.stragglers) }
+        }
+        let plan = ContentPlan(
+            node: host.id, jobs: view.jobs, stored: stored, known: store.known, living: Set(living + [host.id]),
+            members: view.members)
+        store.known = Set(view.jobs.jobs.map(\.key))
+        for (key, names) in plan.removals { try remove(names, of: key, at: i) }
+        for (id, blob) in plan.fetches {
+            guard let key = view.jobs[id]?.key, canFetch(blob, of: key, through: i) else { continue }
+            store.write(blob, of: key, now: now)
+            figures.restoredCopies += 1
+        }
+        for job in view.jobs.jobs {
+            let moved = plan.repairs.filter { $0.job == job.id }.compactMap { repair in
+                copy(repair.blob, of: job.key, from: i, count: repair.missing, besides: repair.holders)
+                    .map { repair.repaired(adding: $0) }
+            }
+            figures.movedCopies += moved.count
+            if !moved.isEmpty { tell(i, ScatterJobCommand(job.id, key: job.key, .relocate(moved))) }
+        }
+        let wish = ScatterJobCommand.Reclaim(node: host.id, bytes: 1 + Int(generator.next() % 500), owner: nil)
+        if chance(0.3), view.jobs.canReclaim(wish) { tell(i, ScatterJobCommand("", key: 0, .reclaim(wish))) }
+    }
+
+    private func remove(_ names: [String], of key: UInt64, at i: Int) throws {
+        if let job = oracle.replica.scatterJobs.jobs.first(where: { $0.key == key }),
+            job.blobs.contains(where: { !$0.isReleased && names.contains($0.digest.digits) })
+        {
+            throw Violation("gather \(job.id): node \(i) removes a blob that is still needed")
+        }
+        note(41, UInt64(i), key, UInt64(names.count), text: "node \(i) removes \(names.count) blobs")
+        scatter.stores[i].remove(names, of: key)
+    }
+
+    /// A keeper's command to its own node. It ignores the answer, and plans again.
+    private func tell(_ i: Int, _ command: ScatterJobCommand) {
+        let number = scatter.nextSession
+        scatter.nextSession += 1
+        let full = ClientCommand(
+            session: SessionID(high: 2, low: number), sequence: 1, firstOutstanding: 1, command: .scatter(command))
+        feed(i, .request(RequestID(connection: 0, channel: UInt32(number) + 1), .command(full), .operator))
+    }
+}

@@ -1,0 +1,208 @@
+// The program of submitters: each creates one scatter job after another, feeds it, reads and acknowledges its results,
+// retries it until it succeeds, and deletes it. Now and then it cancels the job or deletes its root pod.
+import Model
+import ScatterCore
+import ScatterJobs
+import Scheduling
+
+final class Submission {
+    enum Stage { case creating, feeding, reading, deleting }
+
+    /// Stands for one `gather attach` or `gather result`. A retry comes from elsewhere, so a reader may outlive its run.
+    struct Reader {
+        var cursor: ResultCursor
+        let run: Int
+        let isFromStart: Bool
+        var count = 0
+        /// The shards whose successful result it has come to.
+        var done: Set<Int> = []
+        var acknowledged: Int
+    }
+
+    /// The follower's copy of the record.
+    var job: ScatterJob
+    let shards: Int
+    /// Nobody reads the result until the faults are over.
+    let isDetached: Bool
+    var stage = Stage.creating
+    /// The part of the input that is sent until it is answered, and what came before it.
+    var feed: ScatterJobCommand.Feed?
+    var fed = (segments: 0, bytes: 0)
+    var reader: Reader?
+    /// The whole result was acknowledged, which ``job`` does not show yet.
+    var isStale = false
+
+    init(id: String, using generator: inout SeededGenerator) {
+        shards = 10 + Int(generator.next() % 50)
+        isDetached = generator.chance(0.25)
+        let spec = ScatterGatherSpec(
+            name: id, leaf: "random", sharder: generator.chance(0.5) ? .index(shards) : .lines(1),
+            parallel: 2 + Int(generator.next() % 2), retries: 1,
+            hedge: generator.chance(0.5) ? .off : .after(.milliseconds(80)), unordered: generator.chance(0.4))
+        job = ScatterJob(id: id, spec: spec)
+        job.spec.sharesSlots = generator.chance(0.3)
+        job.key = generator.next() | 1
+        let containers = [ContainerSpec(name: "main", image: "localhost/host")]
+        job.rootPod = PodSpec(name: "root", containers: containers, restartPolicy: .never)
+        job.leafPod = PodSpec(name: "leaf", containers: containers, restartPolicy: .onFailure)
+    }
+}
+
+extension World {
+    func submit(_ client: SimulatedClient) throws {
+        guard client.active == 0 else { return }
+        guard let submission = scatter.submissions[client.index] else {
+            let id = "j\(client.index)-\(nextOperation)"
+            scatter.submissions[client.index] = Submission(id: id, using: &client.generator)
+            return
+        }
+        let job = submission.job
+        switch submission.stage {
+        case .creating:
+            // Below feature level 2 there is no result. A job that exists is our own, from an attempt without an answer.
+            ask(client, about: job, .create(job)) { if $0 != nil { submission.stage = .feeding } }
+        case .feeding: feed(submission, of: client)
+        case .reading: try attend(submission, of: client)
+        case .deleting:
+            ask(client, .scheduling(.forgetGather(id: job.id))) { [scatter] ending in
+                guard case .result(.scheduling(let result)) = ending else { return }
+                if result.error?.code == .conflict { throw Violation("gather \(job.id) has ended, and runs again") }
+                scatter.submissions[client.index] = nil
+            }
+        }
+    }
+
+    /// What a submitter waits for, for failure messages.
+    func describe(_ submission: Submission) -> String {
+        let id = submission.job.id
+        guard let job = oracle.replica.scatterJobs[id] else { return "gather \(id) does not exist" }
+        let pods = oracle.replica.pods.filter { $0.owner == .gather(id) }.map { "\($0.name) \($0.status.phase)" }
+        return "gather \(id) \(hasAllCopies(job) ? "" : "lacks copies and ")is \(job.state) with pods \(pods), "
+            + "\(job.done.count) of \(submission.shards) shards done, its client is \(submission.stage)"
+    }
+
+    /// A node that the client can reach, for the data of its job.
+    private func contentHost(of client: SimulatedClient) -> Int? {
+        let host = Int(client.generator.next() % UInt64(hosts.count))
+        return clientReaches(client.index, host) ? host : nil
+    }
+
+    private func feed(_ submission: Submission, of client: SimulatedClient) {
+        if submission.feed == nil {
+            var feed = ScatterJobCommand.Feed()
+            (feed.position, feed.opens, feed.isLast) = (submission.fed.segments, true, true)
+            if submission.job.spec.sharder.fixedCount == nil {
+                // Segments end in the middle of shards.
+                let rest = submission.shards * ScatterScene.shardBytes - submission.fed.bytes
+                let size = min(rest, 1 + Int(client.generator.next() % 150))
+                guard let host = contentHost(of: client),
+                    let blob = store([:], size: size, of: submission.job.key, through: host)
+                else { return }
+                var segment = InputSegment()
+                (segment.blob, segment.endByte) = (blob, submission.fed.bytes + size)
+                segment.endShard = segment.endByte / ScatterScene.shardBytes
+                segment.cutByte = segment.endShard * ScatterScene.shardBytes
+                (feed.segments, feed.isLast) = ([segment], size == rest)
+            }
+            submission.feed = feed
+        }
+        guard let feed = submission.feed else { return }
+        ask(client, about: submission.job, .feed(feed)) { result in
+            guard let result else { return }
+            submission.feed = nil
+            submission.fed = (feed.position + 1, feed.segments.last?.endByte ?? 0)
+            if feed.isLast { submission.stage = .reading }
+            // The job has ended without all its input, so it cannot be retried.
+            if result.error != nil { submission.stage = .deleting }
+        }
+    }
+
+    private func attend(_ submission: Submission, of client: SimulatedClient) throws {
+        let job = submission.job
+        if !isPeaceful, !job.state.isTerminal, client.generator.chance(0.03) {
+            let command: SchedulingCommand =
+                client.generator.chance(0.2) ? .cancelGather(id: job.id) : .deletePods([ScatterPods.rootName(job.id)])
+            return ask(client, .scheduling(command)) { _ in }
+        }
+        if job.state.isTerminal, job.state != .succeeded, client.generator.chance(0.2) {
+            var retry = ScatterJobCommand.Retry()
+            retry.run = job.run
+            return ask(client, about: job, .retry(retry)) { result in
+                if let error = result?.error { throw Violation("a retry is refused: \(error)") }
+            }
+        }
+        // After the faults, results stay unread until their copies are repaired and the job's pods are gone.
+        let isTidy =
+            job.state == .succeeded && oracle.replica.scatterJobs[job.id].map(hasAllCopies) ?? false
+            && !oracle.replica.pods.contains { $0.owner == .gather(job.id) }
+        let reads = job.revision > 0 && !submission.isStale && (isPeaceful ? isTidy : !submission.isDetached)
+        if reads, try read(submission, of: client) { return }
+        follow(client, job) { copy in
+            guard let copy else { throw Violation("gather \(job.id) was created, and is not found") }
+            (submission.job, submission.isStale) = (copy, false)
+        }
+    }
+
+    /// Takes some results. Returns true if the client has something else to do next than to follow the job.
+    private func read(_ submission: Submission, of client: SimulatedClient) throws -> Bool {
+        let job = submission.job
+        guard let host = contentHost(of: client) else { return false }
+        if !isPeaceful, client.generator.chance(0.03) { submission.reader = nil }
+        let start = client.generator.chance(0.5) ? job.delivered : 0
+        var reader =
+            submission.reader
+            ?? Submission.Reader(
+                cursor: ResultCursor(job, from: start), run: job.run, isFromStart: start == 0, acknowledged: start)
+        var isAtEnd = false
+        for _ in 0..<(isPeaceful ? 30 : client.generator.next() % 8) {
+            var cursor = reader.cursor
+            let step = cursor.next(job, isOver: job.state.isTerminal)
+            if case .result(let shard, let batch) = step {
+                guard try take(shard, in: batch, of: job, &reader, through: host) else { break }
+            }
+            (reader.cursor, isAtEnd) = (cursor, step == .end)
+            if step == .end || step == .wait { break }
+        }
+        let isWhole = isAtEnd && job.state == .succeeded
+        let isLast = isWhole && reader.isFromStart && reader.run == job.run
+        if isLast {
+            guard reader.done.count == submission.shards else {
+                throw Violation("gather \(job.id): a reader gets \(reader.done.count) of \(submission.shards) results")
+            }
+            try scatter.ledger.checkIsRead(job.id, shards: submission.shards)
+            // A collected job may stay for a while.
+            if job.isCollected, isPeaceful || client.generator.chance(0.5) { submission.stage = .deleting }
+        }
+        let position = reader.cursor.position
+        let acknowledges = isWhole ? !job.isCollected : position > reader.acknowledged && client.generator.chance(0.3)
+        if acknowledges {
+            (reader.acknowledged, submission.isStale) = (position, isWhole)
+            scatter.ledger.acknowledge(job.id)
+            ask(client, about: job, .deliver(position: position, isWhole: isWhole, run: reader.run))
+        }
+        submission.reader = isAtEnd ? nil : reader
+        return acknowledges || submission.stage == .deleting
+    }
+
+    /// Returns false if the result cannot be fetched at present.
+    private func take(
+        _ shard: Int, in batch: Int, of job: ScatterJob, _ reader: inout Submission.Reader, through host: Int
+    ) throws -> Bool {
+        let blob = job.results[batch].blobs[0]
+        let isThere = canFetch(blob, of: job.key, through: host)
+        // A follower's copy does not show later releases, so a real reader fetches the whole record again.
+        guard isThere || oracle.replica.scatterJobs[job.id]?.results[batch].blobs[0].isReleased == true else {
+            return false
+        }
+        let output = ScatterLedger.Output(shard: shard, value: scatter.values[blob.digest]?[shard])
+        let place = reader.isFromStart && reader.run == job.run ? (job.run, reader.count) : nil
+        try scatter.ledger.reached(output, of: job.id, at: place)
+        reader.count += 1
+        guard output.value != nil else { return true }
+        guard reader.done.insert(shard).inserted else {
+            throw Violation("gather \(job.id): a reader gets the result of shard \(shard) twice")
+        }
+        if isThere { scatter.ledger.read(shard, of: job.id) }
+        return true
+    }
+}

@@ -1,0 +1,88 @@
+// Scatter jobs in a world. Submitters, roots and content stores are simulated programs around the real state machines.
+// This file has what they share: their clock, and how they follow a job's record.
+import Model
+import ScatterJobs
+import Scheduling
+import Wire
+
+/// The scatter jobs of a world, outside the nodes.
+final class ScatterScene {
+    /// Every shard of a job with input has this many bytes.
+    static let shardBytes = 10
+
+    var ledger = ScatterLedger()
+    /// Each submitter's present job, by the index of the client.
+    var submissions: [Int: Submission] = [:]
+    var roots: [SimulatedRoot] = []
+    /// The root pods whose process has been started.
+    var startedRoots: Set<PodPlace> = []
+    /// Results that leaves keep until they are committed, by shard.
+    var keptResults: [PodPlace: [Int: UInt64]] = [:]
+    /// By the index of the host.
+    var stores: [SimulatedContent] = []
+    /// What each blob holds: the random value of every shard that succeeded.
+    var values: [ContentDigest: [Int: UInt64]] = [:]
+    var nextSession: UInt64 = 1
+}
+
+/// A pod in one life of its node's process.
+struct PodPlace: Hashable {
+    var host: Int
+    var life: Int
+    var key: SimulatedPods.Key
+}
+
+extension World {
+    func planScatterJobs() {
+        guard settings.scatterJobs else { return }
+        scatter.stores = hosts.map { _ in SimulatedContent() }
+        every(10_000..<30_000) { try $0.runRoots() }
+        for i in hosts.indices { every(100_000..<400_000) { try $0.keepContent(of: i) } }
+        every(500_000..<2_500_000) { world in
+            if !world.isPeaceful { world.loseContent(of: Int(world.generator.next() % UInt64(world.hosts.count))) }
+        }
+    }
+
+    private func every(_ microseconds: Range<Int64>, _ action: @escaping (World) throws -> Void) {
+        schedule(
+            after: random(microseconds),
+            .later { [weak self] in
+                guard let self else { return }
+                try action(self)
+                every(microseconds, action)
+            })
+    }
+
+    /// Sends a command about a job. `then` gets nil if the command should be sent again.
+    func ask(
+        _ client: SimulatedClient, about job: ScatterJob, _ action: ScatterJobCommand.Action,
+        then: @escaping (SchedulingResult?) throws -> Void = { _ in }
+    ) {
+        ask(client, .scatter(ScatterJobCommand(job.id, key: job.key, action))) { ending in
+            guard case .result(.scheduling(let result)) = ending else { return try then(nil) }
+            if result.error?.code == .badInput { throw Violation("\(result) answers a valid command") }
+            try then(result)
+        }
+    }
+
+    /// Reads what a follower's copy of a job lacks. `then` gets nil if the job is gone, and is not called without an answer.
+    func follow(_ client: SimulatedClient, _ job: ScatterJob, then: @escaping (ScatterJob?) throws -> Void) {
+        query(client, "scatter/\(job.id)/\(job.input.count)/\(job.results.count)") { ending in
+            if case .refused(let error) = ending, error.code == .notFound { return try then(nil) }
+            guard case .document(let document) = ending else { return }
+            guard let text = document["update"]?.stringValue, let bytes = Base64.decode(text) else {
+                throw Violation("the update of gather \(job.id) cannot be read")
+            }
+            var copy = job
+            try ScatterJobUpdate(encoded: bytes).apply(to: &copy)
+            try then(copy)
+        }
+    }
+
+    /// What is left of scatter jobs after their submitters have finished; nil if nothing is.
+    var scatterLeftovers: String? {
+        if let job = oracle.replica.scatterJobs.jobs.first { return "gather \(job.id) is left" }
+        if let root = scatter.roots.first { return "a root of gather \(root.job.id) still runs" }
+        return scatter.stores.firstIndex { !$0.files.isEmpty }.map { "node \($0) keeps data of deleted gathers" }
+    }
+}
