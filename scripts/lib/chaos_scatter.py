@@ -10,7 +10,6 @@ import itertools
 import os
 import random
 import shutil
-import signal
 import statistics
 import subprocess
 import sys
@@ -25,7 +24,7 @@ from chaos_scatter_cluster import Cluster, running_cluster
 from chaos_scatter_faults import KINDS, WEIGHTS, Faults
 from chaos_scatter_judge import Violation, clock
 from chaos_scatter_load import Load, running_load
-from release_cluster import REPOSITORY, Failure, program_directory, until
+from release_cluster import REPOSITORY, Failure, program_directory, until, run_isolated
 
 
 def series(kinds: list[str], seed: int) -> Iterator[str]:
@@ -118,9 +117,7 @@ def parse() -> argparse.Namespace:
     return options
 
 
-def main() -> None:
-    options = parse()
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
+def run(options: argparse.Namespace) -> None:
     directory = Path(tempfile.mkdtemp(prefix="coterie-chaos-", dir="/var/tmp"))
     is_kept = True
     try:
@@ -136,6 +133,12 @@ def main() -> None:
             print(f"records and logs: {directory}", file=sys.stderr)
         else:
             shutil.rmtree(directory)
+
+
+def main() -> None:
+    options = parse()
+    # Clients learn the hosts' addresses, and would dial them through the machine's default route when no socket answers.
+    run_isolated(lambda: run(options))
 
 
 if __name__ == "__main__":
