@@ -9,6 +9,7 @@ import shutil
 import signal
 import socket
 import subprocess
+import time
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -21,6 +22,8 @@ from release_cluster import TIMEOUT, Client, Failure, until
 # On the bridge, so that leaves reach it during a partition too.
 CHECKER = (hosts.NETWORK + "254", 7000)
 CLONE_NEWNET = 0x40000000
+# The time for a repair since the wipe, and the part of it without other faults.
+REPAIR_SECONDS, CALM_SECONDS = 45, 5
 
 
 class Cluster:
@@ -29,6 +32,7 @@ class Cluster:
         self.directory = directory
         self.made = made
         self.names: list[str] = made.names
+        self.wiped_at = 0.0
 
     def others(self, name: str) -> list[str]:
         return [other for other in self.names if other != name]
@@ -117,20 +121,22 @@ class Cluster:
 
     def wipe(self, name: str) -> set[str]:
         """Empties the disk of a host that is down, and returns what it had stored."""
-        lost = self.stored(name)
+        lost, self.wiped_at = self.stored(name), time.monotonic()
         shutil.rmtree(self.data(name))
         self.data(name).mkdir(mode=0o700)
         return lost
 
     def await_repair(self, lost: set[str]) -> None:
-        """Waits until each of these files has two copies again, or has been deleted with its job."""
-        def is_repaired() -> bool:
-            copies = Counter(file for name in self.names for file in self.stored(name) & lost)
-            if single := sorted(file for file, count in copies.items() if count == 1):
-                raise Failure(f"{len(single)} files have one copy, such as {single[0]}")
-            return True
+        """Waits until each of these files has two copies again or none, but no longer than a repair may take.
 
-        until("the copies of the wiped disk are repaired", is_repaired)
+        A node keeps the files of a job that was deleted while it was down for ten minutes, so single copies may remain.
+        If a needed file is among them, the next wipe can destroy it, and the check of the results fails.
+        """
+        deadline = max(self.wiped_at + REPAIR_SECONDS, time.monotonic() + CALM_SECONDS)
+        while time.monotonic() < deadline:
+            if 1 not in Counter(file for name in self.names for file in self.stored(name) & lost).values():
+                return
+            time.sleep(0.2)
 
 
 @contextlib.contextmanager
