@@ -133,7 +133,9 @@ struct GatherResult: ParsableCommand {
     /// The result of a job that is not replicated exists only while its root runs.
     private func fetchFromRoot(_ client: ClusterClient, _ loop: EventLoop) async throws {
         let gather = try await client.query("gathers/" + percentEncoded(id))
-        guard try await existingPods(of: gather, client).contains(ScatterPods.rootName(id)) else {
+        // The root of a running job may not have started yet.
+        let hasRoot = try await existingPods(of: gather, client).contains(ScatterPods.rootName(id))
+        guard hasRoot || !GatherText.isOver(gather) else {
             throw CoterieError(
                 .notFound, "the result of gather \(id) (\(gather.string("state"))) is not kept",
                 hint: "an older release ran it, whose root keeps a result for ten minutes")
