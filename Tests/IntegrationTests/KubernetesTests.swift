@@ -136,16 +136,28 @@ extension Integration {
             }
         }
 
-        @Test func aJobBeginsAgainWhenThePoolsRootIsReplaced() async throws {
+        /// A file needs no temporary copy, for which the client's image may have no directory.
+        @Test(arguments: [false, true])
+        func aJobBeginsAgainWhenThePoolsRootIsReplaced(readsFile: Bool) async throws {
             try await withBench { bench in
                 let pool = try await Pool(bench)
                 let root = try pool.root()
                 let leaf = try pool.leaf()
                 let begun = bench.directory + "/begun"
                 let gate = bench.directory + "/gate"
-                let client = try pool.scatter(
-                    ["--leaf", "touch \(begun); until [ -e \(gate) ]; do sleep 0.05; done; cat", "--lines", "2"],
-                    input: "a\nb\nc\n")
+                let flags = [
+                    "--leaf", "touch \(begun); until [ -e \(gate) ]; do sleep 0.05; done; cat", "--lines", "2",
+                ]
+                _ = try bench.file("input", "a\nb\nc\n")
+                let client =
+                    try readsFile
+                    ? bench.start(
+                        [
+                            "scatter", "--address", pool.address, "--key", pool.key, "--input",
+                            bench.directory + "/input",
+                        ] + flags,
+                        extra: ["COTERIE_POD": "client", "TMPDIR": "/missing"])
+                    : pool.scatter(flags, input: "a\nb\nc\n")
                 try await eventually("the job begins") { FileManager.default.fileExists(atPath: begun) }
                 root.signal(SIGKILL)
                 _ = try await root.ended()

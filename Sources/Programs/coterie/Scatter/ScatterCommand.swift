@@ -89,7 +89,8 @@ struct ScatterCommand: ParsableCommand {
         }
         // The leaves of a pool are not on its node.
         if support.isPool { spec.sharesSlots = false }
-        var request = SubmitRequest(spec, input: try plan.open(spec, begun: begun, keepsCopy: support.isPool, on: loop))
+        let keepsCopy = support.isPool && !plan.isRegularFile
+        var request = SubmitRequest(spec, input: try plan.open(spec, begun: begun, keepsCopy: keepsCopy, on: loop))
         request.files = files
         var display = try JobDisplay(output, client: client, loop: loop)
         display.cancelsOnSignal = true
@@ -101,6 +102,7 @@ struct ScatterCommand: ParsableCommand {
             } catch let error as CoterieError where support.isPool && error.code == .notFound && run.wasLost {
                 writeError("coterie: scatter: the pool has lost gather \(spec.name), so it is submitted again")
                 request.skipped = run.delivered
+                if !keepsCopy { request.input = try plan.open(spec, begun: [], keepsCopy: false, on: loop) }
             } catch let error as CoterieError where output.propagate {
                 Invocation.fail(error, code: Model.ExitCode.ownFailure.rawValue)
             }

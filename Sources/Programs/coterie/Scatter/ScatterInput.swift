@@ -124,6 +124,12 @@ struct ScatterInput: Sendable {
         return (.bytes(begun.count < 16 << 20 ? 64 << 10 : 1 << 20), begun)
     }
 
+    /// Whether the input can be opened again, so that a second submission needs no copy.
+    var isRegularFile: Bool {
+        var info = stat()
+        return path.map { stat($0, &info) == 0 && info.st_mode & S_IFMT == S_IFREG } ?? false
+    }
+
     func open(_ spec: ScatterGatherSpec, begun: [UInt8], keepsCopy: Bool, on loop: EventLoop) throws(CoterieError)
         -> SubmitRequest.Input
     {
@@ -133,7 +139,8 @@ struct ScatterInput: Sendable {
             if let path { try InputSource(path: path, decompress: decompresses) } else {
                 InputSource(descriptor: 0, name: "standard input", begun: begun, decompress: decompresses)
             }
-        return .stream(
-            try JobInput(source, loop: loop, copyIn: keepsCopy ? environment("TMPDIR") ?? "/tmp" : nil), format)
+        // Coterie's own image has no /tmp.
+        let scratch = environment("TMPDIR") ?? (access("/tmp", W_OK) == 0 ? "/tmp" : "/dev/shm")
+        return .stream(try JobInput(source, loop: loop, copyIn: keepsCopy ? scratch : nil), format)
     }
 }
