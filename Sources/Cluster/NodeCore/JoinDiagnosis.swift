@@ -75,7 +75,9 @@ struct JoinDiagnosis: Sendable {
             if address.isLoopback {
                 return CoterieError(
                     .badInput, "this node advertises \(address), which \(answer.seed) cannot reach",
-                    hint: "restart it with --bind and --advertise on the host's network, or with neither once it has a route")
+                    hint:
+                        "restart it with --bind and --advertise on the host's network, or with neither once it has a route"
+                )
             }
             guard let text = (try? answer.status.get())?["node"]?["address"]?.stringValue,
                 SocketAddress(text: text)?.isLoopback == true
