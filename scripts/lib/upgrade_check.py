@@ -86,7 +86,7 @@ def roll(nodes: list[Node], old: Client, new: Client) -> None:
     containers = load.running_containers(old)
     backlog = load.put_jobs(old, "backlog", [f"kept-{number}" for number in range(200)])
 
-    with load.streaming(old, submitter=new) as stream:
+    with load.streaming(old) as stream:
         def check(stage: int) -> None:
             is_old_client_behind = first_level < REPLICATED_JOBS_LEVEL <= await_level(nodes)
             stream.check_progress()

@@ -197,12 +197,11 @@ class Stream:
 
 
 @contextlib.contextmanager
-def streaming(client: Client, submitter: Client) -> Iterator[Stream]:
-    """`submitter` runs the scatter job. A client of 0.1.0 crashes if a root of 0.1.0 restarts 20 s or more into the job."""
+def streaming(client: Client) -> Iterator[Stream]:
     with (
         ThreadPoolExecutor(1) as pool,
         worker(client, "stream"),
-        submitter.running("scatter", "scatter", "--lines", "1", "--leaf", LEAF, stdin=subprocess.PIPE) as scatter,
+        client.running("scatter", "scatter", "--lines", "1", "--leaf", LEAF, stdin=subprocess.PIPE) as scatter,
     ):
         stream = Stream(client, scatter, pool)
         try:
