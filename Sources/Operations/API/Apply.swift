@@ -79,7 +79,7 @@ extension ClusterAPI {
         var object = ConfigObject(reference, [:])
         for (key, value) in (document["data"]?.objectValue ?? []).map({ ($0.key, $0.value) }) {
             guard let bytes = value.stringValue.flatMap({ Base64.decode($0) }) else {
-                throw CoterieError(.failed, "the node's answer about \(reference) can not be read")
+                throw CoterieError(.failed, "the node's answer about \(reference) cannot be read")
             }
             object.data[key] = bytes
         }

@@ -85,7 +85,7 @@ private final class ImportRun {
         let first = try await source.ask(["list-tubes", "reserve-job 0"])
         guard first[0].status == "OK" else { throw source.stranger }
         guard first[1].status != "UNKNOWN_COMMAND" else {
-            throw CoterieError(.failed, "that beanstalkd is older than 1.12 and can not be imported from")
+            throw CoterieError(.failed, "that beanstalkd is older than 1.12 and cannot be imported from")
         }
         var watched = "default"
         for name in first[0].items {
