@@ -55,11 +55,6 @@ let cluster = inFolder(
             dependencies: [
                 "Model", "Wire", "Security", "EventLoop", "Transport", "Leases", "Queues", "Protocol", "ScatterJobs",
             ]),
-        .target(
-            name: "CoterieClient",
-            dependencies: [
-                "Model", "Wire", "Security", "EventLoop", "Transport", "Leases", "Queues", "Protocol", "Client",
-            ]),
     ])
 
 /// Containers on one machine: from the manifest to the first process of a pod.
@@ -121,7 +116,13 @@ let operations = inFolder(
             dependencies: [
                 "Model", "Wire", "EventLoop", "Scheduling", "Client", "Manifests", "ScatterJobs", "Protocol",
                 "ScatterClient", "ScatterCore", "JobFiles",
-            ])
+            ]),
+        .target(
+            name: "CoterieClient",
+            dependencies: [
+                "Model", "Wire", "Security", "EventLoop", "Transport", "Leases", "Queues", "Protocol", "Client", "API",
+                "Manifests", "Scheduling", "ScatterJobs", "ScatterCore", "ScatterClient", "JobFiles",
+            ]),
     ])
 
 /// The agent and the command line, and the console.

@@ -26,7 +26,7 @@ struct UnusedTests {
     ]
 
     /// What this target declares as public is for other programs.
-    static let library = "Sources/Cluster/CoterieClient/"
+    static let library = "Sources/Operations/CoterieClient/"
 
     struct Finding: Hashable {
         var place: String

@@ -35,6 +35,12 @@ package final class InputSource: @unchecked Sendable {
         )
     }
 
+    /// Input that is in memory.
+    package convenience init(bytes: [UInt8]) {
+        self.init(descriptor: -1, name: "the input", begun: bytes, decompress: false)
+        hasEnded = true
+    }
+
     deinit { if ownsDescriptor { close(descriptor) } }
 
     /// Up to `limit` bytes, as soon as there are any. Empty at the end.

@@ -30,6 +30,7 @@ public actor Cluster {
     private let loop: EventLoop
     private let executor: LoopSerialExecutor
     private let client: ClusterClient
+    nonisolated let operations: Operations
     /// The terms in which this program leads, by numbers that are used once.
     private var terms: [Int: LeaseTerm] = [:]
     private var lastTerm = 0
@@ -72,6 +73,7 @@ public actor Cluster {
             loop: loop, endpoints: place.addresses, names: place.names, key: key, origin: place.origin,
             timeout: timeout,
             givesUpOnNobody: givesUpOnNobody)
+        operations = Operations(loop: loop, client: client, timeout: timeout)
         client.expectCluster(named: place.cluster)
         place.keepCurrent(through: client)
         try loop.runOnNewThread()
@@ -135,7 +137,7 @@ public actor Cluster {
         do { return try await client.command(command, wait: wait) } catch { throw Cluster.thrown(error) }
     }
 
-    private static func thrown(_ error: CoterieError) -> any Error {
+    static func thrown(_ error: CoterieError) -> any Error {
         error.code == .interrupted && Task.isCancelled ? CancellationError() : error
     }
 

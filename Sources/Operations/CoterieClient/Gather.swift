@@ -1,0 +1,126 @@
+// A scatter job that exists in a cluster.
+import API
+import Model
+import ScatterClient
+import ScatterJobs
+import Scheduling
+
+/// A scatter job. The cluster keeps it, so any program can find it by its ``id`` with ``Cluster/gather(_:)``. Cancelling a
+/// task that waits for the job does not cancel the job.
+public struct Gather: Sendable, Identifiable {
+    public let id: String
+    /// What was odd about the input, and files that were not shipped. Only the submitting program gets these.
+    public let warnings: [String]
+    let cluster: Cluster
+
+    /// The results of the shards that succeed, as the job runs.
+    public var results: GatherResults { GatherResults(gather: self) }
+
+    public func status() async throws -> GatherStatus {
+        try await withHandle { handle, _ in GatherStatus(handle) }
+    }
+
+    /// Waits for the job's end, whether it succeeds or not.
+    public func wait() async throws -> GatherStatus {
+        try await withHandle { handle, _ in
+            handle.follow()
+            while !handle.job.state.isTerminal { try await handle.nextChange() }
+            return GatherStatus(handle)
+        }
+    }
+
+    /// Waits for the job's end, and returns what `coterie scatter` prints: the output of the merge, or else that of all
+    /// shards. Throws if the job failed or was cancelled.
+    public func output() async throws -> [UInt8] {
+        try await withHandle { handle, _ in
+            handle.follow()
+            let reading = ResultReading(handle)
+            var (bytes, joined): ([UInt8], JoinedOutput?) = ([], nil)
+            while handle.job.spec.merge == nil, let result = try await reading.next() {
+                if joined == nil { joined = try await JoinedOutput(handle) }
+                try await joined?.pass(result) { bytes += $0 }
+            }
+            if handle.job.spec.merge != nil { try await reading.merged()?.read(.output) { bytes += $0 } }
+            await reading.acknowledgeAll()
+            return bytes
+        }
+    }
+
+    /// The result of one shard, also of one that failed. Nil if the shard has not finished.
+    public func result(ofShard shard: Int) async throws -> ShardOutput? {
+        try await withHandle { handle, _ in
+            guard let result = try await ResultReader(handle, follows: false).result(of: shard) else { return nil }
+            return try await ShardOutput(result)
+        }
+    }
+
+    /// Runs the shards of an ended job that have no result, and then its merge. Returns at once; false if nothing was missing.
+    /// `workdir` and `files` replace all files of the job.
+    @discardableResult
+    public func retry(leaf: String? = nil, merge: String? = nil, workdir: String? = nil, files: [String] = [])
+        async throws -> Bool
+    {
+        try await withHandle { [operations = cluster.operations] handle, api in
+            let tree = try await operations.tree(workdir: workdir, files: files)
+            operations.limitWaiting(of: handle)
+            return try await api.retry(handle, RetryRequest(leaf: leaf, merge: merge, files: tree.files))
+        }
+    }
+
+    /// Stops the job. The results of its finished shards stay.
+    public func cancel() async throws {
+        _ = try await cluster.operations.run { [operations = cluster.operations] _ in
+            try await operations.client.schedule(.cancelGather(id: id))
+        }
+    }
+
+    /// Stops the job and removes it with its data, so that its id is free again.
+    public func delete() async throws { try await cluster.delete(kind: "Gather", name: id) }
+
+    private func withHandle<Value: Sendable>(
+        _ body: @escaping @Sendable (JobHandle, ClusterAPI) async throws -> Value
+    ) async throws -> Value {
+        let scope = JobScope()
+        return try await cluster.operations.run(in: scope) { api in
+            defer { scope.close() }
+            return try await body(scope.open(id, api), api)
+        }
+    }
+}
+
+/// How far a scatter job has come.
+public struct GatherStatus: Hashable, Sendable {
+    public enum State: String, Hashable, Sendable {
+        case running, succeeded, failed, cancelled
+        /// Some shards failed, but no more than ``ScatterOptions/minSuccess`` allows.
+        case partial
+    }
+
+    public struct Failure: Hashable, Sendable {
+        /// Nil if the merge or the job as a whole failed.
+        public var shard: Int?
+        public var node: String
+        public var error: String
+        /// The end of the command's standard error.
+        public var standardError: String
+    }
+
+    public var state: State
+    /// Numbers of shards. `total` grows while input arrives, and `failed` includes timeouts.
+    public var total: Int
+    public var succeeded: Int
+    public var failed: Int
+    public var running: Int
+    /// The first failures.
+    public var failures: [Failure]
+
+    init(_ handle: JobHandle) {
+        let progress = handle.job.progress(now: handle.logTime)
+        state = State(rawValue: handle.job.state.rawValue) ?? .failed
+        (total, succeeded, running) = (progress.total, progress.successful, progress.running)
+        failed = progress.failed + progress.timedOut
+        failures = progress.failures.map {
+            Failure(shard: $0.shard, node: $0.node, error: $0.error, standardError: $0.standardError)
+        }
+    }
+}

@@ -1,0 +1,157 @@
+// Reads the results of a scatter job.
+import EventLoop
+import Model
+import ScatterClient
+import ScatterCore
+import ScatterJobs
+import Scheduling
+
+/// What one shard produced.
+public struct ShardOutput: Hashable, Sendable {
+    /// From 0.
+    public var shard: Int
+    public var output: [UInt8]
+    /// The last MiB.
+    public var standardError: String
+    public var node: String
+    public var attempts: Int
+    /// Nil if no process ended.
+    public var exitCode: Int32?
+    /// Why the shard failed; nil if it succeeded.
+    public var error: String?
+
+    /// The output as a string. Invalid UTF-8 is replaced.
+    public var text: String { String(decoding: output, as: UTF8.self) }
+
+    init(_ result: StoredResult) async throws(CoterieError) {
+        var bytes: [UInt8] = []
+        try await result.read(.output) { bytes += $0 }
+        standardError = String(decoding: try await result.standardError(), as: UTF8.self)
+        let head = result.head
+        (shard, output, node, attempts) = (head.shard, bytes, head.node, head.attempts)
+        (exitCode, error) = (head.facts.exitCode, head.state == .done ? nil : head.error)
+    }
+}
+
+/// The results of the shards that succeed: by shard number, or as they finish if the job is unordered. If the job fails or is
+/// cancelled, the sequence throws after its last result. Every iteration starts at the first result.
+public struct GatherResults: AsyncSequence, Sendable {
+    let gather: Gather
+
+    public struct AsyncIterator: AsyncIteratorProtocol {
+        fileprivate let iteration: Iteration
+
+        public mutating func next() async throws -> ShardOutput? { try await iteration.next() }
+    }
+
+    public func makeAsyncIterator() -> AsyncIterator { AsyncIterator(iteration: Iteration(gather)) }
+}
+
+/// Sendable, because its state is used on the loop only.
+private final class Iteration: @unchecked Sendable {
+    private let gather: Gather
+    private let scope = JobScope()
+    private var reading: ResultReading?
+    private var hasEnded = false
+
+    init(_ gather: Gather) { self.gather = gather }
+
+    /// A loop that ends early must not keep following the job.
+    deinit { gather.cluster.operations.close(scope) }
+
+    func next() async throws -> ShardOutput? {
+        try await gather.cluster.operations.run(in: scope) { [self] api in
+            guard !hasEnded else { return nil }
+            hasEnded = true
+            defer { if hasEnded { scope.close() } }
+            let handle = try await scope.open(gather.id, api)
+            if reading == nil {
+                handle.follow()
+                reading = ResultReading(handle)
+            }
+            guard let result = try await reading?.next() else {
+                // The output of a merge has not been read.
+                if handle.job.spec.merge == nil { await reading?.acknowledgeAll() }
+                return nil
+            }
+            let output = try await ShardOutput(result)
+            hasEnded = false
+            return output
+        }
+    }
+}
+
+/// Takes the successful results of a job, and tells the cluster which ones it may remove when it needs room.
+final class ResultReading {
+    private let handle: JobHandle
+    private let reader: ResultReader
+    private let run: Int
+    private var acknowledgedAt: MonotonicTime
+    /// Output files have not been fetched, so their results must stay.
+    private var hasFiles = false
+
+    init(_ handle: JobHandle) {
+        (self.handle, reader) = (handle, ResultReader(handle, follows: true))
+        (run, acknowledgedAt) = (handle.job.run, handle.loop.now)
+    }
+
+    /// Nil at the end of a job that succeeded.
+    func next() async throws(CoterieError) -> StoredResult? {
+        let taken: Int = reader.position
+        let acknowledge: () async -> Void = { [self] in
+            guard handle.job.spec.merge == nil, !hasFiles, taken > handle.job.delivered else { return }
+            acknowledgedAt = handle.loop.now
+            _ = try? await handle.send(.deliver(position: taken, isWhole: false, run: run))
+        }
+        // A job that waits for room gets it only from this reader.
+        let isDue: Bool = handle.loop.now - acknowledgedAt > .milliseconds(250)
+        if isDue { await acknowledge() }
+        var reminder: LoopTimer?
+        defer { reminder?.close() }
+        let remind: () -> Void = { [loop = handle.loop] in
+            guard !isDue, reminder == nil else { return }
+            reminder = LoopTimer(loop: loop)
+            reminder?.start(after: .milliseconds(250)) { loop.spawn(acknowledge) }
+        }
+        while let result = try await reader.next(beforeWaiting: { remind() }), reader.releasedCount == 0 {
+            hasFiles = hasFiles || result.head.facts.fileBytes > 0
+            if result.head.state == .done { return result }
+        }
+        if reader.releasedCount > 0 { throw removed }
+        if let failure { throw failure }
+        return nil
+    }
+
+    /// Waits for the job's end, and returns the result of its merge.
+    func merged() async throws(CoterieError) -> StoredResult? {
+        let notes = ResultReader(handle, follows: true, onlyNotes: true)
+        while let result = try await notes.next() { hasFiles = hasFiles || result.head.facts.fileBytes > 0 }
+        if let failure { throw failure }
+        return try await notes.merged()
+    }
+
+    func acknowledgeAll() async {
+        guard handle.job.state == .succeeded, !handle.job.isCollected, !hasFiles else { return }
+        let position: Int = handle.job.spec.merge == nil ? reader.position : 0
+        _ = try? await handle.send(.deliver(position: position, isWhole: true, run: run))
+    }
+
+    private var removed: CoterieError {
+        CoterieError(
+            .notFound, "results of gather \(handle.id) were delivered before, and have been removed to make room")
+    }
+
+    private var failure: CoterieError? {
+        let status = GatherStatus(handle)
+        guard status.state == .failed || status.state == .cancelled else { return nil }
+        var text: String =
+            "gather \(handle.id) \(status.state == .failed ? "failed" : "was cancelled"): "
+            + "\(status.succeeded) of \(status.total) shards succeeded"
+        if let first = status.failures.first {
+            text += "; \(first.shard.map { "shard \($0): " } ?? "")\(first.error)"
+            if let line = first.standardError.split(whereSeparator: \.isNewline).last { text += ": \(line)" }
+        }
+        let isPartial: Bool = status.state == .failed && status.succeeded > 0 && status.succeeded < status.total
+        return CoterieError(isPartial ? .partial : .failed, text, hint: "retry() runs what is missing")
+    }
+}
