@@ -182,6 +182,7 @@ extension NodeCore {
                 "running": JSONValue(pods.running), "pending": JSONValue(pods.pending),
                 "failed": JSONValue(pods.failed),
             ],
+            "workloads": state.scheduling.workloadHealthDocument,
             "storage": storageFailure.map { .string($0) } ?? .string("ok"), "fenced": fenceDocument,
             "featureLevel": levelDocument, "version": .string(options.version),
         ]

@@ -69,6 +69,14 @@ struct StatusCommand: ParsableCommand {
                         + "or raise --queue-memory", isFull ? .red : .yellow))
         }
         table.add("pods", counts("pods"))
+        if let workloads = status["workloads"], workloads.int("failing") > 0 {
+            let noun: String = workloads.int("total") == 1 ? "workload" : "workloads"
+            table.add(
+                "failing", Invocation.colored("\(workloads.int("failing")) of \(workloads.int("total")) \(noun)", .red))
+            for item in workloads.list("failures") {
+                table.add("", "\(item.string("kind").lowercased())/\(item.cell("name"))  \(item.cell("reason"))")
+            }
+        }
         let level = status["featureLevel"] ?? .null
         let more = FeatureLevelText.more(level).map { Invocation.colored(": \($0)", .yellow) } ?? ""
         table.add("version", "\(status.cell("version"))  feature level \(level.cell("cluster"))\(more)")
