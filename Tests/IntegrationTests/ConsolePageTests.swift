@@ -59,6 +59,52 @@ extension Integration {
             }
         }
 
+        @Test(.enabled(if: Programs.canRunPods, "pods need root and name spaces"))
+        func aCrashingDeploymentIsNotWell() async throws {
+            try await withCluster(1, http: true) { cluster in
+                func apply(_ script: String) async throws {
+                    try await cluster.ok(
+                        ["apply", "-f", "-"],
+                        input: """
+                            apiVersion: apps/v1
+                            kind: Deployment
+                            metadata: {name: shop}
+                            spec:
+                              replicas: 2
+                              selector: {matchLabels: {app: shop}}
+                              template:
+                                metadata: {labels: {app: shop}}
+                                spec:
+                                  containers: [{name: app, image: localhost/host, command: [sh, -c, "\(script)"]}]
+                            ---
+                            apiVersion: v1
+                            kind: Service
+                            metadata: {name: front}
+                            spec: {selector: {app: shop}, ports: [{port: 80, targetPort: 8080}]}
+                            """)
+                }
+                try await apply("exit 3")
+                try await withPage(of: cluster.nodes[0], cluster) { browser in
+                    try await browser.until("the headline says so", "\(headline) === 'Deployment shop is failing.'")
+                    try await eventually("status says so") {
+                        let text = try await cluster.ok(["status"]).stdout
+                        return text.contains("failing  1 of 1 workload\n") && text.contains("deployment/shop")
+                            && text.contains("CrashLoopBackOff after exit code 3")
+                    }
+                    let rows = "[...document.querySelectorAll('tr')].map(row => row.innerText).join('\\n')"
+                    try await browser.evaluate("location.hash = '#/workloads'")
+                    try await browser.until(
+                        "the list says why", "/shop\\tDeployment\\t0 of 2.*CrashLoop/.test(\(rows))")
+                    try await apply("exec sleep 600")
+                    try await browser.until(
+                        "both pods serve", within: 60,
+                        "/2 of 2.*available/.test(\(rows)) && /front\\t.*80 → 8080\\t2/.test(\(rows))")
+                    try await browser.evaluate("location.hash = '#/'")
+                    try await browser.until("all is well", "\(headline)?.startsWith('All is well') ?? false")
+                }
+            }
+        }
+
         @Test func nothingLooksWellWhenItsNodeIsDeadAndAnotherNodeAnswersSoon() async throws {
             try await withCluster(3, http: true) { cluster in
                 let node = try #require(try await cluster.leader())
@@ -98,7 +144,8 @@ extension Integration {
                     let job = try cluster.start(
                         [
                             "scatter", "--index", "12", "--parallel", "4", "--leaf",
-                            "[ $COTERIE_SHARD != 5 ] || [ $COTERIE_ATTEMPT != 1 ] || { echo no table >&2; exit 3; }; sleep 0.1",
+                            "[ $COTERIE_SHARD != 5 ] || [ $COTERIE_ATTEMPT != 1 ] || { echo no table >&2; exit 3; }; "
+                                + "echo note $COTERIE_SHARD >&2; sleep 0.1", "--name", "tables",
                         ], extra: ["COTERIE_ADDRESS": cluster.nodes[0].socket])
                     #expect(try await cluster.finish(job).code == 0)
                     let bars = """
@@ -114,6 +161,12 @@ extension Integration {
                     let failed = try await browser.evaluate(
                         "\(bars).then(bars => bars.find(bar => bar.outcome === 'failed'))")
                     #expect(failed["shard"] == 5 && failed["stderr"] == "no table\n", "\(failed.text())")
+                    try await browser.evaluate("location.hash = '#/gathers/tables'")
+                    try await browser.until(
+                        "the job is named, and its panel has the standard error of every attempt",
+                        "document.querySelector('.names').innerText.includes('tables') && "
+                            + "document.querySelectorAll('.errors pre').length === 13 && "
+                            + "document.querySelector('.errors').innerText.includes('note 11')")
                     // A job of a queue, worked on through the other node.
                     try await cluster.ok(["queue", "put", "mail"], via: cluster.nodes[0], input: "hello")
                     let reserved = try await cluster.json(["queue", "reserve", "mail"], via: cluster.nodes[0])

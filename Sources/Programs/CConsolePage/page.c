@@ -44,6 +44,9 @@ static const unsigned char events_js[] = {
 static const unsigned char details_js[] = {
 #embed "Page/details.js"
 };
+static const unsigned char workloads_js[] = {
+#embed "Page/workloads.js"
+};
 
 #define FILE_OF(name, type, bytes) {name, type "; charset=utf-8", bytes, sizeof bytes}
 
@@ -61,6 +64,7 @@ static const struct coterie_page_file files[] = {
     FILE_OF("elections.js", "text/javascript", elections_js),
     FILE_OF("events.js", "text/javascript", events_js),
     FILE_OF("details.js", "text/javascript", details_js),
+    FILE_OF("workloads.js", "text/javascript", workloads_js),
 };
 
 const struct coterie_page_file *coterie_page_file(const char *name) {

@@ -30,7 +30,7 @@ enum ConsoleRoute: Equatable {
     }
 
     private static let documents: Set = ["status", "members", "leader", "version"]
-    private static let collections: Set = ["queues", "gathers", "pods", "elections"]
+    private static let collections: Set = ["queues", "gathers", "pods", "elections", "workloads", "services"]
 
     /// A server with a certificate need not look at the host: browsers do not take it for another name's.
     init(_ request: HTTPRequest, hasCertificate: Bool) {

@@ -182,7 +182,7 @@ final class Dispatcher {
         }
         attempts[id] = attempt
         var standardError = ""
-        if outcome.verdict != .done, outcome != .cancelled {
+        if attempt.head.facts.errorBytes > 0, outcome != .cancelled {
             let (limit, count) = (GatherFailure.standardErrorBytes, attempt.head.facts.errorBytes)
             let end = try? attempt.body.read(at: UInt64(max(0, count - limit)), limit: min(limit, count))
             standardError = String(ending: end ?? [], limit: limit)

@@ -19,13 +19,15 @@ struct GatherAttemptRecord {
         case cancelled
     }
 
-    /// A reader sees at most this much of what a failed command wrote last.
+    /// A reader sees at most this much of what a command wrote last.
     static let standardErrorBytes = 1_024
     /// Text that could not be delivered is kept up to this size. The oldest is dropped first.
     static let backlogBytes = 4 << 20
     static let pieceBytes = 256 << 10
     /// No one can watch more, and recording them would slow a job of tiny shards down.
     static let attemptsPerSecond = 2_000
+    /// Beyond this rate, only failed attempts are recorded with their standard error.
+    static let standardErrorsPerSecond = 200
 
     private struct Attempt {
         var grant: ShardGrant
@@ -65,10 +67,12 @@ struct GatherAttemptRecord {
     mutating func reported(_ id: AttemptID, _ outcome: AttemptOutcome, bytes: UInt64, standardError: String) {
         guard running[id] != nil else { return }
         running[id]?.result = bytes
+        if outcome.verdict != .done || second.count <= GatherAttemptRecord.standardErrorsPerSecond {
+            running[id]?.standardError = standardError.ending(bytes: GatherAttemptRecord.standardErrorBytes)
+        }
         guard outcome.verdict != .done else { return }
         running[id]?.end = outcome == .timedOut ? .timedOut : outcome == .cancelled ? .lost : .failed
         running[id]?.error = outcome.text
-        running[id]?.standardError = standardError.ending(bytes: GatherAttemptRecord.standardErrorBytes)
     }
 
     /// The root cancels the attempt. ``ended(_:now:)`` follows.
@@ -94,7 +98,10 @@ struct GatherAttemptRecord {
             ended.map(time) ?? .null, .string(end?.rawValue ?? "running"), JSONValue(attempt.bytes),
             JSONValue(attempt.result),
         ]
-        if end != .done, !attempt.error.isEmpty { line += [.string(attempt.error), .string(attempt.standardError)] }
+        let error: String = end == .done ? "" : attempt.error
+        if !error.isEmpty || !attempt.standardError.isEmpty {
+            line += [.string(error), .string(attempt.standardError)]
+        }
         let text = JSONValue.array(line).text() + "\n"
         if (pieces.last?.utf8.count ?? .max) < GatherAttemptRecord.pieceBytes {
             pieces[pieces.count - 1] += text

@@ -3,6 +3,7 @@ import { bytes, count, h, link, plural, redraw, span } from './dom.js';
 import { command, drawCommands } from './commands.js';
 import { known } from './feed.js';
 import { restarts } from './pods.js';
+import { OUTCOMES, attemptsOf } from './timeline.js';
 
 export function nodeDetails(name) {
   const commands = h('div');
@@ -22,11 +23,24 @@ export function nodeDetails(name) {
   return { element, draw };
 }
 
+/** The end of what each attempt wrote to standard error, by shard. */
+function drawErrors(element, name) {
+  const all = attemptsOf(name).filter(bar => bar.kind === 'shard' && bar.stderr).sort((a, b) => a.shard - b.shard || a.began - b.began);
+  const shown = all.slice(0, 100);
+  redraw(element, [all.length, shown.map(bar => bar.key)], () => shown.length > 0 && [
+    h('h3', null, 'Standard error of its shards'),
+    shown.map(bar => [h('p', { class: bar.error ? 'bad' : 'faint' }, `shard ${bar.shard}${bar.number > 1 ? `, attempt ${bar.number}` : ''} on ${bar.node}: ${bar.error || OUTCOMES[bar.outcome]}`), h('pre', null, bar.stderr)]),
+    all.length > shown.length && h('p', { class: 'faint' }, `and ${count(all.length - shown.length)} more: click a bar, or use gather logs`),
+  ]);
+}
+
 export function gatherDetails(name, timeline) {
   const facts = h('div');
   const commands = h('div');
-  const element = h('div', null, h('h2', null, name), facts, h('button', { type: 'button', onclick: () => timeline()?.showAll(name) }, 'show all of its shards'), commands);
+  const errors = h('div', { class: 'errors' });
+  const element = h('div', null, h('h2', null, name), facts, h('button', { type: 'button', onclick: () => timeline()?.showAll(name) }, 'show all of its shards'), errors, commands);
   const draw = () => {
+    drawErrors(errors, name);
     const gather = known.gathers?.gathers.find(gather => gather.id === name);
     drawCommands(commands, gather?.state, () => [command`gather show ${name}`, command`gather logs ${name}`,
       gather?.state === 'running' && [command`gather watch ${name}`, command`gather cancel ${name}`]]);

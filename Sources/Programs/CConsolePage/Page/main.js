@@ -1,6 +1,6 @@
 // The frame of the page: what is true now, the views, search, and the keyboard. Every view has an address of its own, such as
 // #/queues/mail.
-import { $, clock, count, h, isDark, redraw, setTheme, span } from './dom.js';
+import { $, clock, count, h, isDark, link, redraw, setTheme, span } from './dom.js';
 import { answered, arrival, asOf, known, on, otherConsoles, silentSince, start } from './feed.js';
 import { drawRing, headline, legend } from './ring.js';
 import { Timeline, describe, followWork, workLegend } from './timeline.js';
@@ -9,6 +9,7 @@ import { PodView, podDetails } from './pods.js';
 import { ElectionView, electionDetails } from './elections.js';
 import { EventView, drawLatest } from './events.js';
 import { drawGathers, gatherDetails, nodeDetails } from './details.js';
+import { WorkloadView, serviceDetails, workloadDetails } from './workloads.js';
 
 const go = hash => { location.hash = hash; };
 
@@ -61,6 +62,7 @@ function drawNotice(node) {
 class Overview {
   constructor() {
     this.ring = h('div', { class: 'ring' });
+    this.failures = h('ul', { class: 'plain failures' });
     this.latest = h('ul', { class: 'story' });
     this.when = h('span', { class: 'as-of' });
     this.timeline = new Timeline({ height: 190, choose: chooseBar });
@@ -68,7 +70,7 @@ class Overview {
     this.figures = h('p', { class: 'figures' });
     this.queueTime = h('span', { class: 'as-of' });
     this.element = h('div', { class: 'overview' },
-      h('section', { class: 'panel wide' }, h('div', { class: 'title' }, h('h1', { class: 'headline' }, '…'), this.when), this.ring, legend()),
+      h('section', { class: 'panel wide' }, h('div', { class: 'title' }, h('h1', { class: 'headline' }, '…'), this.when), this.failures, this.ring, legend()),
       h('section', { class: 'panel happened' }, h('div', { class: 'title' }, h('h2', null, 'What happened'), h('div', { class: 'grow' }), h('a', { href: '#/events' }, 'all')), this.latest),
       h('section', { class: 'panel full' }, h('div', { class: 'title' }, h('h2', null, 'Work'), h('div', { class: 'grow' }), this.timeline.controls), this.timeline.element, workLegend()),
       h('section', { class: 'panel full' }, h('div', { class: 'title' }, h('h2', null, 'Queues'), this.figures, h('div', { class: 'grow' }), this.queueTime, h('a', { href: '#/queues' }, 'all')), this.queues));
@@ -77,6 +79,9 @@ class Overview {
   draw() {
     drawRing(this.ring, name => go(`#/nodes/${encodeURIComponent(name)}`), place.kind === 'nodes' ? place.name : null);
     this.when.textContent = asOf('members');
+    const failures = known.status?.workloads?.failures.slice(0, 5) ?? [];
+    redraw(this.failures, failures, () => failures.map(({ kind, name, reason }) =>
+      h('li', null, kind === 'Pod' ? link('pods', name, `Pod ${name}`) : link('workloads', `${kind}/${name}`, `${kind} ${name}`), h('span', { class: 'bad' }, ` ${reason}`))));
     drawLatest(this.latest, 14);
     if (!known.queues) return;
     this.queueTime.textContent = asOf('queues');
@@ -112,12 +117,13 @@ class WorkView {
 
 const VIEWS = [
   ['', 'Overview', () => new Overview()], ['work', 'Work', () => new WorkView()], ['queues', 'Queues', () => new QueueView()], ['pods', 'Pods', () => new PodView()],
-  ['elections', 'Elections', () => new ElectionView()], ['events', 'Events', () => new EventView()],
+  ['elections', 'Elections', () => new ElectionView()], ['events', 'Events', () => new EventView()], ['workloads', 'Workloads', () => new WorkloadView()],
 ];
 /** The view behind the panel of each kind of thing. */
-const HOME = { nodes: '', gathers: 'work' };
+const HOME = { nodes: '', gathers: 'work', services: 'workloads' };
 const DETAILS = {
   nodes: nodeDetails, gathers: name => gatherDetails(name, () => view?.timeline), queues: tubeDetails, pods: podDetails, elections: electionDetails,
+  workloads: workloadDetails, services: serviceDetails,
 };
 
 let place = { kind: '', name: null };
@@ -210,7 +216,7 @@ function wireSearch() {
 
 // Keyboard
 
-const KEYS = [['1 – 6', 'views'], ['/', 'search'], ['Escape', 'close the panel'], ['space', 'pause or follow the time axis'], ['+ −', 'less or more time'], ['← →', 'earlier, later'], ['t', 'light or dark'], ['?', 'these keys']];
+const KEYS = [[`1 – ${VIEWS.length}`, 'views'], ['/', 'search'], ['Escape', 'close the panel'], ['space', 'pause or follow the time axis'], ['+ −', 'less or more time'], ['← →', 'earlier, later'], ['t', 'light or dark'], ['?', 'these keys']];
 
 function wireKeys() {
   addEventListener('keydown', event => {

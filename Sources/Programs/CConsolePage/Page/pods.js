@@ -13,10 +13,12 @@ function stateOf(container) {
   return terminated ? (terminated.exitCode ? `ended with ${terminated.exitCode}` : 'done') : 'unknown';
 }
 
+const isCrashing = pod => containersOf(pod).some(container => container.state.waiting?.reason === 'CrashLoopBackOff');
+
 /** Good, watch or bad, for the colour. */
 function tone(pod) {
   const phase = pod.status.phase;
-  if (phase === 'Failed') return 'bad';
+  if (phase === 'Failed' || isCrashing(pod)) return 'bad';
   if (phase === 'Succeeded') return 'done';
   return phase === 'Running' && containersOf(pod).every(c => c.ready || c.state.terminated?.exitCode === 0) ? 'good' : 'watch';
 }
@@ -44,7 +46,7 @@ export class PodView {
       if (!nodes.has(name)) nodes.set(name, { state: 'none', pods: [] });
       nodes.get(name).pods.push(pod);
     }
-    const rows = [...nodes].map(([name, { state, pods }]) => [name, state, pods.map(pod => [pod.metadata.name, tone(pod), pod.status.phase, pod.status.reason, restarts(pod), containersOf(pod).map(c => [c.name, c.ready])])]);
+    const rows = [...nodes].map(([name, { state, pods }]) => [name, state, pods.map(pod => [pod.metadata.name, tone(pod), pod.status.phase, isCrashing(pod) ? 'CrashLoopBackOff' : pod.status.reason, restarts(pod), containersOf(pod).map(c => [c.name, c.ready])])]);
     redraw(this.body, rows, () => rows.map(([name, state, pods]) => h('div', { class: 'column' },
       h('h2', { class: state === 'dead' ? 'bad' : '' }, name, h('span', { class: 'faint' }, state === 'alive' || state === 'none' ? ` ${count(pods.length)}` : ` ${state}`)),
       pods.slice(0, 300).map(([pod, tone, phase, reason, restarts, containers]) => h('a', { class: `card ${tone}`, href: `#/pods/${encodeURIComponent(pod)}` },
@@ -102,7 +104,7 @@ export function podDetails(name) {
     redraw(facts, [pod.status, pod.spec.nodeName], () => [
       h('p', { class: tone(pod) }, [pod.status.phase, pod.status.reason, pod.status.message].filter(Boolean).join(': ')),
       h('dl', null, h('dt', null, 'node'), h('dd', null, pod.spec.nodeName ? link('nodes', pod.spec.nodeName) : 'none yet'),
-        owner && [h('dt', null, 'of'), h('dd', null, owner.kind === 'Gather' ? link('gathers', owner.name) : `${owner.kind} ${owner.name}`)],
+        owner && [h('dt', null, 'of'), h('dd', null, owner.kind === 'Gather' ? link('gathers', owner.name) : link('workloads', `${owner.kind}/${owner.name}`, `${owner.kind} ${owner.name}`))],
         pod.status.startTime && [h('dt', null, 'since'), h('dd', null, `${span(Date.now() - Date.parse(pod.status.startTime))} ago`)]),
       containersOf(pod).map(container => h('div', { class: 'container' }, h('b', null, container.name), ` ${stateOf(container)}`,
         container.restartCount > 0 && h('span', { class: 'watch' }, `, ${plural(container.restartCount, 'restart')}`),

@@ -201,8 +201,8 @@ function settingRows(settings) {
 
 /** The first jobs of each state. Bodies and output need another permission than the console has. */
 function jobRows(jobs) {
-  return jobs.map(job => [h('dt', { class: job.state === 'buried' ? 'bad' : '' }, `${job.id} ${job.state}`),
-    h('dd', null, [`${span(job.ageMilliseconds)} old`, job.attempts && plural(job.attempts, 'attempt'), job.state === 'delayed' && `due in ${span(job.leftMilliseconds)}`,
+  return jobs.map(job => [h('dt', { class: job.state === 'buried' ? 'bad' : '' }, `job ${job.id}`),
+    h('dd', null, [job.state, `${span(job.ageMilliseconds)} old`, job.attempts && plural(job.attempts, 'attempt'), job.state === 'delayed' && `due in ${span(job.leftMilliseconds)}`,
       (job.pod ?? job.node) && `at ${job.pod ?? job.node}`, job.failure?.reason].filter(Boolean).join(', '))]);
 }
 

@@ -33,6 +33,14 @@ function stateOf(member) {
 
 /** The state of the cluster in one sentence, and how good it is: good, watch, bad or unknown. */
 export function headline() {
+  const [tone, text] = nodeHeadline();
+  const { failing = 0, total, failures } = known.status?.workloads ?? {};
+  if (!failing || tone === 'unknown') return [tone, text];
+  const workloads = failing === 1 ? `${failures[0].kind} ${failures[0].name} is failing.` : `${failing} of ${total} workloads are failing.`;
+  return ['bad', tone === 'good' ? workloads : `${text} ${workloads}`];
+}
+
+function nodeHeadline() {
   const status = known.status;
   if (!status) return ['unknown', silentSince ? 'No node answers.' : 'Asking the cluster…'];
   if (silentSince) return ['unknown', `${status.node.name} is silent. What you see may no longer be true.`];

@@ -1,7 +1,7 @@
 // Work on a time axis, one lane for each node: shards, their copies and retries, and jobs of queues. Each attempt is a bar. Members that
 // die and leaders that change are lines across all lanes, so that cause and consequence stand beside each other.
 import { ask, events, keep, known, on, silentSince } from './feed.js';
-import { bytes, clock, colour, count, h, kindOf, kinds, onTheme, plural, prepare, span } from './dom.js';
+import { bytes, clock, colour, count, h, kindOf, kinds, link, onTheme, plural, prepare, redraw, span } from './dom.js';
 import { command } from './commands.js';
 
 /** The page keeps this many bars, and drops the oldest beyond. */
@@ -193,7 +193,8 @@ export class Timeline {
     this.tip = h('div', { class: 'tip', hidden: true });
     this.pause = h('button', { type: 'button', title: 'Pause or follow (space)', onclick: () => this.toggle() });
     this.note = h('span', { class: 'faint' });
-    this.element = h('div', { class: 'timeline' }, this.canvas, this.tip);
+    this.names = h('p', { class: 'legend names' });
+    this.element = h('div', { class: 'timeline' }, this.canvas, this.tip, this.names);
     this.controls = h('div', { class: 'controls' }, this.note, this.pause,
       h('button', { type: 'button', title: 'Show less time (+)', onclick: () => this.zoom(0.6) }, '+'),
       h('button', { type: 'button', title: 'Show more time (−)', onclick: () => this.zoom(1 / 0.6) }, '−'));
@@ -305,7 +306,7 @@ export class Timeline {
     this.canvas.style.cursor = bar ? 'pointer' : 'grab';
     this.tip.hidden = !bar;
     if (!bar) return;
-    const name = bar.kind === 'shard' ? `shard ${bar.shard}${bar.copy ? ', a copy' : bar.number > 1 ? `, attempt ${bar.number}` : ''}` : `job ${bar.job} of ${bar.group}`;
+    const name = bar.kind === 'shard' ? `shard ${bar.shard} of ${bar.group}${bar.copy ? ', a copy' : bar.number > 1 ? `, attempt ${bar.number}` : ''}` : `job ${bar.job} of ${bar.group}`;
     this.tip.replaceChildren(h('b', null, name), ` on ${bar.node}`, h('br'), `${OUTCOMES[bar.outcome] ?? bar.outcome}, ${span((bar.ended ?? Date.now()) - bar.began)}, ${bytes(bar.bytesIn)}`);
     this.tip.style.left = `${Math.min(event.offsetX + 14, this.canvas.clientWidth - 230)}px`;
     this.tip.style.top = `${event.offsetY + 16}px`;
@@ -422,11 +423,13 @@ export class Timeline {
     const last = new Map();
     const until = firstAfter(end);
     let count = 0;
+    const groups = new Map();
     for (let i = firstAfter(from - packed.longest); i < until; i++) {
       const bar = bars[i];
       if (bar.ended != null && bar.ended < from) continue;
       const lane = found.get(bar.node);
       if (!lane) continue;
+      groups.set(bar.group, bar.kind);
       const left = Math.max(LANE.label, x(bar.began));
       const right = Math.min(x(bar.ended ?? end), x(end));
       const isTrouble = TROUBLE.has(bar.outcome);
@@ -453,6 +456,8 @@ export class Timeline {
     c.globalAlpha = 1;
     for (const bar of [this.hovered, this.chosen]) if (bar) this.paintKin(c, bar, x, found);
     this.count = count;
+    const named = [...groups].slice(-12).sort();
+    redraw(this.names, named, () => named.map(([name, kind]) => h('span', null, h('i', { class: `bar own kind${kindOf(name)}` }), link(kind === 'shard' ? 'gathers' : 'queues', name))));
   }
 
   /** Joins the attempts of one shard, wherever they ran. */
@@ -524,7 +529,7 @@ export function describe(bar) {
   const kin = attemptsOf(bar.group, bar.shard ?? bar.job);
   const isShard = bar.kind === 'shard';
   return [
-    h('h2', null, isShard ? `Shard ${bar.shard}` : `Job ${bar.job}`),
+    h('h2', null, `${isShard ? `Shard ${bar.shard}` : `Job ${bar.job}`} of ${bar.group}`),
     h('p', { class: TROUBLE.has(bar.outcome) ? 'bad' : '' }, `${OUTCOMES[bar.outcome] ?? bar.outcome}${bar.error ? `: ${bar.error}` : ''}`),
     h('dl', null,
       h('dt', null, 'node'), h('dd', null, bar.node), h('dt', null, 'pod'), h('dd', null, bar.pod ?? '–'),

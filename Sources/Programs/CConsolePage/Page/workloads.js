@@ -1,0 +1,126 @@
+// Deployments and the other workloads with their readiness, and Services with their ready pods.
+import { clock, count, h, link, plural, redraw, span } from './dom.js';
+import { command, drawCommands } from './commands.js';
+import { ask, known } from './feed.js';
+
+const KINDS = ['Deployment', 'StatefulSet', 'DaemonSet', 'Job', 'CronJob', 'WorkQueue', 'LeaderElection'];
+const ROWS = 300;
+
+/** These documents hold whole pod templates, so they are read only while this view is open. */
+const read = { workloads: null, services: null, at: 0, problem: '' };
+let askedAt = 0;
+
+async function refresh() {
+  if (Date.now() - askedAt < 1000) return;
+  askedAt = Infinity;
+  try {
+    const workloads = [];
+    for (const kind of KINDS) workloads.push(...(await ask(`/v1/workloads/${kind}`, 3000)).items);
+    Object.assign(read, { workloads, services: (await ask('/v1/services', 3000)).items, at: Date.now(), problem: '' });
+  } catch (error) {
+    read.problem = error.message;
+  }
+  askedAt = Date.now();
+}
+
+const idOf = workload => `${workload.kind}/${workload.metadata.name}`;
+const templateOf = workload => workload.spec.template ?? workload.spec.jobTemplate?.spec.template;
+const images = workload => [...new Set((templateOf(workload)?.spec.containers ?? []).map(container => container.image))].join(', ');
+const age = object => (object.metadata.creationTimestamp ? span(Math.max(1000, Date.now() - Date.parse(object.metadata.creationTimestamp))) : '–');
+const terms = rows => h('dl', null, rows.filter(Boolean).map(([term, text]) => [h('dt', null, term), h('dd', null, text)]));
+
+/** @returns {{tone: string, ready: string, state: string}} */
+function health({ kind, metadata, spec, status }) {
+  const failure = known.status?.workloads?.failures.find(failure => failure.kind === kind && failure.name === metadata.name)?.reason;
+  if (kind === 'CronJob') {
+    return { tone: failure ? 'bad' : 'done', ready: `${count(status.active.length)} active`, state: failure ? `last Job failed: ${failure}` : spec.suspend ? 'suspended' : spec.schedule };
+  }
+  if (kind === 'Job') {
+    const end = status.conditions?.[0];
+    const state = end?.type === 'Failed' ? `failed: ${end.reason}` : failure ?? (end ? 'complete' : 'running');
+    return { tone: failure || end?.type === 'Failed' ? 'bad' : end ? 'done' : 'good', ready: `${count(status.succeeded)} of ${count(spec.completions)} done`, state };
+  }
+  const wanted = status.desiredNumberScheduled ?? spec.replicas;
+  const delay = status.updatedReplicas < wanted && status.replicas > status.updatedReplicas ? `rolling out: ${count(status.updatedReplicas)} of ${count(wanted)} updated`
+    : status.readyReplicas < wanted ? status.waiting[0] ?? 'starting' : null;
+  return { tone: failure ? 'bad' : delay ? 'watch' : 'good', ready: `${count(status.readyReplicas)} of ${count(wanted)}`, state: failure ?? delay ?? (wanted ? 'available' : 'scaled to zero') };
+}
+
+const ports = service => (service.spec.ports ?? []).map(port => `${port.port}${port.targetPort === port.port ? '' : ` → ${port.targetPort}`}${port.nodePort ? ` (node port ${port.nodePort})` : ''}`).join(', ') || '–';
+const address = ({ spec }) => spec.externalName ?? (spec.clusterIP === 'None' ? 'headless' : spec.clusterIP ?? '–');
+const isUnserved = service => !service.spec.externalName && !service.status.endpoints.length;
+
+/** Each row is [name for the link, tone, cells…]. The first cell is the link, and the last one has the tone. */
+function table(kind, heads, rows, empty) {
+  if (!rows.length) return h('p', { class: 'empty' }, empty);
+  return [h('table', null, h('tr', null, heads.map(head => h('th', null, head))),
+    rows.slice(0, ROWS).map(([name, tone, first, ...cells]) => h('tr', null, h('td', null, link(kind, name, first)), cells.map((cell, i) => h('td', { class: i === cells.length - 1 && tone }, cell))))),
+  rows.length > ROWS && h('p', { class: 'faint' }, `and ${count(rows.length - ROWS)} more: filter them`)];
+}
+
+export class WorkloadView {
+  constructor() {
+    this.filter = '';
+    this.when = h('span', { class: 'as-of' });
+    this.workloads = h('div', { class: 'table' });
+    this.services = h('div', { class: 'table' });
+    this.element = h('section', { class: 'panel' },
+      h('div', { class: 'title' }, h('h1', null, 'Workloads'), h('div', { class: 'grow' }),
+        h('input', { type: 'search', placeholder: 'Filter by name', 'aria-label': 'Filter by name', oninput: event => { this.filter = event.target.value; this.draw(); } }), this.when),
+      this.workloads, h('div', { class: 'title' }, h('h2', null, 'Services')), this.services);
+  }
+
+  draw() {
+    refresh();
+    this.when.textContent = [read.problem, read.at ? clock(read.at) : '…'].filter(Boolean).join(' · ');
+    if (!read.workloads) return;
+    const shown = objects => objects.filter(object => object.metadata.name.includes(this.filter));
+    const workloads = shown(read.workloads).map(workload => {
+      const { tone, ready, state } = health(workload);
+      return [idOf(workload), tone, workload.metadata.name, workload.kind, ready, images(workload), state];
+    }).sort((a, b) => (b[1] === 'bad') - (a[1] === 'bad'));
+    redraw(this.workloads, workloads, () => table('workloads', ['name', 'kind', 'ready', 'images', 'state'], workloads, 'No workloads.'));
+    const services = shown(read.services).map(service => [service.metadata.name, isUnserved(service) ? 'watch' : '', service.metadata.name, service.spec.type, address(service), ports(service),
+      service.spec.externalName ? '–' : count(service.status.endpoints.length)]);
+    redraw(this.services, services, () => table('services', ['name', 'type', 'address', 'ports', 'ready pods'], services, 'No Services.'));
+  }
+}
+
+/** One workload, for the panel of details. `id` is KIND/NAME. */
+export function workloadDetails(id) {
+  const [kind, name] = id.split('/');
+  const facts = h('div');
+  const commands = h('div');
+  const draw = () => {
+    if (!read.workloads) return;
+    const workload = read.workloads.find(workload => idOf(workload) === id);
+    const word = kind.toLowerCase();
+    drawCommands(commands, Boolean(workload), () => [command`get ${word} ${name}`, !kind.endsWith('Job') && [command`rollout status ${word}/${name}`, command`rollout undo ${word}/${name}`]]);
+    if (!workload) return redraw(facts, 'gone', () => h('p', null, 'There is no such workload now.'));
+    const pods = (known.pods?.items ?? []).filter(pod => pod.metadata.ownerReferences?.some(owner => owner.kind === kind && owner.name === name)).map(pod => [pod.metadata.name, pod.status.phase, pod.spec.nodeName]);
+    const { tone, ready, state } = health(workload);
+    redraw(facts, [workload.status, tone, state, pods, age(workload)], () => [
+      h('p', { class: tone }, state), terms([['kind', kind], ['ready', ready], ['images', images(workload)], ['revision', workload.status.revision], ['age', age(workload)]]),
+      workload.status.waiting.length > 0 && [h('h3', null, 'Not ready'), h('ul', { class: 'plain' }, workload.status.waiting.map(reason => h('li', null, reason)))],
+      h('h3', null, plural(pods.length, 'pod')), h('ul', { class: 'plain' }, pods.slice(0, 60).map(([pod, phase, node]) => h('li', null, link('pods', pod), h('span', { class: 'faint' }, ` ${phase}${node ? ` on ${node}` : ''}`)))),
+    ]);
+  };
+  return { element: h('div', null, h('h2', null, name ?? id), facts, commands), draw };
+}
+
+/** One Service, for the panel of details. */
+export function serviceDetails(name) {
+  const facts = h('div');
+  const commands = h('div');
+  const draw = () => {
+    if (!read.services) return;
+    const service = read.services.find(service => service.metadata.name === name);
+    drawCommands(commands, Boolean(service), () => [command`describe service ${name}`]);
+    redraw(facts, service ?? 'gone', () => (service ? [
+      isUnserved(service) ? h('p', { class: 'watch' }, 'No ready pod matches its selector.') : h('p', { class: 'faint' }, 'Service'),
+      terms([['type', service.spec.type], ['address', address(service)], ['ports', ports(service)], service.spec.selector && ['selector', Object.entries(service.spec.selector).map(pair => pair.join('=')).join(',')]]),
+      h('h3', null, plural(service.status.endpoints.length, 'ready pod')), h('ul', { class: 'plain' }, service.status.endpoints.slice(0, 60).map(endpoint => h('li', null, link('pods', endpoint.pod)))),
+    ] : h('p', null, 'There is no such Service now.')));
+  };
+  return { element: h('div', null, h('h2', null, name), facts, commands), draw };
+}
