@@ -21,6 +21,16 @@ extension Integration {
             }
         }
 
+        @Test(.enabled(if: NamespaceHosts.obstacle == nil, "\(NamespaceHosts.obstacle ?? "")"))
+        func aHostThatIsCutOffKeepsItsRunningWork() async throws {
+            try await withBench { bench in
+                let outcome = try await bench.run(
+                    program: Chaos.script, ["--grace", "--only", "partition", "--seconds", "0"],
+                    extra: ["COTERIE_BINARIES": Programs.directory], within: 400)
+                #expect(outcome.code == 0 && outcome.stdout.contains("commands restarted"), "\(outcome)")
+            }
+        }
+
         /// Records of two clients, and what the judge says of them.
         @Test(arguments: [
             (

@@ -72,8 +72,17 @@ extension NodeCore {
         guard let job = state.scatter[id] else {
             return state.scheduling.gather(id).map(state.scheduling.gatherDocument)
         }
-        let pods = job.state.isTerminal ? [] : state.scheduling.pods(ownedBy: .gather(id)).map(\.name)
-        return job.document(pods: pods, state.scheduling, now: presentLogTime)
+        let pods = job.state.isTerminal ? [] : state.scheduling.pods(ownedBy: .gather(id))
+        let document = job.document(pods: pods.map(\.name), state.scheduling, now: presentLogTime)
+        guard !pods.isEmpty else { return document }
+        // From these the root learns how long to wait for a silent leaf.
+        var podNodes: [String: String] = [:]
+        for pod in pods where pod.canBeSpared { podNodes[pod.name] = pod.node.map(membership.displayName) }
+        return .object(
+            (document.objectValue ?? []) + [
+                .init("podNodes", JSONValue(podNodes)),
+                .init("graceMilliseconds", .int(options.silentNodeGrace.milliseconds)),
+            ])
     }
 
     /// `{"gathers":[…]}`, oldest first.

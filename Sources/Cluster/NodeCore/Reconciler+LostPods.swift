@@ -12,6 +12,7 @@ import Membership
 import Model
 import Protocol
 import Queues
+import ScatterJobs
 import Scheduling
 
 extension Reconciler {
@@ -51,14 +52,18 @@ extension Reconciler {
     }
 
     /// The pods that stay with a silent node for now, because a replacement would start their work from the beginning:
-    /// those of Jobs, and workers with reserved jobs. A reservation still ends with its time to run.
+    /// those of Jobs, leaves that run a shard, and workers with reserved jobs. A reservation still ends with its time to run.
     private func spared(_ pods: [PodRecord], of id: NodeID, downSince: MonotonicTime, _ view: View) -> [PodRecord] {
         guard view.levelToJoin >= 2, !hasEnded(id, view), view.now - downSince < view.options.silentNodeGrace else {
             return []
         }
         let workers = WorkerIndex(view.queues)
         return pods.filter { pod in
-            guard pod.canBeSpared, case .pattern(let kind, _) = pod.owner else { return false }
+            guard pod.canBeSpared else { return false }
+            if case .gather(let id) = pod.owner {
+                return view.scatter[id]?.status.runningShards.contains { $0.pod == pod.name } ?? false
+            }
+            guard case .pattern(let kind, _) = pod.owner else { return false }
             return kind == "Job" || workers.isBusy(pod)
         }
     }

@@ -271,7 +271,13 @@ struct Reconciler: Sendable {
     }
 
     private mutating func tendScatterJobs(_ view: View) -> [StateCommand] {
-        let nodes = { view.nodes.map { ScatterNode($0, member: view.membership.member($0.id)) } }
+        let nodes = { [self] in
+            view.nodes.map {
+                var node = ScatterNode($0, member: view.membership.member($0.id))
+                node.hasEnded = hasEnded($0.id, view)
+                return node
+            }
+        }
         return scatterPods.steps(view.scatter, view.scheduling, nodes: nodes, now: view.now).map { step in
             switch step {
             case .pods(let command): .scheduling(command)

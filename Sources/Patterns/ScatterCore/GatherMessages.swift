@@ -129,6 +129,8 @@ public enum GatherMessage: Hashable, Sendable {
     case ended(AttemptID, AttemptOutcome)
     /// Says that the leaf is there; answered by nothing.
     case alive
+    /// Replaces `alive` while nothing runs at the leaf, and this attempt waits for a slot.
+    case queued(AttemptID)
     /// Ends an attempt of a replicated job. Its output was the standard error, the result and the files, in this order.
     case finished(AttemptID, AttemptOutcome, AttemptFacts)
     /// An attempt from an earlier connection, still running or with a result that is not committed yet.
@@ -178,6 +180,7 @@ public enum GatherMessage: Hashable, Sendable {
         case .finished: 37
         case .offer: 38
         case .giveUp: 39
+        case .queued: 47
         case .leafWelcome: 48
         case .shard: 49
         case .shardInput: 50
@@ -275,6 +278,7 @@ public enum GatherMessage: Hashable, Sendable {
             w.u64(attempt.number)
             outcome.encode(into: &w)
             facts.encode(into: &w)
+        case .queued(let attempt): w.u64(attempt.number)
         case .offer(let attempt, let shard, let number):
             w.u64(attempt.number)
             w.natural(shard)
@@ -349,6 +353,7 @@ public enum GatherMessage: Hashable, Sendable {
         case 34: return .output(AttemptID(try r.u64()), Array(r.rest()))
         case 35: return .ended(AttemptID(try r.u64()), try AttemptOutcome(decoding: &r))
         case 36: return .alive
+        case 47: return .queued(AttemptID(try r.u64()))
         case 37:
             return .finished(AttemptID(try r.u64()), try AttemptOutcome(decoding: &r), try AttemptFacts(decoding: &r))
         case 38:

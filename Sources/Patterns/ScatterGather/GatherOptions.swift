@@ -13,7 +13,7 @@ public struct GatherRootOptions: Sendable {
     public var files: String?
     public var scratch = environmentVariable("TMPDIR") ?? "/tmp"
     public var node = environmentVariable("COTERIE_NODE") ?? ""
-    /// A leaf that is silent for this long counts as lost.
+    /// A leaf that is silent for this long loses its shards, except the running one: see ``SilentLeaves``.
     public var leafSilence = TimeSpan.seconds(6)
 
     // The rest concerns jobs that are not replicated.

@@ -112,7 +112,23 @@ public struct GatherNodeShare: TaggedRecord, Hashable, Sendable {
     }
 }
 
-/// What a root reports for people. Nothing depends on it.
+/// A shard that has run for a while, and the leaf that runs it.
+public struct RunningShard: TaggedRecord, Sendable {
+    public var shard: Int
+    public var pod: String
+    public var node: String
+
+    public init(shard: Int, pod: String, node: String) { (self.shard, self.pod, self.node) = (shard, pod, node) }
+    public static var absent: RunningShard { RunningShard(shard: 0, pod: "", node: "") }
+
+    public mutating func fields(_ field: inout FieldCoder) {
+        field(1, &shard)
+        field(2, &pod)
+        field(3, &node)
+    }
+}
+
+/// What a root reports about its work in progress. No result depends on it.
 public struct RootStatus: TaggedRecord, Sendable {
     public var running = 0
     public var retried = 0
@@ -120,6 +136,8 @@ public struct RootStatus: TaggedRecord, Sendable {
     /// Why the root cannot store or fetch data at present.
     public var waiting = ""
     public var nodes: [GatherNodeShare] = []
+    /// If their node falls silent, the leader spares these leaves, and the next root waits for these shards.
+    public var runningShards: [RunningShard] = []
 
     public init() {}
     public static var absent: RootStatus { RootStatus() }
@@ -130,6 +148,7 @@ public struct RootStatus: TaggedRecord, Sendable {
         field(3, &hedged)
         field(4, &waiting)
         field(5, &nodes)
+        field(6, &runningShards)
     }
 }
 

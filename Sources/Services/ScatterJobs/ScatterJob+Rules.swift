@@ -39,6 +39,10 @@ extension ScatterJob {
             rootFailures += 1
             guard rootFailures >= ScatterJobMachine.rootFailureLimit else { return .done }
             return finish(JobEnd(.failed, because: "the root pod failed: \(reason)"), now: now)
+        case .nodeEnded(let node):
+            guard status.runningShards.contains(where: { $0.node == node }) else { return .unchanged }
+            status.runningShards.removeAll { $0.node == node }
+            return .done
         case .relocate(let blobs):
             let holders = Dictionary(blobs.filter(\.isValid).map { ($0.digest, $0.holders) }) { first, _ in first }
             changeBlobs { if !$0.isReleased, let new = holders[$0.digest] { $0.holders = new } }
@@ -53,7 +57,7 @@ extension ScatterJob {
         self.end = end
         self.end.failure = end.failure.map(ScatterJob.clipped)
         self.end.unfinished = ScatterJob.bounded(end.unfinished)
-        (endedAt, status.running, status.waiting) = (now, 0, "")
+        (endedAt, status.running, status.waiting, status.runningShards) = (now, 0, "", [])
         return .done
     }
 
@@ -104,6 +108,9 @@ extension ScatterJob {
         (status.retried, status.hedged) = (min(status.retried, 1 << 31), min(status.hedged, 1 << 31))
         status.waiting = status.waiting.clipped(SchedulingLimits.reasonBytes)
         status.nodes = status.nodes.prefix(64).filter { $0.node.utf8.count <= Limits.nameBytes }
+        status.runningShards = status.runningShards.prefix(ScatterGatherSpec.parallelLimit).filter {
+            max($0.pod.utf8.count, $0.node.utf8.count) <= Limits.nameBytes
+        }
         return .done
     }
 

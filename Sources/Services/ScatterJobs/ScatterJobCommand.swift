@@ -18,6 +18,8 @@ public struct ScatterJobCommand: TaggedRecord, Sendable {
         case deliver(position: Int, isWhole: Bool, run: Int)
         /// From the leader: the root's pod has failed.
         case rootFailed(String)
+        /// From the leader: the agent of this node has ended, so the next root must not wait for its running shards.
+        case nodeEnded(String)
         /// From a node that needs room: releases data that nobody needs any more. Names no job.
         case reclaim(Reclaim)
         /// From a node that has repaired blobs: their new holders.
@@ -126,7 +128,7 @@ public struct ScatterJobCommand: TaggedRecord, Sendable {
             [.pods] + [job.rootPod, job.leafPod].flatMap { $0?.claims ?? [] }
         case .create, .feed, .claim, .commit, .finish, .deliver: [.gather(id, reports: true)]
         case .retry: [.pods]
-        case .rootFailed, .reclaim, .relocate: [.admin]
+        case .rootFailed, .nodeEnded, .reclaim, .relocate: [.admin]
         }
     }
 }
@@ -150,6 +152,7 @@ extension ScatterJobCommand.Action: TaggedValue {
         case .rootFailed(let reason): put(8, reason)
         case .reclaim(let reclaim): put(9, reclaim)
         case .relocate(let blobs): put(10, blobs)
+        case .nodeEnded(let node): put(20, node)
         }
     }
 
@@ -169,6 +172,7 @@ extension ScatterJobCommand.Action: TaggedValue {
         case 8: self = .rootFailed(try .init(reading: &reader))
         case 9: self = .reclaim(try .init(reading: &reader))
         case 10: self = .relocate(try .init(reading: &reader))
+        case 20: self = .nodeEnded(try .init(reading: &reader))
         default: throw .invalid(at: at, what: "command for a scatter job")
         }
     }

@@ -7,6 +7,8 @@ public struct ScatterNode: Sendable {
     public var view: NodeView
     /// False once gossip has declared the node dead, or the node has left.
     public var isPresent: Bool
+    /// The node's agent is known to have ended, and is not merely silent.
+    public var hasEnded = false
     /// Equal for nodes that share a machine, and so its cores.
     public var machine: String
 
@@ -106,6 +108,9 @@ public struct ScatterPods: Sendable {
                 let gone = PodReport(
                     name: pod.name, uid: pod.uid, generation: pod.generation, node: node, status: pod.status, gone: true
                 )
+                if let ended = nodes.first(where: { $0.view.id == node && $0.hasEnded }) {
+                    steps.append(.job(ScatterJobCommand(job.id, key: job.key, .nodeEnded(ended.view.name))))
+                }
                 steps.append(.pods(.report([gone])))
             }
         } else {

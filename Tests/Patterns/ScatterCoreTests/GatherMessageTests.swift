@@ -24,7 +24,7 @@ import Wire
         .leafHello(name: "pod", node: "n"), .ask,
         .output(AttemptID(3), [4]), .ended(AttemptID(4), .exited(3)), .ended(AttemptID(4), .signalled(9)),
         .ended(AttemptID(4), .timedOut), .ended(AttemptID(4), .notStarted("x")), .ended(AttemptID(4), .impossible("y")),
-        .ended(AttemptID(4), .cancelled), .alive, .leafWelcome(job: "j"),
+        .ended(AttemptID(4), .cancelled), .alive, .queued(AttemptID(4)), .leafWelcome(job: "j"),
         .shard(ShardOrder(attempt: AttemptID(1), shard: 2, total: nil, number: 3, time: .seconds(4), inputBytes: 5)),
         .shard(ShardOrder(attempt: AttemptID(1), shard: 2, total: 9, number: 3, time: nil, inputBytes: 5)),
         .shardInput(AttemptID(6), [7]), .shardInputEnd(AttemptID(8)), .cancel(AttemptID(9), grace: .milliseconds(40)),

@@ -43,6 +43,38 @@ private func job(_ batches: [(done: [Int], failed: [Int])], unordered: Bool = fa
         #expect(grants(&machine) == [4])
     }
 
+    @Test func aSilentLeafKeepsOnlyTheShardThatItRuns() throws {
+        var machine = GatherMachine(claiming: try job([([0, 1, 2], [])]), elapsed: .zero, now: .zero)
+        machine.open(now: .zero)
+        for _ in 0..<4 { machine.ask(LeafID(1), node: "a", now: .zero) }
+        #expect(grants(&machine) == [3, 4, 5])
+        #expect(machine.oldestAttempts(startedBy: .zero).map(\.shard) == [3])
+        machine.fellSilent(LeafID(1), now: .zero)
+        #expect(grants(&machine) == [], "its open request gets nothing")
+        for _ in 0..<3 { machine.ask(LeafID(2), node: "b", now: .zero) }
+        #expect(grants(&machine) == [4, 5])
+
+        var expired = machine
+        expired.lost(LeafID(1), now: .zero)
+        #expect(grants(&expired) == [3])
+        #expect(machine.adopt(shard: 3, number: 1, at: LeafID(3), node: "a", now: .zero) != nil)
+        machine.lost(LeafID(1), now: .zero)
+        #expect(grants(&machine) == [])
+    }
+
+    @Test func theShardOfASilentLeafIsHedged() {
+        var options = GatherOptions()
+        options.hedge = .after(.seconds(10))
+        var machine = GatherMachine(options: options, now: .zero)
+        machine.addShard()
+        machine.open(now: .zero)
+        for leaf in [LeafID(1), LeafID(2)] { machine.ask(leaf, node: "n\(leaf.number)", now: .zero) }
+        machine.fellSilent(LeafID(1), now: .zero + .seconds(6))
+        #expect(grants(&machine) == [0])
+        machine.tick(now: .zero + .seconds(10))
+        #expect(grants(&machine) == [0] && machine.progress(now: .zero).hedged == 1)
+    }
+
     private func order(_ job: ScatterJob, from position: Int = 0, isOver: Bool) -> [Int] {
         var (cursor, shards) = (ResultCursor(job, from: position), [Int]())
         while case .result(let shard, _) = cursor.next(job, isOver: isOver) { shards.append(shard) }

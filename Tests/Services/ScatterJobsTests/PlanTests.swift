@@ -93,6 +93,28 @@ import Testing
         #expect(scheduling.podCount == 0)
     }
 
+    @Test(arguments: [false, true]) func theNextRootWaitsForShardsUnlessTheirNodeHasEnded(hasEnded: Bool) throws {
+        var (bench, scheduling, plan) = (JobBench(), SchedulingMachine(), ScatterPods())
+        settle(bench, &scheduling, nodes(["a", "b"], cores: 2))
+        let root = try #require(scheduling.pod(named: "gather-j-root"))
+        _ = scheduling.apply(
+            .bind([PodBinding(name: root.name, uid: root.uid, node: node(0), generation: 1)]), index: 2, now: 1)
+        bench.send(.claim)
+        var commit = ScatterJobCommand.Commit()
+        commit.epoch = 1
+        commit.status.runningShards = (0...1).map { RunningShard(shard: $0, pod: "leaf-\($0)", node: "n\($0)") }
+        bench.send(.commit(commit))
+        var nodes = nodes(["a", "b"], cores: 2, down: [0])
+        nodes[0].hasEnded = hasEnded
+        for case .job(let command) in plan.steps(bench.machine, scheduling, nodes: { nodes }, now: .zero) {
+            bench.send(command.action)
+        }
+        bench.send(.claim)
+        #expect(bench.job.status.runningShards.map(\.shard) == (hasEnded ? [1] : [0, 1]))
+        bench.finish(.failed)
+        #expect(bench.job.status.runningShards.isEmpty, "a retry waits for nothing")
+    }
+
     @Test func aSecondJobGetsTheNextFreeSlot() {
         var shares = SlotShares()
         shares.slots = 2

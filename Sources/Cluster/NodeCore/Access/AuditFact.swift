@@ -97,7 +97,8 @@ public struct AuditFact: Hashable, Sendable {
         case .create: ("gather.create", command.id, true)
         case .retry: ("gather.retry", command.id, true)
         case .finish: ("gather.finish", command.id, true)
-        case .feed, .claim, .commit, .deliver, .rootFailed, .reclaim, .relocate: ("gather.report", command.id, false)
+        case .feed, .claim, .commit, .deliver, .rootFailed, .nodeEnded, .reclaim, .relocate:
+            ("gather.report", command.id, false)
         }
     }
 

@@ -86,7 +86,8 @@ public final class GatherLeaf: SuppliedContainer {
         while !isStopped {
             await loop.sleep(.milliseconds(200))
             guard let channel else { continue }
-            channel.send(.alive)
+            let queued = handle != nil && runner?.isIdle == true ? waiting.first : nil
+            channel.send(queued.map { .queued($0.attempt) } ?? .alive)
             if channel.silence > options.rootSilence {
                 channel.fail("it has said nothing for \(options.rootSilence)")
             } else if channel.silence > GatherLeaf.doubt, !isAsking, let handle {

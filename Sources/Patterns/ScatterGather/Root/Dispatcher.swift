@@ -31,6 +31,7 @@ final class Dispatcher {
     private let recorder: AttemptRecorder
     private let grid: Grid?
     private var leaves: [LeafID: LeafLink] = [:]
+    private let silent: SilentLeaves
     private var nextLeaf: UInt64 = 1
     private var attempts: [AttemptID: Attempt] = [:]
     /// The last failed attempt of each shard that is not settled yet.
@@ -55,6 +56,15 @@ final class Dispatcher {
         recorder = AttemptRecorder(loop: loop, gather: handle.id, transport: transport)
         grid = handle.job.spec.grid.isEmpty ? nil : try? Grid(handle.job.spec.grid)
         (tick, opening, beat) = (LoopTimer(loop: loop), LoopTimer(loop: loop), LoopTimer(loop: loop))
+        silent = SilentLeaves(loop: loop, gather: handle.id, transport: transport)
+        silent.onLost = { [weak self] in self?.lost($0) }
+        // The leaves of the previous root count as silent until they connect.
+        for running in handle.job.status.runningShards {
+            let id = newLeaf()
+            guard machine.adopt(shard: running.shard, number: 1, at: id, node: running.node, now: loop.now) != nil
+            else { continue }
+            silent.add(id, running)
+        }
         writer.status = { [weak self] in self?.status ?? RootStatus() }
         writer.onCommitted = { [weak self] released in
             for (leaf, attempts) in Dictionary(grouping: released, by: \.leaf) {
@@ -75,6 +85,10 @@ final class Dispatcher {
         let progress = machine.progress(now: loop.now)
         (status.running, status.retried, status.hedged) = (progress.running, progress.retried, progress.hedged)
         (status.nodes, status.waiting) = (machine.nodeShares, handle.obstacle.map { "\($0)" } ?? "")
+        status.runningShards = machine.oldestAttempts(startedBy: loop.now - SilentLeaves.youngShard).compactMap {
+            guard let leaf = leaves[$0.leaf] else { return silent[$0.leaf] }
+            return leaf.mayRun($0.id) ? RunningShard(shard: $0.shard, pod: leaf.pod, node: leaf.node) : nil
+        }
         return status
     }
 
@@ -120,14 +134,19 @@ final class Dispatcher {
         for timer in [tick, opening, beat] { timer.close() }
         for leaf in leaves.values { leaf.close() }
         leaves = [:]
+        silent.close()
         recorder.close()
     }
 
     // MARK: - Leaves
 
+    private func newLeaf() -> LeafID {
+        defer { nextLeaf += 1 }
+        return LeafID(nextLeaf)
+    }
+
     func accept(_ stream: any GatherStream) {
-        let id = LeafID(nextLeaf)
-        nextLeaf += 1
+        let id = newLeaf()
         leaves[id] = LeafLink(self, id, stream)
     }
 
@@ -136,7 +155,19 @@ final class Dispatcher {
         change { $0.lost(leaf, now: $1) }
     }
 
-    func ask(_ leaf: LeafLink) { change { $0.ask(leaf.id, node: leaf.node, now: $1) } }
+    func fellSilent(_ leaf: LeafLink) {
+        let oldest = machine.oldestAttempts(startedBy: loop.now).first { $0.leaf == leaf.id }
+        // In a job that is not replicated, the leaf stops its shard when it loses the connection.
+        guard legacy == nil, let oldest, leaf.mayRun(oldest.id) else { return lost(leaf.id) }
+        leaves[leaf.id] = nil
+        silent.add(leaf.id, RunningShard(shard: oldest.shard, pod: leaf.pod, node: leaf.node))
+        change { $0.fellSilent(leaf.id, now: $1) }
+    }
+
+    func ask(_ leaf: LeafLink) {
+        silent.returned(pod: leaf.pod)
+        change { $0.ask(leaf.id, node: leaf.node, now: $1) }
+    }
 
     func adopt(shard: Int, number: Int, at leaf: LeafLink) -> AttemptID? {
         guard let grant = change({ $0.adopt(shard: shard, number: number, at: leaf.id, node: leaf.node, now: $1) })

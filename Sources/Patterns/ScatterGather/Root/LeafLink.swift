@@ -15,6 +15,8 @@ final class LeafLink {
     /// Orders that are queued or being sent, and have not been cancelled.
     private var unsent: Set<AttemptID> = []
     private var sending: AttemptID?
+    /// The attempt that waited for a slot at the leaf's last heartbeat.
+    private var queued: AttemptID?
     private let hasWork = LoopCondition()
     private var saidHello = false
     private var isWelcomed = false
@@ -51,7 +53,8 @@ final class LeafLink {
         case .ended(let attempt, let outcome): dispatcher.ended(attempt, outcome, nil, from: id)
         case .finished(let attempt, let outcome, let facts): dispatcher.ended(attempt, outcome, facts, from: id)
         case .giveUp(let why, let standardError): dispatcher.fail(why, on: node, standardError: standardError)
-        case .alive: break
+        case .alive: queued = nil
+        case .queued(let attempt): queued = attempt
         default: channel?.fail("it sent a message that is not for a root")
         }
     }
@@ -162,9 +165,13 @@ final class LeafLink {
 
     func beat(silence: TimeSpan) {
         guard let channel else { return }
-        if channel.silence > silence { return channel.fail("it has said nothing for \(silence)") }
-        channel.send(.alive)
+        guard channel.silence > silence else { return channel.send(.alive) }
+        dispatcher?.fellSilent(self)
+        close()
     }
+
+    /// Whether the leaf's oldest attempt may have begun.
+    func mayRun(_ attempt: AttemptID) -> Bool { attempt != queued && !unsent.contains(attempt) }
 
     /// Tells the leaf to stop, because no work is left.
     func stop() {

@@ -1,0 +1,26 @@
+// A silent leaf may only be paused or cut off, so it keeps the shard that it runs. A leaf runs its shards in order, which makes
+// its oldest attempt the only one that can have begun.
+import Model
+
+extension GatherMachine {
+    /// The oldest attempt of each leaf, if it was given out by this time.
+    public func oldestAttempts(startedBy time: MonotonicTime) -> [(id: AttemptID, shard: Int, leaf: LeafID)] {
+        var seen: Set<LeafID> = []
+        return attempts.prefix { $0.started <= time }.filter { seen.insert($0.leaf).inserted }
+            .map { ($0.id, $0.shard, $0.leaf) }
+    }
+
+    /// The leaf gets no more shards, and all but its oldest attempt move. That one can still be hedged, time out or be
+    /// adopted, and moves with ``lost(_:now:)``.
+    public mutating func fellSilent(_ leaf: LeafID, now: MonotonicTime) {
+        let at = index(of: leaf)
+        guard state == .running, at < leaves.count, leaves[at].id == leaf else { return }
+        leaves[at].asks = 0
+        waiting.removeAll { $0 == leaf }
+        for attempt in attempts.filter({ $0.leaf == leaf }).dropFirst() {
+            lose(attempt, node: leaves[at].node, now: now)
+        }
+        finishIfDone()
+        assign(now)
+    }
+}
