@@ -1,4 +1,5 @@
-// Ordinary accidents that must do no lasting harm: a pause, a full disk, a lost seed, oversized input.
+// Ordinary accidents that must do no lasting harm: a pause, a full disk, a lost seed, a restore, oversized input.
+// `StatefulPods` has the accidents of volumes and user ids, and `SlowDisks` that of slow syncs.
 import Foundation
 import Glibc
 import TestSupport
@@ -55,6 +56,74 @@ extension Integration {
                 try await eventually("the pod is ready again where it was", within: 40) {
                     try await ready(cluster, via: leader) == before
                 }
+            }
+        }
+
+        @Test(.enabled(if: Programs.canRunPods, "pods need root and namespaces"))
+        func aShardMovesWhenTheGracePeriodIsOver() async throws {
+            try await withCluster(3, extra: ["--silent-node-grace", "1s"]) { cluster in
+                // With --parallel, the leaf does not share the root's node.
+                try await cluster.ok([
+                    "scatter", "--name", "j", "--index", "1", "--parallel", "1", "--detach", "--leaf", "sleep 999",
+                ])
+                let name: String = try await eventually("the shard runs", within: 60) {
+                    let gather = try await cluster.json(["gather", "show", "j"])
+                    return gather["shards"]?["running"] == 1 ? gather["podNodes"]?["gather-j-leaf-0"]?.stringValue : nil
+                }
+                let silent = try #require(cluster.nodes.first { $0.name == name })
+                let other = try #require(cluster.nodes.first { $0 !== silent })
+                cluster.freeze(silent)
+                try await eventually("the shard runs elsewhere", within: 55) {
+                    let gather = try await cluster.json(["gather", "show", "j"], via: other)
+                    return gather["retried"] == 1 && gather["shards"]?["running"] == 1
+                }
+                cluster.thaw(silent)
+            }
+        }
+
+        @Test(.enabled(if: Programs.canRunPods, "pods need root and namespaces"))
+        func aRestoredClusterRunsItsPodsAndGivesLeasesThatSurviveJSON() async throws {
+            try await withCluster(1) { cluster in
+                let pod = """
+                    apiVersion: v1
+                    kind: Pod
+                    metadata: {name: alone}
+                    spec:
+                      terminationGracePeriodSeconds: 0
+                      containers: [{name: app, image: localhost/host, command: [sleep, "999"]}]
+                    """
+                let (node, file) = (cluster.nodes[0], cluster.directory + "/saved")
+                try await cluster.ok(["apply", "-f", "-"], input: pod)
+                try await eventually("the pod runs", within: 40) { try await ready(cluster, via: node).count == 1 }
+                try await cluster.ok(["queue", "put", "t"], input: "x")
+                try await cluster.ok(["snapshot", "save", file])
+                try await cluster.terminate(node)
+                try FileManager.default.moveItem(atPath: node.data, toPath: node.data + ".lost")
+                #expect(try await cluster.run(["snapshot", "restore", file, "--data", node.data]).code == 0)
+                try await cluster.restart(node)
+
+                // jq and JavaScript read every number as a double.
+                let lease = try #require(try await cluster.json(["queue", "reserve", "t"])["lease"]?.intValue)
+                try await cluster.ok(["queue", "delete", "1", "--lease", "\(Int64(Double(lease)))"])
+                try await eventually("the pod runs again", within: 40) {
+                    try await ready(cluster, via: node).count == 1
+                }
+            }
+        }
+
+        @Test(.enabled(if: NamespaceHosts.obstacle == nil, "\(NamespaceHosts.obstacle ?? "")"))
+        func aNodeThatLosesItsAddressSaysSo() async throws {
+            try await withHosts(1) { hosts in
+                func reason(after verb: String, is expected: JSONValue?) async throws {
+                    let change = try hosts.launch(on: "h1", ["ip", "addr", verb, "10.20.0.11/24", "dev", "eth0"])
+                    #expect(try await hosts.finish(change).code == 0)
+                    try await eventually("status follows the address") {
+                        let status = try await hosts.run(["--json", "status", "--address", hosts.socket("h1")])
+                        return try status.json()["joining"]?["reason"] == expected
+                    }
+                }
+                try await reason(after: "del", is: "this host no longer has the address of 10.20.0.11:7630")
+                try await reason(after: "add", is: nil)
             }
         }
 

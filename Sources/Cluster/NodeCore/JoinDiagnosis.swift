@@ -144,6 +144,11 @@ extension NodeCore {
 
     /// Why this node is not part of a cluster; nil if it is, or if the driver has not looked yet.
     public var joinObstacle: CoterieError? {
+        if isAddressLost {
+            return CoterieError(
+                .unavailable, "this host no longer has the address of \(options.address)",
+                hint: "restore it, or restart the agent with the new one in bind and advertise")
+        }
         guard isJoining, history.fence == nil, shutdown == nil, let seedAnswers else { return nil }
         let peers = membership.members.filter { $0.id != options.id && $0.state.isPresent }.map { member in
             let meta = GossipMeta(decoding: member.meta)

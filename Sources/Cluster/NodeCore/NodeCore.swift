@@ -37,6 +37,7 @@ public struct NodeCore: Sendable {
     var raftDatagrams = RaftDatagrams()
     var bootstrap: Bootstrap?
     var seedAnswers: [SeedAnswer]?
+    var isAddressLost = false
     var health = NodeHealth()
     var state: ReplicatedState
     var router: CommandRouter
@@ -151,6 +152,7 @@ public struct NodeCore: Sendable {
         case .refusedDatagram(let address): membership.handle(.refused(address), now: now)
         case .join(let seeds): membership.handle(.join(seeds), now: now)
         case .seedAnswers(let answers): seedAnswers = answers
+        case .addressLost(let isLost): isAddressLost = isLost
         case .ailment(let ailment): health.observed = ailment
         case .peerFrame(let kind, let payload, let from): receive(kind, payload, from: from)
         case .peerLost(let peer, let crashed):

@@ -33,6 +33,8 @@ public enum NodeInput: Sendable {
     case join([SocketAddress])
     /// What the seeds answered over TCP while ``NodeCore/isJoining``; nil once the node has joined.
     case seedAnswers([SeedAnswer]?)
+    /// Whether the host has lost the address that this node advertises.
+    case addressLost(Bool)
     /// What the driver finds wrong with the host; nil if nothing.
     case ailment(Ailment?)
     /// A member refuses this process, because another one has the same id or name and still runs, or because this one's release

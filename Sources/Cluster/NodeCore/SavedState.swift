@@ -93,9 +93,10 @@ public struct SavedState: Sendable {
 
     /// The state with which a new history begins at `index`. All leases become free: another client may have acquired
     /// them after the last entry that is known here. Holders must acquire them again and then get a higher token. `keys` are
-    /// those of the node that begins: they replace the keys of the state if they are newer.
-    public func beginning(at index: UInt64, keys: KeyRegister? = nil) -> [UInt8] {
+    /// those of the node that begins: they replace the keys of the state if they are newer. `node` is its id.
+    public func beginning(at index: UInt64, keys: KeyRegister? = nil, node: NodeID? = nil) -> [UInt8] {
         var state = state
+        if let node { state.scheduling.moveStandalonePods(exceptFrom: node) }
         if let keys, keys.revision > state.credentials.keys.revision { state.credentials.restore(keys) }
         state.leases.releaseAll()
         state.queues.skipLostHistory()

@@ -31,7 +31,19 @@ final class JoinWatch {
     /// A seed has answered over TCP, so gossip should try it again now.
     var onReached: ((SocketAddress) -> Void)?
 
+    /// Nil until the host has had the advertised address. Behind NAT it never has.
+    private var isAddressLost: Bool?
+
     init(loop: EventLoop) { self.loop = loop }
+
+    /// Returns whether the host lacks the address, if that has changed.
+    func addressChange(_ address: SocketAddress) -> Bool? {
+        guard !address.isLoopback else { return nil }
+        let (wasLost, isLost) = (isAddressLost, !SocketAddress.Host.ofInterfaces().contains(address.host))
+        guard wasLost != nil || !isLost else { return nil }
+        isAddressLost = isLost
+        return wasLost == !isLost ? isLost : nil
+    }
 
     /// `origin` says where the addresses come from, for error messages.
     func add(_ addresses: [SocketAddress], origin: String) {
@@ -107,6 +119,13 @@ extension Agent {
 
     /// Logs why this node has not joined, once for each reason.
     func watchJoining() {
+        if let isLost = joinWatch.addressChange(ready.address) {
+            input(.addressLost(isLost))
+            if isLost, let obstacle = core.joinObstacle, joinWatch.isNews(obstacle) {
+                log(.warning, "cannot join: \(obstacle)")
+            }
+            onSummary?(summary)
+        }
         guard core.isJoining else {
             if joinWatch.stop() { input(.seedAnswers(nil)) }
             return

@@ -60,7 +60,7 @@ struct RecoverCommand: ParsableCommand {
         let position = LogPosition(index: index, term: max(found.hardState.term, found.last.term) + 1)
         let contents = Refounding.Contents(
             cluster: found.cluster, lineage: lineage, position: position,
-            state: found.image.beginning(at: index, keys: try directory.keyRegister()))
+            state: found.image.beginning(at: index, keys: try directory.keyRegister(), node: directory.id))
         let setAside = try Refounding.begin(contents, in: directory)
         let summary = found.image.summary
         let document: JSONValue = [

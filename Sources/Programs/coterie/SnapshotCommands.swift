@@ -293,7 +293,7 @@ struct SnapshotRestore: ParsableCommand {
         let contents = Refounding.Contents(
             cluster: stableHash(name), lineage: lineage,
             position: LogPosition(index: index, term: max(1, header.metadata.term)),
-            state: image.beginning(at: index, keys: try directory.keyRegister()))
+            state: image.beginning(at: index, keys: try directory.keyRegister(), node: directory.id))
         let setAside = try Refounding.begin(contents, in: directory)
         let restored: JSONValue = [
             "restored": .string(file == "-" ? file : absolutePath(file)), "data": .string(absolutePath(path)),

@@ -212,6 +212,17 @@ extension SchedulingMachine {
         }
     }
 
+    /// A new history keeps only one node. Standalone pods would wait for the others forever, so they are placed again. Those
+    /// with a claim follow their volume, and single pods their lease.
+    public mutating func moveStandalonePods(exceptFrom survivor: NodeID) {
+        for record in pods where record.owner == nil && record.node != nil && record.node != survivor {
+            guard record.spec.restartPolicy != .never, !record.status.phase.isTerminal, !record.deleting,
+                !record.isPinned, !record.mustBeSingle
+            else { continue }
+            unbind(record.name)
+        }
+    }
+
     /// Takes a pod from a node that no longer has its claim.
     mutating func detach(_ record: PodRecord) {
         if record.deleting {
