@@ -140,6 +140,26 @@ extension Integration {
             }
         }
 
+        /// Nothing but a trial tells that ramfs cannot hold images.
+        @Test(.enabled(if: Programs.canRunPods, "pods need root and namespaces"))
+        func upAndDoctorStartAPodFromAnImage() async throws {
+            try await withBench { bench in
+                let script = """
+                    mount -t ramfs ramfs tmp && ip link set lo up || exit
+                    coterie up --detach --nodes 1 --data tmp/c >/dev/null && coterie down >/dev/null
+                    mount --bind home /var/lib && coterie doctor | grep ^images && ls -A home | grep -c trial
+                    mount --bind tmp /var/lib && coterie doctor | grep ^images
+                    """
+                let outcome = try await bench.run(
+                    program: try #require(Programs.find("unshare")), ["--mount", "--net", "sh", "-c", script])
+                let remedy = "choose a directory on a local ext4"
+                #expect(outcome.stderr.contains("not from images") && outcome.stderr.contains(remedy), "\(outcome)")
+                try #require(outcome.lines.count == 3, "\(outcome)")
+                #expect(outcome.lines[0].contains("a trial pod ran") && outcome.lines[1] == "0", "\(outcome)")
+                #expect(outcome.lines[2].contains(remedy), "\(outcome)")
+            }
+        }
+
         @Test func everyFailedJoinSaysWhy() async throws {
             try await withCluster(1) { cluster in
                 let other = cluster.directory + "/other.key"

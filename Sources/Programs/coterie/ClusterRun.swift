@@ -55,12 +55,17 @@ final class ClusterRun {
             // Meanwhile the nodes elect their leader.
             let mode = plan.cluster.flags.value(of: "--sandbox").flatMap(SandboxMode.init) ?? .auto
             let refusal = try await HostTrial.pod(sandbox: mode, loop: loop).refusal
+            let imageObstacle =
+                refusal == nil && mode != .none ? await HostTrial.imageObstacle(in: plan.cluster.data, loop: loop) : nil
             let leader = try await untilAllAgree()
             isReady = true
             report.agreed(leader)
             // A timeout says nothing about the host.
             if let refusal, refusal.code != .deadline {
                 writeError("coterie: queues and elections work, but pods and scatter jobs do not: \(refusal)")
+            }
+            if let imageObstacle {
+                writeError("coterie: pods run on the host's files, but not from images: \(imageObstacle)")
             }
         } catch {
             report.clear()

@@ -273,8 +273,6 @@ struct ImageRemove: ParsableCommand {
 struct ImageFetch: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "fetch", abstract: "Complete an image on this node's disk.", shouldDisplay: false)
-    /// The most that a layer may hold.
-    private static let layerBytes: UInt64 = 64 << 30
 
     @Argument(help: "The digest of the image's manifest.") var digest: String
     @Option(help: "The node's data directory.") var data: String
@@ -297,26 +295,34 @@ struct ImageFetch: ParsableCommand {
             guard let manifest = try store.manifest(digest) else { return }
             for blob in manifest.blobs { try await sources.get(blob.digest, into: store) }
             for layer in manifest.layers where !store.hasLayer(layer.digest) {
-                let directory = try store.newLayer()
-                let descriptor = open(store.blobPath(layer.digest), O_RDONLY | O_CLOEXEC)
-                guard descriptor >= 0 else {
-                    throw CoterieError(.failed, "cannot read \(layer.digest): \(errnoText())")
-                }
-                defer { close(descriptor) }
-                do {
-                    try await loop.run(
-                        AgentOptions.Programs.found.unpacker, [directory, String(ImageFetch.layerBytes)],
-                        input: descriptor, environment: SubordinateUsers.environment)
-                    try store.keep(directory, as: layer.digest)
-                } catch {
-                    removeTree(directory)
-                    throw error
-                }
+                try await store.unpack(layer.digest, loop: loop)
             }
             // Its configuration may be of no use here, for example because it is for another machine.
             guard try store.image(digest) != nil else {
                 throw CoterieError(.failed, "parts of the image \(digest) have just been removed")
             }
+        }
+    }
+}
+
+extension ImageStore {
+    /// The most that a layer may hold.
+    private static let layerBytes: UInt64 = 64 << 30
+
+    /// Makes a layer of a blob that is here.
+    func unpack(_ layer: ContentDigest, loop: EventLoop) async throws(CoterieError) {
+        let directory = try newLayer()
+        let descriptor = open(blobPath(layer), O_RDONLY | O_CLOEXEC)
+        guard descriptor >= 0 else { throw CoterieError(.failed, "cannot read \(layer): \(errnoText())") }
+        defer { close(descriptor) }
+        do {
+            try await loop.run(
+                AgentOptions.Programs.found.unpacker, [directory, String(ImageStore.layerBytes)], input: descriptor,
+                environment: SubordinateUsers.environment)
+            try keep(directory, as: layer)
+        } catch {
+            removeTree(directory)
+            throw error
         }
     }
 }

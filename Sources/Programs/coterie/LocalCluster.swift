@@ -189,10 +189,10 @@ func removeDirectoryTree(_ path: String) {
 var temporaryPrefix: String { "/tmp/coterie-\(geteuid())-" }
 
 /// Creates a directory that only this user can access: `/tmp/coterie-UID-XXXXXX`.
-func makeTemporaryDirectory() throws(CoterieError) -> String {
-    var template = Array((temporaryPrefix + "XXXXXX").utf8CString)
+func makeTemporaryDirectory(prefix: String = temporaryPrefix) throws(CoterieError) -> String {
+    var template = Array((prefix + "XXXXXX").utf8CString)
     guard mkdtemp(&template) != nil else {
-        throw CoterieError(.failed, "cannot make a directory in /tmp: \(errnoMessage())")
+        throw CoterieError(.failed, "cannot make the directory \(prefix)XXXXXX: \(errnoMessage())")
     }
     return String(decoding: template.prefix { $0 != 0 }.map { UInt8(bitPattern: $0) }, as: UTF8.self)
 }

@@ -184,11 +184,15 @@ struct DoctorCommand: ParsableCommand {
         }
         let nft = ["/usr/sbin/nft", "/sbin/nft"].first { (path: String) in access(path, X_OK) == 0 }
         findings.add("Services", nft != nil, nft ?? "need the program nft (apt install nftables)", isNeeded: false)
-        let obstacle = HostTrial.imageObstacle(in: existing)
-        let users =
-            geteuid() == 0
-            ? "each pod has users of its own" : "subordinate users from \(SubordinateUsers.first ?? 0) on"
-        findings.add("images", obstacle == nil, obstacle ?? users, isNeeded: false)
+        let hasPods = findings.items.contains { $0["check"] == "pods" && $0["ok"] == true }
+        try Invocation.runLoop { [existing] loop in
+            let obstacle = hasPods ? await HostTrial.imageObstacle(in: existing, loop: loop) : "need pods"
+            let users =
+                geteuid() == 0
+                ? "each pod has users of its own" : "subordinate users from \(SubordinateUsers.first ?? 0) on"
+            let trial = programs.staticCoterie == nil ? "not tried without coterie-static" : "a trial pod ran"
+            findings.add("images", obstacle == nil, obstacle ?? "\(trial); \(users)", isNeeded: false)
+        }
         let failed = findings.items.contains { $0["ok"] == .bool(false) && $0["needed"] == .bool(true) }
         Invocation.show(["ok": .bool(!failed), "checks": .array(findings.items)]) { document in
             var table = Table("CHECK", "", "")
