@@ -69,6 +69,8 @@ final class SimulatedHost {
     private(set) var expect: Int
     private(set) var disks = MachineDisks()
     var clock: SimulatedClock
+    /// How far the wall clock is ahead, in milliseconds.
+    var wallClockError: Int64 = 0
 
     // MARK: The process
 

@@ -44,6 +44,22 @@ extension World {
         if hosts[i].isUp, hosts[i].pausedUntil <= now { feed(i, .timer) }
     }
 
+    /// Sets a wall clock ahead or back by up to a year, or corrects it.
+    func stepWallClock(_ chosen: Int?) {
+        let i = chosen ?? Int(laterGenerator.next() % UInt64(hosts.count))
+        let sizes: [Int64] = [0, 2_000, 3_600_000, 365 * 86_400_000]
+        let error = sizes[Int(laterGenerator.next() % 4)] * (laterGenerator.chance(0.5) ? 1 : -1)
+        note(44, UInt64(i), UInt64(bitPattern: error), text: "wall clock of \(i) is off by \(error) ms")
+        figures.wallClockSteps += 1
+        hosts[i].wallClockError = error
+        if hosts[i].pausedUntil <= now { tellWallClock(i) }
+    }
+
+    func tellWallClock(_ i: Int) {
+        let start: Int64 = 1_800_000_000_000
+        feed(i, .wallClock(UInt64(start + (now - .zero).milliseconds + hosts[i].wallClockError)))
+    }
+
     /// Total of all clock jumps since `time`.
     func jumped(since time: MonotonicTime) -> TimeSpan {
         clockJumps.reduce(.zero) { $1.time >= time ? $0 + $1.span : $0 }

@@ -23,6 +23,7 @@ extension World {
     }
 
     func inject() throws {
+        if settings.wallClockSteps { stepWallClock(laterGenerator.chance(0.5) ? leader : nil) }
         if laterGenerator.chance(0.25), deceive() { return }
         let i = Int(generator.next() % UInt64(hosts.count))
         let kind = settings.onlyPausesLeaders ? 9 : generator.next() % 12

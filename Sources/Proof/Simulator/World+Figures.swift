@@ -56,6 +56,7 @@ extension World {
         public var reclaims = 0
         public var suspensions = 0
         public var clockJumps = 0
+        public var wallClockSteps = 0
         /// False statements that were gossiped.
         public var lies = 0
         /// Client operations that the linearizability checker judged, and the objects (jobs and leases) to which they
@@ -110,6 +111,7 @@ extension World {
             a.reclaims += b.reclaims
             a.suspensions += b.suspensions
             a.clockJumps += b.clockJumps
+            a.wallClockSteps += b.wallClockSteps
             a.lies += b.lies
             a.simulated = a.simulated + b.simulated
             a.historyOperations += b.historyOperations

@@ -62,6 +62,7 @@ extension World {
         var seeds = known.filter { $0 != i }.map { hosts[$0].address }
         if settings.reflections > 0 { seeds.append(World.mirror) }
         feed(i, .join(seeds))
+        if settings.wallClockSteps { tellWallClock(i) }
     }
 
     /// Kills the process; data that was not synced may be lost. If `powered` is false, the whole machine goes down, so

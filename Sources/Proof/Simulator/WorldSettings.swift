@@ -62,6 +62,8 @@ public struct WorldSettings: Sendable, CustomStringConvertible {
     public var clockDrift: Int64 = 0
     /// Let clocks jump ahead.
     public var clockJumps = false
+    /// Give the machines wall clocks, which step in both directions.
+    public var wallClockSteps = false
     /// Suspend machines for up to 3 s, together with their clocks.
     public var suspensions = false
     /// Spread false gossip.

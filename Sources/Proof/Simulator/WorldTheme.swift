@@ -19,6 +19,8 @@ public enum WorldTheme: String, Sendable, CaseIterable {
     case locks
     /// Disks whose writes take about as long as an election timeout, for good.
     case slowDisks = "slow-disks"
+    /// Wall clocks that step in both directions, while leaders change.
+    case clockSteps = "clock-steps"
     /// Scatter jobs, whose roots are replaced and whose data is lost and repaired: see `Scatter/World+Scatter.swift`.
     case scatter
 }
@@ -46,6 +48,7 @@ extension WorldSettings {
             (nodes, expect, founders, clients) = (3, 3, 3, 2)
             (crashes, diskFaults, loss, snapshotEntries) = (true, false, min(loss, 0.02), 200)
             (chaos, faultPause, patience) = (.seconds(15), .seconds(6), .seconds(150))
+        case .clockSteps: (wallClockSteps, partitions, nodes) = (true, true, max(nodes, 3))
         case .scatter: submitScatterJobs(seed)
         case .locks:
             self = withoutLaterFaults()

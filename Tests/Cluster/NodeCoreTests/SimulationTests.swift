@@ -197,6 +197,11 @@ import Testing
         #expect(total.leaders > 6 && total.reservations > 6, "\(total)")
     }
 
+    @Test func wallClocksMayStepInBothDirections() {
+        let total = figures(of: .clockSteps, 0..<4)
+        #expect(total.wallClockSteps > 20 && total.leaders > 4 && total.reservations > 20, "\(total)")
+    }
+
     /// Full queues refuse puts and nothing else, and what is refused is in no log.
     @Test func fullQueuesLoseNothing() {
         let total = figures(of: .fullQueues, 0..<10)
