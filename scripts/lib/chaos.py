@@ -19,13 +19,17 @@ import tempfile
 import threading
 import time
 from collections import defaultdict
+from datetime import datetime
+from pathlib import Path
 
+import host_faults
 import hosts as bench
+import release_cluster
 
 USAGE = """\
 scripts/chaos [options]     breaks a cluster in many ways while clients work, and judges what they saw; needs root
 
-  --rounds N       faults, one after another (default 12: each kind once)
+  --rounds N       faults, one after another (default: each kind once)
   --jobs N         goes on without faults until so many jobs were acknowledged (default 0)
   --seed N         draws kinds, hosts and times again as an earlier run did (default: a new one, which is printed)
   --only KIND,…    these kinds of faults alone
@@ -33,6 +37,7 @@ scripts/chaos [options]     breaks a cluster in many ways while clients work, an
   --binary PATH    the program `coterie`: else COTERIE_BINARIES, .build/release, .build/debug
   --keep           leaves records and logs where the last line says
   --judge DIR      judges the records of an earlier run again, and does nothing else
+  --grace          checks that a silent host keeps its running work: see scripts/chaos --grace --help
   --scatter        runs scatter jobs instead of a queue, with other options: see scripts/chaos --scatter --help
 
 Kinds of faults:
@@ -247,6 +252,10 @@ class Judge:
 # --- Faults
 
 
+def clock_file(directory, name):
+    return Path(directory, f"clock-{name}")
+
+
 class Chaos:
     """One cluster, and everything that can happen to it. Each fault is undone before the next one begins."""
 
@@ -340,6 +349,16 @@ class Chaos:
         self.made.heal(self.names)
         return name
 
+    def short_cuts(self):
+        """one host is cut off five times, for up to a second each"""
+        name = self.dice.choice(self.names)
+        for _ in range(5):
+            self.made.cut([pair for other in self.names if other != name for pair in ((name, other), (other, name))])
+            self.span(0.05, 1)
+            self.made.heal(self.names)
+            self.span(0.05, 0.5)
+        return name
+
     def cut_one_way(self):
         """what one node says does not reach another"""
         source = self.dice.choice(self.names)
@@ -371,6 +390,51 @@ class Chaos:
         os.remove(path)
         return name
 
+    def slow_syncs(self, names):
+        return host_faults.slow_syncs([self.host(name)["agent"]["pid"] for name in names], self.dice.choice([200, 400]))
+
+    def slow_disk(self):
+        """each sync of the leader takes 200 or 400 ms"""
+        name = self.leader()
+        with self.slow_syncs([name]):
+            self.span(2, 5)
+        return name
+
+    def slow_election(self):
+        """the leader is killed, and the others must elect one on such slow disks"""
+        name = self.leader()
+        others = [other for other in self.names if other != name]
+        with self.slow_syncs(others):
+            self.end([name], signal.SIGKILL)
+            release_cluster.until("a write on slow disks", lambda: self.made.ask(self.host(others[0]), "queue", "pause", TUBE, "0s"))
+        self.start([name])
+        return name
+
+    def step_clock(self, sign):
+        """Another host leads meanwhile, so that leaders with different clocks follow each other."""
+        name = self.leader()
+        seconds = sign * self.dice.choice([30, 3_600, 365 * 86_400])
+        host_faults.set_clock(clock_file(os.path.dirname(self.made.directory), name), seconds)
+        self.span(1.5, 3)
+        for successor in (self.other(name), name):
+            release_cluster.until(f"{successor} leads", lambda: self.made.ask(self.host(name), "transfer", successor))
+            self.span(0.5, 1.5)
+        events = bench.run([self.made.state["binary"], "--json", "--address", self.host(name)["socket"], "events"])
+        error = datetime.fromisoformat(json.loads(events.splitlines()[-1])["time"]).timestamp() - time.time()
+        if abs(error - seconds) > 20:
+            raise bench.Failure(f"the clock of {name} is off by {error:.0f} s, not {seconds} s (use a dynamically linked coterie)")
+        host_faults.set_clock(clock_file(os.path.dirname(self.made.directory), name), 0)
+        self.span(1, 2)
+        return f"{name}, {seconds:+d} s"
+
+    def clock_ahead(self):
+        """the leader's wall clock steps ahead by up to a year, and is corrected"""
+        return self.step_clock(1)
+
+    def clock_behind(self):
+        """the leader's wall clock steps back by up to a year, and is corrected"""
+        return self.step_clock(-1)
+
     def damage_journal(self):
         """a node is killed, and 4 KiB of its journal become garbage"""
         name = self.dice.choice(self.names)
@@ -390,7 +454,7 @@ KINDS = {
     name.replace("_", "-"): getattr(Chaos, name)
     for name in (
         "kill_leader kill_follower kill_all stop_leader freeze_leader freeze_follower cut_leader cut_one_way lose_packets "
-        "block_udp fill_disk damage_journal"
+        "block_udp fill_disk damage_journal short_cuts slow_disk slow_election clock_ahead clock_behind"
     ).split()
 }
 
@@ -520,8 +584,9 @@ def run(options):
         arguments = argparse.Namespace(
             count=options.hosts, binary=options.binary, dir=place, no_agents=False, tmpfs=options.disk, keep_pods=False
         )
+        steps_clocks = any(kind.startswith("clock-") for kind in options.only)
         with contextlib.redirect_stdout(io.StringIO()):
-            bench.up(arguments)
+            bench.up(arguments, lambda name: host_faults.clock_environment(clock_file(directory, name)) if steps_clocks else {})
         made = bench.Hosts.load(place)
         chaos = Chaos(made, dice)
         clients = Clients(made, directory, options.rate)
@@ -609,6 +674,9 @@ def main():
     except bench.Failure as failure:
         print(f"chaos: {failure}", file=sys.stderr)
         return failure.code
+    except release_cluster.Failure as failure:
+        print(f"chaos: {failure}", file=sys.stderr)
+        return 1
     except KeyboardInterrupt:
         print("chaos: interrupted", file=sys.stderr)
         return 130

@@ -71,6 +71,7 @@ def run_faults(options: argparse.Namespace, directory: Path) -> None:
                 print(KINDS[kind](faults), end="", flush=True)
                 await_recovery(cluster, load)
                 print(f" ({time.time() - began:.1f} s)", flush=True)
+            cluster.await_repair(faults.unrepaired)
             load.finish()
         except (Failure, Violation, subprocess.SubprocessError):
             print()

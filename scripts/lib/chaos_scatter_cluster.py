@@ -5,11 +5,11 @@ import contextlib
 import ctypes
 import io
 import json
+import re
 import shutil
 import signal
 import socket
 import subprocess
-import time
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -22,8 +22,6 @@ from release_cluster import TIMEOUT, Client, Failure, until
 # On the bridge, so that leaves reach it during a partition too.
 CHECKER = (hosts.NETWORK + "254", 7000)
 CLONE_NEWNET = 0x40000000
-# The time for a repair since the wipe, and the part of it without other faults.
-REPAIR_SECONDS, CALM_SECONDS = 45, 5
 
 
 class Cluster:
@@ -32,7 +30,6 @@ class Cluster:
         self.directory = directory
         self.made = made
         self.names: list[str] = made.names
-        self.wiped_at = 0.0
 
     def others(self, name: str) -> list[str]:
         return [other for other in self.names if other != name]
@@ -121,22 +118,37 @@ class Cluster:
 
     def wipe(self, name: str) -> set[str]:
         """Empties the disk of a host that is down, and returns what it had stored."""
-        lost, self.wiped_at = self.stored(name), time.monotonic()
+        lost = self.stored(name)
         shutil.rmtree(self.data(name))
         self.data(name).mkdir(mode=0o700)
         return lost
 
-    def await_repair(self, lost: set[str]) -> None:
-        """Waits until each of these files has two copies again or none, but no longer than a repair may take.
+    def needed(self, files: set[str]) -> set[str]:
+        """Those of these files that the record of an existing job names.
 
-        A node keeps the files of a job that was deleted while it was down for ten minutes, so single copies may remain.
-        If a needed file is among them, the next wipe can destroy it, and the check of the results fails.
+        Others may keep a single copy: results that were never committed, and the files of a job that was deleted while their
+        node was down. Jobs share the digests of their input, so a folder is recognized by a digest that no other has.
         """
-        deadline = max(self.wiped_at + REPAIR_SECONDS, time.monotonic() + CALM_SECONDS)
-        while time.monotonic() < deadline:
-            if 1 not in Counter(file for name in self.names for file in self.stored(name) & lost).values():
-                return
-            time.sleep(0.2)
+        snapshot = self.directory / "records.snapshot"
+        snapshot.unlink(missing_ok=True)
+        self.client().run("snapshot", "save", str(snapshot))
+        named = {digest.decode() for digest in re.findall(rb"(?=([0-9a-f]{64}))", snapshot.read_bytes())}
+        parts = [file.partition("/")[::2] for file in files.union(*map(self.stored, self.names))]
+        folders = Counter(digest for _, digest in parts)
+        live = {folder for folder, digest in parts if digest in named and folders[digest] == 1}
+        if not live:
+            raise Failure("the snapshot names no stored file")
+        return {f"{folder}/{digest}" for folder, digest in parts if folder in live and digest in named} & files
+
+    def await_repair(self, lost: set[str]) -> None:
+        """Fails unless each of these files that a job still needs gets two copies again."""
+        def is_repaired() -> bool:
+            copies = Counter(file for name in self.names for file in self.stored(name))
+            if short := sorted(file for file in self.needed(lost) if copies[file] < 2):
+                raise Failure(f"{len(short)} have fewer, such as {short[0]}")
+            return True
+
+        until("the files of the wiped disk have two copies", is_repaired)
 
 
 @contextlib.contextmanager

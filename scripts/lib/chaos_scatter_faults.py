@@ -10,6 +10,7 @@ from datetime import datetime
 from chaos_scatter_cluster import Cluster
 from chaos_scatter_judge import Job
 from chaos_scatter_load import OWN_SLOTS, Load
+from host_faults import slow_syncs
 from release_cluster import until
 
 ROOT_SHARE = 0.7
@@ -128,6 +129,21 @@ class Faults:
         self.cluster.heal()
         return node
 
+    def long_cut(self) -> str:
+        """a host is cut off for 8 to 12 s, so that its running shards get their grace period"""
+        node = self.victim()
+        self.cluster.isolate(node)
+        self.pause(8, 12)
+        self.cluster.heal()
+        return node
+
+    def slow_disk(self) -> str:
+        """each sync of a host takes 200 or 400 ms"""
+        node = self.victim()
+        with slow_syncs([self.cluster.made.host(node)["agent"]["pid"]], self.dice.choice([200, 400])):
+            self.pause(2, 4)
+        return node
+
     def drain(self) -> str:
         """a node is drained, and then uncordoned"""
         node = self.victim()
@@ -149,6 +165,6 @@ class Faults:
 # Each kind, and how often it occurs in one shuffled series. The slow kinds are rare.
 WEIGHTS: dict[Callable[[Faults], str], int] = {
     Faults.kill_root: 3, Faults.cut_root: 1, Faults.kill_host: 4, Faults.kill_agent: 3, Faults.power_cut: 2,
-    Faults.freeze: 2, Faults.partition: 2, Faults.drain: 2, Faults.wipe: 1,
+    Faults.freeze: 2, Faults.partition: 2, Faults.drain: 2, Faults.wipe: 1, Faults.long_cut: 1, Faults.slow_disk: 1,
 }
 KINDS = {fault.__name__.replace("_", "-"): fault for fault in WEIGHTS}

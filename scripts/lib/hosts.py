@@ -235,7 +235,8 @@ class Hosts:
                 stderr=log,
                 cwd=self.directory,
                 start_new_session=True,
-                env={key: value for key, value in os.environ.items() if not key.startswith("COTERIE_")},
+                env={key: value for key, value in os.environ.items() if not key.startswith("COTERIE_")}
+                | host.get("environment", {}),
             )
         # nsenter becomes the agent: one process, one pid.
         host["agent"] = {"pid": child.pid, "started": start_time(child.pid)}
@@ -408,7 +409,8 @@ def require_system():
         raise Failure(f"{', '.join(missing)} not found (run: scripts/install-packages test)")
 
 
-def up(options):
+def up(options, environment=None):
+    """`environment` returns further variables for the agent of the host with a given name."""
     if not 1 <= options.count <= MOST:
         raise Failure(f"1 to {MOST} hosts are possible, not {options.count}", 2)
     if options.tmpfs and not re.fullmatch("[1-9][0-9]*[kmgKMG]?", options.tmpfs):
@@ -438,6 +440,7 @@ def up(options):
             "output": os.path.join(home, "agent.out"),
             "log": os.path.join(home, "agent.log"),
             "agent": None,
+            "environment": environment(name) if environment else {},
         }
     state = {
         "tag": tag,
