@@ -161,7 +161,10 @@ extension NodeCore {
         case .refused(let error): answer(origin, .failure(error))
         // The job may have gone by this very command, whose answer was lost. A job that is put later under this id is
         // not meant, so the command must not reach the log.
-        case .unknownJob: answer(origin, .success(state.earlierReply(to: command) ?? .queue(.notFound)))
+        case .unknownJob:
+            let missing: StateResult =
+                if case .queue = command.command { .queue(.notFound) } else { .scheduling(.notFound("such gather")) }
+            answer(origin, .success(state.earlierReply(to: command) ?? missing))
         }
     }
 }

@@ -17,6 +17,8 @@ public enum Claim: Hashable, Sendable, CustomStringConvertible {
     case members
     /// Everything that the console shows: status, pods, logs, events and figures, but no contents of jobs.
     case read
+    /// Run scatter-gather jobs whose pods get nothing of the host or the cluster, and use one's own jobs.
+    case jobs
     /// Apply and delete pods, run scatter-gather jobs, and connect to the services of pods.
     case pods
     /// Cordon, drain, stop and remove nodes, and hand over leadership.
@@ -66,15 +68,15 @@ public enum Claim: Hashable, Sendable, CustomStringConvertible {
         case .read:
             switch other {
             case .read, .members, .queue(_, .stats), .election(_, .observe), .gather(_, reports: false): return true
-            case .queue, .election, .gather, .pods, .nodes, .admin: return false
+            case .queue, .election, .gather, .jobs, .pods, .nodes, .admin: return false
             }
         case .pods:
             if case .gather = other { return true }
-            return other == self
+            return other == self || other == .jobs
         case .gather(let id, let reports):
             guard case .gather(let wanted, let mustReport) = other else { return false }
             return id == wanted && (reports || !mustReport)
-        case .members, .nodes: return other == self
+        case .members, .jobs, .nodes: return other == self
         }
     }
 
@@ -93,6 +95,7 @@ public enum Claim: Hashable, Sendable, CustomStringConvertible {
         case .gather(let id, _): "gather:\(id)"
         case .members: "members"
         case .read: "read"
+        case .jobs: "jobs"
         case .pods: "pods"
         case .nodes: "nodes"
         case .admin: "admin"
@@ -117,6 +120,7 @@ extension Claim {
             switch text {
             case "members": self = .members
             case "read": self = .read
+            case "jobs": self = .jobs
             case "pods": self = .pods
             case "nodes": self = .nodes
             case "admin": self = .admin
@@ -149,7 +153,7 @@ extension Claim {
         }
     }
 
-    private static let forms = "queue:NAME, election:NAME, members, read, pods, nodes or admin"
+    private static let forms = "queue:NAME, election:NAME, members, read, jobs, pods, nodes or admin"
 
     /// Reads claims separated by commas.
     public static func list(_ text: String) throws(CoterieError) -> [Claim] {
@@ -171,6 +175,8 @@ public enum Role: String, Sendable, CaseIterable {
     case reader
     /// Also puts jobs into every queue.
     case submitter
+    /// Sees what the console shows, and runs scatter jobs.
+    case runner
     /// Also works on all queues, takes part in all elections, and runs pods and nodes.
     case `operator`
     case admin
@@ -179,6 +185,7 @@ public enum Role: String, Sendable, CaseIterable {
         switch self {
         case .reader: [.read, .queue("*", .read)]
         case .submitter: Role.reader.claims + [.queue("*", .put)]
+        case .runner: [.read, .jobs]
         case .operator: [.read, .queue("*", .manage), .election("*", .lead), .pods, .nodes]
         case .admin: [.admin]
         }

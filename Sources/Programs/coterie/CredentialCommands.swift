@@ -19,6 +19,7 @@ struct CredentialGroup: ParsableCommand {
             election:NAME       take part in an election; election:NAME:observe only looks
             members             the names and addresses of the nodes
             read                what the console shows: status, pods, logs, events
+            jobs                run scatter-gather jobs without host paths or Secrets, and use one's own
             pods                apply and delete pods, run scatter-gather jobs
             nodes               cordon, drain, stop and remove nodes
             admin               everything
@@ -48,7 +49,7 @@ struct CredentialCreate: ParsableCommand {
 
     @Option(help: ArgumentHelp("What it allows, such as queue:pages,election:boss.", valueName: "permissions"))
     var allow: [String] = []
-    @Option(help: ArgumentHelp("A set of permissions: reader, submitter, operator or admin."))
+    @Option(help: ArgumentHelp("A set of permissions: reader, submitter, runner, operator or admin."))
     var role: String?
     @Option(
         help: ArgumentHelp("How long it is valid (default 30d).", valueName: "duration"),

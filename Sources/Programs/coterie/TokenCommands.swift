@@ -35,7 +35,7 @@ struct TokenLogin: ParsableCommand {
         commandName: "login", abstract: "Print a token for `coterie login`.",
         discussion: "Each login gets a credential of its own, for 30 days.\n\nsudo coterie token login --role reader")
 
-    @Option(help: "reader, submitter, operator or admin.") var role = "operator"
+    @Option(help: "reader, submitter, runner, operator or admin.") var role = "operator"
     @Option(help: expiresHelp, transform: parsePositiveDuration) var expires: TimeSpan?
     @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
 

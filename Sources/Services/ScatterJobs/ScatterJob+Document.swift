@@ -32,6 +32,7 @@ extension ScatterJob {
             .init("pods", .array(([root] + leaves).map { .string($0) })), .init("durable", true),
             .init("roots", JSONValue(epoch - run)), .init("run", JSONValue(run + 1)),
             .init("inputStored", .bool(inputEnded)), .init("collected", .bool(isCollected)),
+            .init("owner", .string(owner)),
         ]
         let obstacles = scheduling.obstacles(ofPods: pods) + (status.waiting.isEmpty ? [] : [status.waiting])
         if !obstacles.isEmpty, !state.isTerminal {

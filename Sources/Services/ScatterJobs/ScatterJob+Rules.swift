@@ -62,6 +62,7 @@ extension ScatterJob {
     }
 
     private mutating func take(_ feed: ScatterJobCommand.Feed, now: UInt64) -> SchedulingResult {
+        if !feed.filesDigest.isEmpty { return take(archive: feed, now: now) }
         guard !state.isTerminal else { return inputEnded ? .unchanged : hasEnded }
         guard !inputEnded else { return .unchanged }
         if !feed.segments.isEmpty, feed.position != input.count {
@@ -78,9 +79,24 @@ extension ScatterJob {
         guard (feed.files + feed.header).allSatisfy(\.isValid), isOpen || feed.opens || feed == .absent else {
             return invalid("start of the input")
         }
-        if feed.opens, !isOpen { (isOpen, files, header) = (true, feed.files, feed.header) }
+        if feed.opens, !isOpen {
+            (isOpen, files, header) = (true, filesDigest.isEmpty ? feed.files : files, feed.header)
+        }
         input += feed.segments
         (inputEnded, fedAt) = (feed.isLast, now)
+        return .done
+    }
+
+    private mutating func take(archive feed: ScatterJobCommand.Feed, now: UInt64) -> SchedulingResult {
+        guard feed.filesDigest != filesDigest else { return .unchanged }
+        guard !state.isTerminal else { return hasEnded }
+        guard !isOpen else {
+            return .refused(.conflict, "gather \(id) has started", hint: "send the files before the input")
+        }
+        guard ContentDigest(digits: feed.filesDigest) != nil, feed.files.allSatisfy(\.isValid) else {
+            return invalid("shipped file")
+        }
+        (files, filesDigest, fedAt) = (feed.files, feed.filesDigest, now)
         return .done
     }
 
@@ -133,7 +149,7 @@ extension ScatterJob {
             return refused("no longer has all its results, which were delivered", "run its scatter command again")
         }
         self.spec = spec
-        if !retry.files.isEmpty { files = retry.files }
+        if !retry.files.isEmpty { (files, filesDigest) = (retry.files, "") }
         (run, firstBatchOfRun, startedAt) = (run + 1, results.count, now)
         (end, failures, rootFailures, delivered, isCollected) = (.absent, [], 0, 0, false)
         // A root of the last run may still be alive.

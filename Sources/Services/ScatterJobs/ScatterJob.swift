@@ -25,6 +25,8 @@ public struct ScatterJob: TaggedRecord, Sendable {
     /// An archive of the shipped files, and the header that precedes every shard. Both come with the first input.
     public internal(set) var files: [Blob] = []
     public internal(set) var header: [Blob] = []
+    /// The SHA-256 of the archive, if it was uploaded as one. A later job of the same owner finds it by this.
+    public internal(set) var filesDigest = ""
     public internal(set) var isOpen = false
     public internal(set) var input: [InputSegment] = []
     public internal(set) var inputEnded = false
@@ -87,6 +89,7 @@ public struct ScatterJob: TaggedRecord, Sendable {
         field(26, &fedAt)
         field(27, &delivered)
         field(28, &isCollected)
+        field(40, &filesDigest)
     }
 
     public var state: GatherState { end.state }

@@ -35,6 +35,8 @@ public struct ScatterJobCommand: TaggedRecord, Sendable {
         public var files: [Blob] = []
         public var header: [Blob] = []
         public var isLast = false
+        /// The SHA-256 of the archive. With it, a command sets only the files of a job that is not open yet.
+        public var filesDigest = ""
 
         public init() {}
         public static var absent: Feed { Feed() }
@@ -46,6 +48,7 @@ public struct ScatterJobCommand: TaggedRecord, Sendable {
             field(4, &files)
             field(5, &header)
             field(6, &isLast)
+            field(20, &filesDigest)
         }
     }
 

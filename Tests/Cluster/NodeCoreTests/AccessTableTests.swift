@@ -45,6 +45,7 @@ private struct Facts: AccessFacts {
     }
     func owner(ofPod name: String) -> PodOwner? { ["p0", "p1"].contains(name) ? .gather("g") : nil }
     func tube(ofJob id: UInt64) -> String? { Int(exactly: id).flatMap { $0 < queues.count ? queues[$0] : nil } }
+    func owner(ofJob id: String) -> String? { "somebody else" }
 }
 
 @Suite struct AccessTableTests {
@@ -206,6 +207,7 @@ private struct Facts: AccessFacts {
     private static let roles = [
         "reader": ["read", "queue:*:read"], "submitter": ["read", "queue:*:read", "queue:*:put"],
         "operator": ["read", "queue:*:manage", "election:*", "pods", "nodes"], "admin": ["admin"],
+        "runner": ["read", "jobs"],
     ]
 
     @Test func everyRequestThroughEveryDoorIsJudgedAsThePageSays() throws {

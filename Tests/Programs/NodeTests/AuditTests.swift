@@ -16,6 +16,7 @@ import Wire
         func claims(ofPod name: String) -> [Claim] { [] }
         func owner(ofPod name: String) -> PodOwner? { nil }
         func tube(ofJob id: UInt64) -> String? { nil }
+        func owner(ofJob id: String) -> String? { nil }
     }
 
     private func fact(_ who: Authority, purges tube: String) throws -> AuditFact {

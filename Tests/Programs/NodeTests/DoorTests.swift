@@ -18,6 +18,7 @@ private struct Facts: AccessFacts {
     func claims(ofPod name: String) -> [Claim] { [] }
     func owner(ofPod name: String) -> PodOwner? { name == "stranger" ? nil : .gather("g") }
     func tube(ofJob id: UInt64) -> String? { nil }
+    func owner(ofJob id: String) -> String? { nil }
 }
 
 /// The doors of a node without the node behind them.

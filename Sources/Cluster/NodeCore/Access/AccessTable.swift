@@ -85,12 +85,14 @@ public protocol AccessFacts {
     func owner(ofPod name: String) -> PodOwner?
     /// The tube of a job; nil if there is no such job. It never changes while the job exists.
     func tube(ofJob id: UInt64) -> String?
+    /// The ``Authority/jobOwner`` of a scatter job; nil if there is no such job.
+    func owner(ofJob id: String) -> String?
 }
 
 public enum Verdict: Hashable, Sendable {
     case allowed
     case refused(CoterieError)
-    /// The permission depends on the tube of a job that does not exist, or is not known yet to this node.
+    /// The permission depends on a job that does not exist, or is not known yet to this node.
     case unknownJob
 }
 
@@ -140,6 +142,11 @@ public enum AccessTable {
             return .refused(invalidCredential)
         }
         let missing = needed.filter { need in !claims.contains { $0.covers(need) } }
+        if !missing.isEmpty, claims.contains(.jobs),
+            let verdict = JobsPermission.verdict(on: request, needing: needed, by: authority, facts)
+        {
+            return verdict
+        }
         return missing.isEmpty ? .allowed : .refused(refusal(of: authority, missing: missing))
     }
 
@@ -210,6 +217,8 @@ public enum AccessTable {
         case "version", "leader": return .claims([])
         // Tells a pod about its own containers.
         case "own-pod": return .claims([])
+        // Tells a client about its own jobs.
+        case "own-archive": return .claims([])
         case "members": return .claims([.members])
         case "queues" where path.count > 1:
             let hasNoBodies = path.count == 2 || path[2] == "settings" || path[2] == "jobs"
@@ -323,4 +332,5 @@ extension ReplicatedState: AccessFacts {
     func claims(ofPod name: String) -> [Claim] { scheduling.pod(named: name)?.spec.claims ?? [] }
     func owner(ofPod name: String) -> PodOwner? { scheduling.pod(named: name)?.owner }
     func tube(ofJob id: UInt64) -> String? { queues.tube(ofJob: id) }
+    func owner(ofJob id: String) -> String? { scatter[id]?.owner ?? scheduling.gather(id).map { _ in "" } }
 }

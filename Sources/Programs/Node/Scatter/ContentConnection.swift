@@ -94,14 +94,3 @@ final class ContentConnection {
         }
     }
 }
-
-extension Authority {
-    /// Whose share of the disk this client's jobs use; empty for no limit but the budget.
-    var jobOwner: String {
-        switch self {
-        case .credential(let id): "credential \(id)"
-        case .pod(let name): "pod \(name)"
-        case .operator, .pool, .console, .queuePort: ""
-        }
-    }
-}

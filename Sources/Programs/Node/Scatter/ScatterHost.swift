@@ -56,7 +56,11 @@ extension Agent {
     private func serveContent(_ link: FrameLink, _ authority: Authority, _ request: AccessRequest, job id: String?)
         throws(CoterieError)
     {
-        if let refusal = decide(request, authority, from: .stream(link.stream.stream.peerText)) { throw refusal }
+        if let refusal = decide(request, authority, from: .stream(link.stream.stream.peerText)),
+            refusal.code != .notFound
+        {
+            throw refusal
+        }
         let job = id.flatMap { core.scatterJobs[$0] }
         // The job may be newer than this node's state. The client dials again.
         if let id, job == nil { throw CoterieError(.unavailable, "this node does not know gather \(id)") }
@@ -97,10 +101,19 @@ extension Agent {
         guard case .command(var command) = request, case .scatter(var scatter) = command.command,
             case .create(var job) = scatter.action
         else { return request }
-        (job.key, job.owner) = (.random(in: 1 ... .max), authority.jobOwner)
+        (job.key, job.owner) = (.random(in: 1 ... .max), core.jobOwner(authority))
         scatter.action = .create(job)
         command.command = .scatter(scatter)
         return .command(command)
+    }
+
+    /// Answers `own-archive/SHA256` with the newest job of this client that still has that archive of files.
+    func ownArchive(_ path: String, of authority: Authority) -> ClientResponse {
+        let (digest, owner) = (String(path.drop { $0 != "/" }.dropFirst()), core.jobOwner(authority))
+        let job = core.scatterJobs.jobs.last {
+            !digest.isEmpty && $0.filesDigest == digest && $0.owner == owner && !$0.files.contains(where: \.isReleased)
+        }
+        return .success(JSONValue.object([.init("gather", JSONValue(job?.id))]).utf8)
     }
 
     // MARK: - Pools

@@ -1,0 +1,114 @@
+// What the permission `jobs` allows: to create scatter jobs whose pods get nothing of the host or the cluster, and to use the
+// jobs that one has created.
+import Model
+import Protocol
+import ScatterJobs
+import Scheduling
+
+extension Authority {
+    /// Whose jobs this client's are, and whose share of the disk they use; empty for no limit but the budget.
+    public var jobOwner: String {
+        switch self {
+        case .credential(let id): "credential \(id)"
+        case .pod(let name): "pod \(name)"
+        case .operator, .pool, .console, .queuePort: ""
+        }
+    }
+
+    /// The pods of a workload own their jobs together, so that a newly elected one can continue those of the last.
+    func jobOwner(_ facts: some AccessFacts) -> String {
+        guard case .pod(let name) = self, let owner = facts.owner(ofPod: name), case .pattern = owner else {
+            return jobOwner
+        }
+        return owner.text
+    }
+}
+
+extension NodeCore {
+    public func jobOwner(_ authority: Authority) -> String { authority.jobOwner(state) }
+}
+
+enum JobsPermission {
+    /// For a client whose other permissions do not cover `needed`. Nil if the request concerns no job.
+    static func verdict(
+        on request: AccessRequest, needing needed: [Claim], by authority: Authority, _ facts: some AccessFacts
+    )
+        -> Verdict?
+    {
+        let id: String
+        switch request {
+        case .command(.scatter(let command)):
+            switch command.action {
+            case .create(let job): return verdict(onPods: [job.rootPod, job.leafPod].compactMap { $0 }, of: command.id)
+            case .feed, .claim, .commit, .finish, .retry, .deliver: id = command.id
+            case .rootFailed, .reclaim, .relocate: return nil
+            }
+        case .command(.scheduling(.cancelGather(let named))), .command(.scheduling(.forgetGather(let named))):
+            id = named
+        default:
+            guard needed.count == 1, case .gather(let named, _) = needed[0] else { return nil }
+            id = named
+        }
+        guard let owner = facts.owner(ofJob: id) else { return .unknownJob }
+        guard owner != authority.jobOwner(facts) else { return .allowed }
+        return .refused(
+            CoterieError(
+                .notAllowed, "gather \(id) is somebody else's", hint: "other people's jobs need the permission pods"))
+    }
+
+    private static func verdict(onPods pods: [PodSpec], of id: String) -> Verdict {
+        guard let what = pods.lazy.compactMap({ excess(of: $0, job: id) }).first else { return .allowed }
+        return .refused(
+            CoterieError(
+                .notAllowed, "the permission jobs does not allow a job with \(what)",
+                hint: "leave that out, or ask for the permission pods"))
+    }
+
+    /// What the pod asks for beyond running code; nil if nothing.
+    private static func excess(of pod: PodSpec, job id: String) -> String? {
+        if pod.hostNetwork { return "hostNetwork" }
+        if let name = pod.annotations.keys.sorted().first(where: {
+            $0.hasPrefix("coterie.internal/") && $0 != PodSpec.egressAnnotation
+        }) {
+            return "the annotation \(name)"
+        }
+        // A label can attract the traffic of somebody else's Service.
+        if let label = pod.labels.sorted(by: <).first(where: { $0 != ("coterie.internal/gather", id) }) {
+            return "the label \(label.key)"
+        }
+        if let claim = pod.claims.first(where: { $0 != .gather(id, reports: true) }) {
+            return "a container that needs \(claim)"
+        }
+        if pod.groups != PodGroups() { return "groups of its own choice" }
+        return (pod.volumes.compactMap { excess(of: $0.source) } + pod.allContainers.compactMap { excess(of: $0) })
+            .first
+    }
+
+    private static func excess(of container: ContainerSpec) -> String? {
+        if container.ports.contains(where: { $0.hostPort != nil }) { return "a hostPort" }
+        let rights = container.rights
+        if rights.user != nil || rights.group != nil || !rights.added.isEmpty {
+            return "a user, group or capability of its own choice"
+        }
+        return container.environment.compactMap { excess(of: $0.value) }.first
+    }
+
+    private static func excess(of volume: Volume.Source) -> String? {
+        switch volume {
+        case .emptyDir: nil
+        case .hostPath(let path, _): "the host path \(path)"
+        case .claim(let use): "the volume claim \(use.name)"
+        case .files(_, let origin): origin.flatMap { excess(of: $0.object) }
+        case .fields(let fields): fields.sorted { $0.key < $1.key }.compactMap { excess(of: $0.value) }.first
+        case .projected(let parts): parts.compactMap { excess(of: $0) }.first
+        }
+    }
+
+    private static func excess(of variable: EnvironmentVariable.Source) -> String? {
+        if case .key(_, let object, _) = variable { excess(of: object) } else { nil }
+    }
+
+    private static func excess(of object: ConfigReference) -> String? {
+        object.kind == .secret ? "the Secret \(object.name)" : nil
+    }
+}
