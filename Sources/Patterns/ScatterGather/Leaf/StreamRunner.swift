@@ -14,6 +14,8 @@ final class StreamRunner: ShardRunner {
     var onEnd: ((ShardTask, ShardTask.Result) -> Void)?
     var onGiveUp: ((String, String) -> Void)?
     private(set) var window = 1
+    private lazy var windowLimit = min(
+        spec.environment["COTERIE_STREAM_WINDOW"].flatMap { Int($0) } ?? .max, StreamRunner.largestWindow)
     var hasRoom: Bool { suspects.isEmpty && !isProbing && sent.count < window && process?.isCongested != true }
     var isIdle: Bool { sent.isEmpty && suspects.isEmpty }
 
@@ -102,7 +104,7 @@ final class StreamRunner: ShardRunner {
         let took = loop.now - lastAnswer
         pace += (Double(took.nanoseconds) - pace) / Double(max(2, min(window, 32)))
         window = max(
-            1, min(Int(Double(StreamRunner.horizon.nanoseconds) / max(pace, 1)), window + 1, StreamRunner.largestWindow)
+            1, min(Int(Double(StreamRunner.horizon.nanoseconds) / max(pace, 1)), window + 1, windowLimit)
         )
         var result = ShardTask.Result(.exited(0))
         result.output = ResultBuffer(bytes, directory: options.scratch)
