@@ -115,7 +115,7 @@ let operations = inFolder(
             name: "API",
             dependencies: [
                 "Model", "Wire", "EventLoop", "Scheduling", "Client", "Manifests", "ScatterJobs", "Protocol",
-                "ScatterClient", "ScatterCore", "JobFiles",
+                "ScatterClient", "ScatterCore", "JobFiles", "Security",
             ]),
         .target(
             name: "CoterieClient",
@@ -146,9 +146,14 @@ let programs = inFolder(
                 .product(name: "ArgumentParser", package: "swift-argument-parser"),
             ]),
         .target(name: "CConsolePage", exclude: ["Page"]),
+        .systemLibrary(name: "CMicroHTTPD", providers: [.apt(["libmicrohttpd-dev"])]),
         .executableTarget(
             name: "coterie-console",
-            dependencies: ["CConsolePage", "Model", "Wire", "Security", "EventLoop", "Transport", "Client"]),
+            dependencies: [
+                "CConsolePage", "CMicroHTTPD", "Model", "Wire", "Security", "EventLoop", "Transport", "Leases",
+                "Queues",
+                "ScatterJobs", "Protocol", "Client", "Manifests", "ScatterCore", "ScatterClient", "API",
+            ]),
     ])
 
 /// Whole clusters on virtual time, network and disk, and the check of what their clients saw.

@@ -136,6 +136,13 @@ public final class RawConnection {
 
     public func send(_ text: String) { send(Array(text.utf8)) }
 
+    /// Whether the other end has closed without sending anything. Does not wait.
+    public var isClosed: Bool {
+        var byte: UInt8 = 0
+        let n = recv(descriptor, &byte, 1, Int32(MSG_DONTWAIT | MSG_PEEK))
+        return n == 0 || n < 0 && errno == ECONNRESET
+    }
+
     /// What arrives until the other end closes, the limit passes, or `enough` is true.
     public func receive(until enough: (String) -> Bool = { _ in false }) -> String {
         var bytes: [UInt8] = []

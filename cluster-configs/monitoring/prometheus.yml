@@ -13,7 +13,7 @@ scrape_configs:
     authorization:
       credentials_file: reader.key
     tls_config:
-      # Each node's own certificate is keys/console.crt in its data directory.
-      ca_file: consoles.crt
+      # From keys/ in the data directory of any node.
+      ca_file: authority.crt
     static_configs:
       - targets: ["10.20.0.11:7631", "10.20.0.12:7631", "10.20.0.13:7631"]

@@ -22,10 +22,10 @@ from tally import Tally
 APT_INSTALL = "apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -qq -y --no-install-recommends"
 # What the manual tells users of the tarball to install for egress, Services and images without root.
 TARBALL_PACKAGES = "xz-utils libslirp0 nftables uidmap"
-SOURCE_BUILD_PACKAGES = "libuv1 libssl3 libyaml-0-2 libslirp0 libstdc++6 nftables uidmap"
+SOURCE_BUILD_PACKAGES = "libuv1 libssl3 libyaml-0-2 libmicrohttpd12 libslirp0 libstdc++6 nftables uidmap"
 # A failing check may wait for a timeout, so a fault that all share would take hours to report.
 FAILURE_LIMIT = 6
-STATIC_LIBRARIES = ["glibc", "libarchive", "libuv1", "libyaml", "libzstd", "openssl", "zlib"]
+STATIC_LIBRARIES = ["glibc", "libarchive", "libmicrohttpd", "libuv1", "libyaml", "libzstd", "openssl", "zlib"]
 
 
 def make_images(directory: Path, server_layers: list[str]) -> None:

@@ -20,7 +20,7 @@ MIRROR = "http://deb.debian.org/debian"
 # What a server has beyond Debian's essential packages, and the libraries that Coterie's package depends on: the machine can not
 # fetch any.
 PACKAGES = ["systemd-sysv", "udev", "dbus", "iproute2", "kmod", "initramfs-tools", "linux-image-cloud-amd64", "libslirp0", "libuv1", "libssl3",
-            "libyaml-0-2", "libstdc++6"]
+            "libyaml-0-2", "libmicrohttpd12", "libstdc++6"]
 CHECKS = "/usr/local/lib/coterie-checks"
 
 

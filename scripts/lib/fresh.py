@@ -196,7 +196,7 @@ def first_result(files):
 def installed_system(files, binaries):
     """Layers of a fresh Debian on which Coterie is installed: its package, or programs that were built here."""
     if binaries:
-        layers = with_packages(debian(), "libraries", "libuv1 libssl3 libyaml-0-2 libslirp0 libstdc++6 nftables")
+        layers = with_packages(debian(), "libraries", "libuv1 libssl3 libyaml-0-2 libmicrohttpd12 libslirp0 libstdc++6 nftables")
         top = new_layer()
         os.makedirs(top + "/usr/local/bin")
         for name in ("coterie", "coterie-console", "coterie-init", "coterie-unpack"):

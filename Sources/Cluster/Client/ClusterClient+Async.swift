@@ -14,12 +14,15 @@ extension ClusterClient {
         try await answer { query(path, deadline: deadline, then: $0) }
     }
 
-    /// A job or lease that the cluster grants while the task is being cancelled is given back.
+    /// A job or lease that the cluster grants while the task is being cancelled is given back, unless the command has
+    /// a key: a repeat would get the same answer, and rely on it.
     nonisolated(nonsending) public func command(
-        _ command: StateCommand, wait: TimeSpan? = nil, deadline: TimeSpan? = nil
+        _ command: StateCommand, wait: TimeSpan? = nil, deadline: TimeSpan? = nil, key: CommandKey? = nil
     ) async throws(CoterieError) -> StateResult {
-        let result: StateResult = try await answer { self.command(command, wait: wait, deadline: deadline, then: $0) }
-        guard Task.isCancelled else { return result }
+        let result: StateResult = try await answer {
+            self.command(command, wait: wait, deadline: deadline, key: key, then: $0)
+        }
+        guard Task.isCancelled, key == nil else { return result }
         let returns = command.returns(of: result)
         guard !returns.isEmpty else { return result }
         for command in returns {

@@ -84,12 +84,13 @@ public final class ClusterClient {
     /// deadline.
     @discardableResult
     public func command(
-        _ command: StateCommand, wait: TimeSpan? = nil, deadline: TimeSpan? = nil,
+        _ command: StateCommand, wait: TimeSpan? = nil, deadline: TimeSpan? = nil, key: CommandKey? = nil,
         then: @escaping (Result<StateResult, CoterieError>) -> Void
     ) -> PendingRequest {
         let (place, began) = (commandTimes?.count, loop.now)
         commandTimes?.append(nil)
-        return engine.ask(.command(command, wait: wait), patience: deadline ?? timeout) { [weak self] answer in
+        return engine.ask(.command(command, wait: wait), key: key, patience: deadline ?? timeout) {
+            [weak self] answer in
             if let self, let place { commandTimes?[place] = loop.now - began }
             switch answer {
             case .success(.state(let result)): then(.success(result))

@@ -36,6 +36,8 @@ public final class PendingRequest {
     var unresolvedSends = 0
     /// The last answer that asked the client to try again.
     var lastRefusal: CoterieError?
+    /// Replaces the identity that the client's own session gives a command.
+    var key: CommandKey?
     var hasDelivered = false
     /// The task that waits for the answer was cancelled.
     var isAbandoned = false

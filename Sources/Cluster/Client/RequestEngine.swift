@@ -107,7 +107,8 @@ final class RequestEngine {
     /// Sends a request. `then` is never called before this method returns.
     @discardableResult
     func ask(
-        _ question: Question, patience: TimeSpan, then: @escaping (Result<PendingRequest.Answer, CoterieError>) -> Void
+        _ question: Question, key: CommandKey? = nil, patience: TimeSpan,
+        then: @escaping (Result<PendingRequest.Answer, CoterieError>) -> Void
     ) -> PendingRequest {
         var waitUntil: MonotonicTime?
         let kind: PendingRequest.Kind
@@ -125,6 +126,7 @@ final class RequestEngine {
         let request = PendingRequest(
             number: nextNumber, askedAt: loop.now, kind: kind, deadline: deadline, patience: patience,
             waitUntil: waitUntil, then: then)
+        request.key = key
         nextNumber += 1
         unsent.append(request)
         arm(deadline)
@@ -374,7 +376,8 @@ final class RequestEngine {
             let wait = request.waitUntil.map { max(.zero, $0 - loop.now) }
             return ClientRequest.command(
                 ClientCommand(
-                    session: session.id, sequence: ticket.sequence, firstOutstanding: session.firstOutstanding,
+                    session: request.key?.session ?? session.id, sequence: request.key?.sequence ?? ticket.sequence,
+                    firstOutstanding: request.key?.first ?? session.firstOutstanding,
                     wait: wait,
                     command: command)
             ).encoded

@@ -1,7 +1,8 @@
 // The clusters that this user has logged in to, and the one that `coterie use` has chosen. In the state directory:
 //
-//     logins/NAME.json   {"cluster","id","role","expires","given":[address],"addresses":[address]}
+//     logins/NAME.json   {"cluster","id","role","expires","given":[address],"addresses":[address],"consoles":[address]}
 //     logins/NAME.key    the credential
+//     logins/NAME.crt    the authority of the consoles' certificates
 //     current            the name of the chosen cluster, local or remote
 import EventLoop
 import Glibc
@@ -24,6 +25,8 @@ public struct SavedLogin: Equatable, Sendable {
     public var given: [String]
     /// The addresses of the members, those that were alive first.
     public var addresses: [String]
+    /// Where HTTP clients find the members.
+    public var consoles: [String] = []
 
     public init(
         name: String, cluster: String, id: String, role: String, expires: String, given: [String], addresses: [String]
@@ -34,6 +37,7 @@ public struct SavedLogin: Equatable, Sendable {
 
     public static var directory: String { DefaultPaths.stateDirectory + "/logins" }
     public var keyFile: String { "\(SavedLogin.directory)/\(name).key" }
+    public var authorityFile: String { "\(SavedLogin.directory)/\(name).crt" }
     private var file: String { "\(SavedLogin.directory)/\(name).json" }
 
     /// The names of all logins, sorted.
@@ -58,15 +62,18 @@ public struct SavedLogin: Equatable, Sendable {
         guard !text("cluster").isEmpty, !list("addresses").isEmpty else {
             throw CoterieError(.failed, "\(path) is damaged or unreadable", hint: "remove it, and log in again")
         }
-        return SavedLogin(
+        var login = SavedLogin(
             name: name, cluster: text("cluster"), id: text("id"), role: text("role"), expires: text("expires"),
             given: list("given"), addresses: list("addresses"))
+        login.consoles = list("consoles")
+        return login
     }
 
     public func write() throws(CoterieError) {
         let document: JSONValue = [
             "cluster": .string(cluster), "id": .string(id), "role": .string(role), "expires": .string(expires),
             "given": .array(given.map { .string($0) }), "addresses": .array(addresses.map { .string($0) }),
+            "consoles": .array(consoles.map { .string($0) }),
         ]
         // Concurrent commands would share the temporary file.
         let lock = open(SavedLogin.directory, O_RDONLY | O_DIRECTORY | O_CLOEXEC)
@@ -81,6 +88,19 @@ public struct SavedLogin: Equatable, Sendable {
     public func remove() throws(CoterieError) {
         try removeFileDurably(file)
         try removeFileDurably(keyFile)
+        try removeFileDurably(authorityFile)
+    }
+
+    /// The addresses of the consoles in a `members` document.
+    public static func consoles(in document: JSONValue) -> [String] {
+        let all = (document["members"]?.arrayValue ?? []).compactMap { member -> String? in
+            guard var address = member["address"]?.stringValue.flatMap({ SocketAddress(text: $0) }),
+                let port = member["httpPort"]?.intValue, member["state"] != "left"
+            else { return nil }
+            address.port = UInt16(clamping: port)
+            return address.description
+        }
+        return Array(all.prefix(addressLimit))
     }
 
     /// The addresses to store for this `members` document; nil if they are stored already.
@@ -118,10 +138,12 @@ extension ClusterPlace {
     public func keepCurrent(through client: ClusterClient) {
         guard let login else { return }
         client.query("members") { answer in
-            guard case .success(let members) = answer, let addresses = login.newAddresses(in: members),
-                var stored = try? SavedLogin.named(login.name), stored.id == login.id
+            guard case .success(let members) = answer else { return }
+            let (addresses, consoles) = (login.newAddresses(in: members), SavedLogin.consoles(in: members))
+            guard addresses != nil || consoles != login.consoles, var stored = try? SavedLogin.named(login.name),
+                stored.id == login.id
             else { return }
-            stored.addresses = addresses
+            (stored.addresses, stored.consoles) = (addresses ?? stored.addresses, consoles)
             // The old addresses have just worked, and the next command tries again.
             try? stored.write()
         }

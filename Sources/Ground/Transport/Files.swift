@@ -128,7 +128,11 @@ public enum KeyFile {
         guard info.st_mode & 0o077 == 0 || info.st_mode & 0o037 == 0 && isSharedByRoot(info) else {
             throw CoterieError(.notAllowed, "the key file \(path) can be read by others", hint: "chmod 600 \(path)")
         }
-        let text = try readFile(path, limit: 256)
+        return try parse(readFile(path, limit: 256), from: path)
+    }
+
+    /// The key of either kind in the text of a key file. `path` names it in errors.
+    public static func parse(_ text: [UInt8], from path: String) throws(CoterieError) -> any AccessKey {
         var digits = text
         while let last = digits.last, last == 10 || last == 13 || last == 32 { digits.removeLast() }
         let line = String(decoding: digits, as: UTF8.self)

@@ -1,4 +1,4 @@
-// An HTTP/1.1 server on the event loop, for the console and the elector, with TLS if it has a certificate. Answers the
+// An HTTP/1.1 server on the event loop, for the elector, with TLS if it has a certificate. Answers the
 // requests of a connection in order.
 // An answer can be given at once or later, as a whole or as a stream.
 import EventLoop
@@ -73,9 +73,6 @@ public final class HTTPExchange {
     private weak var connection: HTTPConnection?
     fileprivate private(set) var isStreaming = false
 
-    /// The user at the other end, if the client runs on this machine and in this network namespace.
-    public var peerUID: UInt32? { connection?.peerUID }
-
     fileprivate init(_ request: HTTPRequest, _ connection: HTTPConnection) {
         self.request = request
         self.connection = connection
@@ -139,9 +136,6 @@ private final class HTTPConnection {
     private var isFinishing = false
     /// The client has closed its sending direction.
     private var hasEnded = false
-
-    /// Found at the first use, because not every server asks.
-    private(set) lazy var peerUID = stream.stream.peerUID
 
     init(_ server: HTTPServer, id: UInt64, stream: SecureStream) {
         self.server = server

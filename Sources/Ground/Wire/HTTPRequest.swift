@@ -1,7 +1,7 @@
-// Parses HTTP/1.1 requests (RFC 9112) for the console and the elector. Works incrementally and with bounded memory.
+// Parses HTTP/1.1 requests (RFC 9112) for the elector. Works incrementally and with bounded memory.
 // Refuses folded headers, conflicting lengths and transfer codings, because attackers use them.
 
-/// A parsed request. The body is read and dropped, because no endpoint of Coterie uses one.
+/// A parsed request. The parser drops the body, because the elector uses none.
 public struct HTTPRequest: Hashable, Sendable {
     public var method: String
     /// The path without the query.
@@ -11,6 +11,11 @@ public struct HTTPRequest: Hashable, Sendable {
     /// Headers in the order received, with names in lower case.
     public var headers: [(name: String, value: String)]
     public var keepAlive: Bool
+
+    public init(method: String, path: String, query: String?, headers: [(name: String, value: String)], keepAlive: Bool)
+    {
+        (self.method, self.path, self.query, self.headers, self.keepAlive) = (method, path, query, headers, keepAlive)
+    }
 
     public func header(_ name: String) -> String? { headers.first { $0.name == name }?.value }
 

@@ -49,8 +49,8 @@ extension ClusterAPI {
         -> ApplyResponse
     {
         var response = ApplyResponse()
-        for object in try await resolve(request).inApplyOrder {
-            let outcome: ApplyResponse.Outcome = try await apply(object, onWarning)
+        for (number, object) in try await resolve(request).inApplyOrder.enumerated() {
+            let outcome: ApplyResponse.Outcome = try await forObject(number).apply(object, onWarning)
             response.items += try object.reportedNames.map { ApplyResponse.Item(object: $0, outcome: outcome) }
         }
         return response
@@ -94,14 +94,16 @@ extension ClusterAPI {
         let command: SchedulingCommand
         switch object {
         case .scatterGather(let spec): return try await applyScatterGather(spec, pods: pods, onWarning)
-        case .pod: return try await client.schedule(.applyPods(pods, owner: nil)) == .unchanged ? .unchanged : .created
+        case .pod:
+            return try await client.schedule(.applyPods(pods, owner: nil), key: key) == .unchanged
+                ? .unchanged : .created
         case .config(let config): command = .applyConfig(config, seconds: unixSeconds())
         case .volumeClaim(let spec): command = .applyClaim(spec, seconds: unixSeconds())
         case .service(let spec): command = .applyService(spec, seconds: unixSeconds())
         case .workload(let kind, let name, let workload):
             command = .workload(.apply(try await seed(of: workload, WorkloadID(kind: kind, name: name), onWarning)))
         }
-        switch try await client.schedule(command) {
+        switch try await client.schedule(command, key: key) {
         case .created: return .created
         case .unchanged: return .unchanged
         case .done, .notFound, .refused: return .configured

@@ -3,6 +3,7 @@
 import Client
 import EventLoop
 import Model
+import Protocol
 import Scheduling
 
 /// Confined to its client's event loop: call it from a task that prefers the loop's executor.
@@ -16,6 +17,8 @@ public struct ClusterAPI {
     let loop: EventLoop
     let caller: String
     let unixSeconds: () -> UInt64
+    /// Makes one operation take effect once, however many clients carry it out with this key.
+    package var key: CommandKey?
 
     /// - Parameters:
     ///   - caller: who asks, as shown with the jobs that it starts.
@@ -25,6 +28,16 @@ public struct ClusterAPI {
         self.loop = loop
         self.caller = caller
         self.unixSeconds = unixSeconds
+    }
+
+    /// For undoing a part of the operation.
+    var withoutKey: ClusterAPI { ClusterAPI(client: client, loop: loop, caller: caller, unixSeconds: unixSeconds) }
+
+    /// The same API for one object of an operation, which has two commands at most.
+    func forObject(_ number: Int) -> ClusterAPI {
+        var api = self
+        api.key = key?.advanced(by: 2 * number)
+        return api
     }
 }
 
@@ -45,10 +58,18 @@ public struct ObjectName: Hashable, Sendable, CustomStringConvertible {
 extension ClusterClient {
     /// Sends a command to the scheduler. Throws if it is refused.
     @discardableResult
-    nonisolated(nonsending) public func schedule(_ command: SchedulingCommand) async throws(CoterieError)
+    nonisolated(nonsending) public func schedule(_ command: SchedulingCommand, key: CommandKey? = nil)
+        async throws(CoterieError)
         -> SchedulingResult
     {
-        guard case .scheduling(let result) = try await self.command(.scheduling(command)) else {
+        try await schedule(StateCommand.scheduling(command), key: key)
+    }
+
+    @discardableResult
+    nonisolated(nonsending) func schedule(_ command: StateCommand, key: CommandKey?) async throws(CoterieError)
+        -> SchedulingResult
+    {
+        guard case .scheduling(let result) = try await self.command(command, key: key) else {
             throw CoterieError(.failed, "an answer of the wrong kind")
         }
         if let error = result.error { throw error }

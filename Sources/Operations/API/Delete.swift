@@ -62,11 +62,12 @@ extension ClusterAPI {
         for object in request.objects { steps.append((object, try Deletion(object))) }
         // The pods end first, because they use the claims.
         steps = steps.filter { !$0.deletion.isClaim } + steps.filter(\.deletion.isClaim)
-        for (object, deletion) in steps {
+        for (number, (object, deletion)) in steps.enumerated() {
+            let api = forObject(number)
             switch deletion {
-            case .command(let command): try await client.schedule(command)
+            case .command(let command): try await client.schedule(command, key: api.key)
             case .claim: try await deleteClaim(object.name, within: request.claimTimeout)
-            case .scatterGather: try await deleteScatterGather(object.name)
+            case .scatterGather: try await api.deleteScatterGather(object.name)
             }
             onDeleted(object)
         }
@@ -82,6 +83,8 @@ extension ClusterAPI {
                 try await client.schedule(.deleteClaim(name))
                 return
             } catch {
+                // These commands have no key, because their number varies.
+                if error.code == .notFound, key != nil { return }
                 guard error.code == .busy, loop.now < end else { throw error }
                 await loop.sleep(.milliseconds(100))
             }

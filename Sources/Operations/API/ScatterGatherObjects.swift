@@ -30,20 +30,21 @@ extension ClusterAPI {
                 for warning in try await job.upload.value() { onWarning("ScatterGather \(spec.name): \(warning)") }
             } catch {
                 // A manifest is applied as a whole or not at all.
-                if obstacle != nil { try? await deleteScatterGather(spec.name) }
+                if obstacle != nil { try? await withoutKey.deleteScatterGather(spec.name) }
                 throw error
             }
             return .created
         }
         try spec.requireOnlyLegacyOptions()
         let seed: GatherSeed = GatherSeeds.seed(of: spec, id: spec.name, caller: caller)
-        return try await client.schedule(.createGather(seed, pods: pods)) == .unchanged ? .unchanged : .created
+        return try await client.schedule(.createGather(seed, pods: pods), key: key) == .unchanged
+            ? .unchanged : .created
     }
 
     /// Cancels the job and then deletes its record, so that the name is free again.
     func deleteScatterGather(_ name: String) async throws(CoterieError) {
-        try await client.schedule(.cancelGather(id: name))
-        try await client.schedule(.forgetGather(id: name))
+        try await client.schedule(.cancelGather(id: name), key: key)
+        try await client.schedule(.forgetGather(id: name), key: key?.advanced(by: 1))
     }
 }
 

@@ -18,6 +18,8 @@ package struct SubmitRequest {
         case stream(JobInput, RecordFormat)
         /// One shard for each of these local files.
         case files([String])
+        /// Files and input come with later calls, perhaps from another client.
+        case later
     }
 
     /// Its name is the job's id.
@@ -91,12 +93,17 @@ extension ClusterAPI {
         (seed.rootPod, seed.leafPod) = Expansion.jobPods(request.spec)
         (seed.client, seed.skipped) = (caller, request.skipped)
         let handle = handle(id)
-        try await handle.create(seed)
+        if let key {
+            try await client.schedule(.scatter(ScatterJobCommand(id, key: 0, .create(seed))), key: key)
+            try await handle.refresh()
+        } else {
+            try await handle.create(seed)
+        }
         handle.keepFeeding()
         let upload = LoopFuture(on: loop) { () throws(CoterieError) -> [InputWarning] in
             do throws(CoterieError) {
                 try await requireRoom(handle)
-                return try await ClusterAPI.upload(request, to: handle)
+                return try await ClusterAPI.upload(request, to: handle, isReplay: key != nil)
             } catch {
                 try handle.checkOpen()
                 if error.code != .notFound { _ = try? await client.schedule(.cancelGather(id: id)) }
@@ -118,7 +125,7 @@ extension ClusterAPI {
                 guard loop.now < until else {
                     let refusal = CoterieError(.busy, error.message, hint: error.hint)
                     handle.deletionReason = refusal
-                    try? await deleteScatterGather(handle.id)
+                    try? await withoutKey.deleteScatterGather(handle.id)
                     throw refusal
                 }
                 await loop.sleep(.milliseconds(200))
@@ -126,16 +133,19 @@ extension ClusterAPI {
         }
     }
 
-    private static func upload(_ request: SubmitRequest, to handle: JobHandle) async throws(CoterieError)
+    private static func upload(_ request: SubmitRequest, to handle: JobHandle, isReplay: Bool)
+        async throws(CoterieError)
         -> [InputWarning]
     {
+        if case .later = request.input { return [] }
         let inline = request.spec.files.sorted { $0.key < $1.key }.map {
             TreeFile($0.key, bytes: $0.value, isExecutable: false)
         }
         let files = try await handle.store(files: request.files + inline)
         let format: RecordFormat = if case .stream(_, let format) = request.input { format } else { .lines }
-        let feeder = JobFeeder(handle, format: format, files: files)
+        let feeder = JobFeeder(handle, format: format, files: files, isReplay: isReplay)
         switch request.input {
+        case .later: break
         case .inline: try await feeder.write(request.spec.input ?? [])
         case .stream(let input, _):
             var offset = 0
@@ -159,7 +169,12 @@ extension ClusterAPI {
         var retry = ScatterJobCommand.Retry()
         (retry.run, retry.leaf, retry.merge) = (handle.job.run, request.leaf, request.merge)
         retry.files = try await handle.store(files: request.files)
-        try await handle.send(.retry(retry))
+        if let key {
+            try await client.schedule(
+                .scatter(ScatterJobCommand(handle.id, key: handle.job.key, .retry(retry))), key: key)
+        } else {
+            try await handle.send(.retry(retry))
+        }
         try await handle.refresh()
         return handle.job.run > retry.run
     }

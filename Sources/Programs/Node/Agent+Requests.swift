@@ -19,6 +19,7 @@ extension Agent {
             case .query("queues"): otherLeader != nil
             case .query(let path):
                 SnapshotDownloads.serves(path) || path.hasPrefix("attempts/") || path.hasPrefix("reservations")
+                    || path.hasPrefix("own-archive/")
             case .admin:
                 ["attempts", "stop", "credential-key", "replacement-key", "log-level"].contains(verb)
                     || TokenDesk.verbs.contains(verb ?? "")
@@ -41,6 +42,7 @@ extension Agent {
         case .query(RemoteTubeUse.path):
             clients.respond(id, .success(RemoteTubeUse.document(of: queueServer.tubeUse).utf8))
         case .query("own-pod"): clients.respond(id, ownPod(of: authority))
+        case .query(let path) where path.hasPrefix("own-archive/"): clients.respond(id, ownArchive(path, of: authority))
         case .query("queues"): askLeaderForQueues(id, authority)
         case .query("snapshot"): input(.localRead(exports.begin(id)))
         case .query(let path) where path.hasPrefix("attempts/"): findAttempts(path, for: id)
@@ -122,6 +124,7 @@ extension Agent {
         do {
             try datagrams.use(keyring)
             try seals.use(keyring)
+            try consoleSettings?.renewCertificate(keyring)
         } catch { log(.error, "the cluster's new keys can not be used: \(error)") }
     }
 

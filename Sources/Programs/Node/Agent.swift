@@ -43,7 +43,7 @@ public final class Agent {
     /// The last read for the leases of pods. Numbered apart from those of the queue protocol, of snapshots and of admissions.
     private var podRead: UInt64 = 1 << 61
     private let audit: AuditLog
-    private let consoleSettings: ConsoleSettings?
+    let consoleSettings: ConsoleSettings?
     private var console: ConsoleProcess?
     private let timer: LoopTimer
     private let streamTimer: LoopTimer
@@ -84,7 +84,7 @@ public final class Agent {
         let bound = try BoundListeners(loop: loop, options: options, directory: directory)
         socket = bound.udp
         let advertise = try Agent.advertised(options, bound.address)
-        consoleSettings = try ConsoleSettings(options, directory, node: bound.address, advertised: advertise)
+        consoleSettings = try ConsoleSettings(options, directory, keyring, node: bound.address, advertised: advertise)
         let opened = try Storage.open(loop: loop, directory: directory, cluster: options.cluster)
         storage = opened.storage
 

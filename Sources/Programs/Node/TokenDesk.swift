@@ -8,6 +8,7 @@
 //
 // An admin credential can create any credential and compute its key. So a join token also carries a proof that is derived
 // from the cluster key, and only clients that have the cluster key or the node's socket are given one.
+import Client
 import Credentials
 import Model
 import NodeCore
@@ -145,11 +146,15 @@ extension Agent {
         let name = String(
             String.UnicodeScalarView(
                 (order["name"]?.stringValue ?? "login").unicodeScalars.prefix(CredentialLimits.nameBytes / 4)))
+        let root = (try? CertificateAuthority(keys.keyring).certificate()).map { String(decoding: $0, as: UTF8.self) }
+        let members = (try? core.document("members").get()) ?? .null
+        let consoles = SavedLogin.consoles(in: members).map { JSONValue.string($0) }
         create(name: name, allow: role.claims.map(\.description), lifetime: TokenDesk.loginSeconds) { created in
             answer(
                 created.map { record, key in
                     let own: [JSONValue.Member] = [
                         .init("key", .string(key.secretText)), .init("role", .string(role.rawValue)),
+                        .init("authority", JSONValue(root)), .init("consoles", .array(consoles)),
                         .init("expires", .string(LogTime.seconds(milliseconds: record.expires * 1_000))),
                     ]
                     return .object(facts + own)

@@ -1,8 +1,7 @@
-// Answers HTTP requests with data from the agent. ``ConsoleDoor`` decides who gets answers.
+// Answers requests that only read, with data from the agent. ``ConsoleDoor`` decides who gets answers.
 import Client
 import Glibc
 import Model
-import Transport
 import Wire
 
 final class Console {
@@ -11,103 +10,55 @@ final class Console {
     /// Everything that the console shows comes through this client, with its permissions.
     init(_ client: ClusterClient) { self.client = client }
 
-    func serve(_ exchange: HTTPExchange, _ request: ConsoleRoute) {
-        switch request {
-        case .page(let name): page(exchange, name)
-        case .health: health(exchange)
-        case .ready: ready(exchange)
-        case .metrics: metrics(exchange)
-        case .document(let path):
-            client.query(path) { result in
-                switch result {
-                case .success(let document): self.answer(exchange, .json(document))
-                case .failure(let error): self.answer(exchange, self.failure(error))
-                }
+    func document(_ exchange: WebExchange, _ path: String, amend: @escaping (JSONValue) -> JSONValue = { $0 }) {
+        client.query(path) { result in
+            switch result {
+            case .success(let document): exchange.answer(.json(amend(document)))
+            case .failure(let error): exchange.answer(HTTPResponse(error))
             }
-        case .logs(let path, false): logs(exchange, path)
-        case .logs(let path, true): followLogs(exchange, path)
-        case .attempts(let gather, let after): attempts(exchange, gather, after: after)
-        case .reservations(let after): reservations(exchange, after: after)
-        case .events(let after): events(exchange, after: after)
-        case .refused(let status, let message): answer(exchange, .text(message + "\n", status: status))
         }
-    }
-
-    // MARK: - Answers
-
-    func answer(_ exchange: HTTPExchange, _ response: HTTPResponse) {
-        exchange.answer(guarded(response))
-    }
-
-    /// Adds security headers: browsers do not guess content types, and nothing here is shown inside of another page.
-    private func guarded(_ response: HTTPResponse) -> HTTPResponse {
-        var response = response
-        response.headers.append(("X-Content-Type-Options", "nosniff"))
-        if !response.headers.contains(where: { $0.name == "Content-Security-Policy" }) {
-            response.headers.append(("Content-Security-Policy", "default-src 'none'; frame-ancestors 'none'"))
-        }
-        return response
     }
 
     // MARK: - The web page
 
-    private func page(_ exchange: HTTPExchange, _ name: String) {
+    func page(_ exchange: WebExchange, _ name: String) {
         guard var response = ConsolePage.file(name) else {
-            return answer(exchange, .text("no such path\n", status: 404))
+            return exchange.answer(.text("no such path\n", status: 404))
         }
-        guard name == "index.html" else { return answer(exchange, response) }
+        guard name == "index.html" else { return exchange.answer(response) }
         // The page may ask the consoles of other nodes whether they are healthy, and goes on there when this node is silent.
         client.query("members", deadline: .milliseconds(200)) { result in
             let members = (try? result.get())?["members"]?.arrayValue ?? []
             response.headers.append(
                 ("Content-Security-Policy", ConsolePage.policy(for: exchange.request, members: members)))
-            self.answer(exchange, response)
+            exchange.answer(response)
         }
     }
 
-    private func failure(_ error: CoterieError) -> HTTPResponse {
-        let status =
-            switch error.code {
-            case .notFound: 404
-            case .badInput, .tooLarge: 400
-            case .notAllowed: 403
-            case .noCluster, .noLeader, .unavailable, .busy: 503
-            case .deadline, .outcomeUnknown: 504
-            case .failed, .partial, .conflict, .interrupted: 500
-            }
-        return .json(
-            [
-                "error": [
-                    "code": .string(error.code.rawValue), "message": .string(error.message),
-                    "hint": JSONValue(error.hint),
-                ]
-            ], status: status)
-    }
-
-    private func health(_ exchange: HTTPExchange) {
+    func health(_ exchange: WebExchange) {
         client.query("version", deadline: .seconds(1)) { result in
             switch result {
             case .success:
                 // The page of another node reads this, to go on here when its own node is silent.
                 var response = HTTPResponse.text("ok\n")
                 response.headers.append(("Access-Control-Allow-Origin", "*"))
-                self.answer(exchange, response)
-            case .failure(let error): self.answer(exchange, self.noAgent(error))
+                exchange.answer(response)
+            case .failure(let error): exchange.answer(self.noAgent(error))
             }
         }
     }
 
     /// Answers the readiness check: ready if the agent answers, is not fenced, and knows a leader.
-    private func ready(_ exchange: HTTPExchange) {
+    func ready(_ exchange: WebExchange) {
         client.query("status", deadline: .seconds(1)) { result in
             switch result {
             case .success(let status) where status["leader"]?.isNull == false:
-                self.answer(exchange, .text("ok\n"))
+                exchange.answer(.text("ok\n"))
             case .success(let status) where status["fenced"]?.isNull == false:
                 let (reason, hint) = (status["fenced"]?["reason"]?.stringValue, status["fenced"]?["hint"]?.stringValue)
-                self.answer(exchange, .text("\(reason ?? "fenced") (\(hint ?? ""))\n", status: 503))
-            case .success: self.answer(exchange, .text("no leader\n", status: 503))
-            case .failure(let error): self.answer(exchange, self.noAgent(error))
+                exchange.answer(.text("\(reason ?? "fenced") (\(hint ?? ""))\n", status: 503))
+            case .success: exchange.answer(.text("no leader\n", status: 503))
+            case .failure(let error): exchange.answer(self.noAgent(error))
             }
         }
     }
@@ -116,14 +67,13 @@ final class Console {
         .text("the agent does not answer: \(error)\n", status: 503)
     }
 
-    private func metrics(_ exchange: HTTPExchange) {
+    func metrics(_ exchange: WebExchange) {
         queryAll(["status", "raft", "metrics"]) { result in
             switch result {
             case .success(let documents):
                 let text = Metrics.text(status: documents[0], raft: documents[1], node: documents[2])
-                self.answer(
-                    exchange, HTTPResponse(type: "text/plain; version=0.0.4; charset=utf-8", body: Array(text.utf8)))
-            case .failure(let error): self.answer(exchange, self.failure(error))
+                exchange.answer(HTTPResponse(type: "text/plain; version=0.0.4; charset=utf-8", body: Array(text.utf8)))
+            case .failure(let error): exchange.answer(HTTPResponse(error))
             }
         }
     }
@@ -141,7 +91,7 @@ final class Console {
         }
     }
 
-    private func logs(_ exchange: HTTPExchange, _ path: String) {
+    func logs(_ exchange: WebExchange, _ path: String) {
         var text = ""
         _ = client.startWatch(
             path,
@@ -149,20 +99,20 @@ final class Console {
                 text += (line["time"]?.stringValue ?? "") + " " + (line["stream"]?.stringValue ?? "") + " "
                 text += (line["text"]?.stringValue ?? "") + "\n"
             },
-            onEnd: { error in self.answer(exchange, error.map(self.failure) ?? .text(text)) })
+            onEnd: { error in exchange.answer(error.map { HTTPResponse($0) } ?? .text(text)) })
     }
 
     /// Sends the lines of a log as server-sent events, as they are written.
-    private func followLogs(_ exchange: HTTPExchange, _ path: String) {
+    func followLogs(_ exchange: WebExchange, _ path: String) {
         let watch = client.startWatch(
             path, onItem: { line in exchange.send(Array("data: \(line.text())\n\n".utf8)) },
             onEnd: { self.endStream(exchange, $0) })
-        exchange.onStreamLost = { watch.cancel() }
-        exchange.beginStream(guarded(HTTPResponse(type: "text/event-stream", body: [])))
+        exchange.onLost = { watch.cancel() }
+        exchange.beginStream(type: "text/event-stream")
     }
 
     /// Tells the reader of a stream why it ends. Without this word, a browser would ask again at once.
-    private func endStream(_ exchange: HTTPExchange, _ error: CoterieError?) {
+    private func endStream(_ exchange: WebExchange, _ error: CoterieError?) {
         exchange.send(Array("event: end\ndata: \(JSONValue.string(error?.message ?? "").text())\n\n".utf8))
         exchange.endStream()
     }
@@ -170,7 +120,7 @@ final class Console {
     // MARK: - Work
 
     /// `{"next","missed","columns":[…],"attempts":[[…]]}`. The lines come from a pod: what is no JSON array is left out.
-    private func attempts(_ exchange: HTTPExchange, _ gather: String, after: UInt64) {
+    func attempts(_ exchange: WebExchange, _ gather: String, after: UInt64) {
         client.query("attempts/\(gather)/\(after)") { result in
             switch result {
             case .success(let record):
@@ -178,8 +128,7 @@ final class Console {
                 let attempts = lines.compactMap { line in
                     (try? JSONValue(parsing: String(line))).flatMap { $0.arrayValue == nil ? nil : $0 }
                 }
-                self.answer(
-                    exchange,
+                exchange.answer(
                     .json([
                         "next": record["next"] ?? 0, "missed": record["missed"] ?? 0,
                         "columns": [
@@ -187,13 +136,13 @@ final class Console {
                             "bytesOut", "error", "stderr",
                         ], "attempts": .array(attempts),
                     ]))
-            case .failure(let error): self.answer(exchange, self.failure(error))
+            case .failure(let error): exchange.answer(HTTPResponse(error))
             }
         }
     }
 
     /// The agent's document, with its times as milliseconds since 1970.
-    private func reservations(_ exchange: HTTPExchange, after: UInt64) {
+    func reservations(_ exchange: WebExchange, after: UInt64) {
         client.query("reservations/\(after)") { result in
             switch result {
             case .success(let record):
@@ -208,20 +157,19 @@ final class Console {
                             return .double(((now - ago) * 10).rounded() / 10)
                         })
                 }
-                self.answer(
-                    exchange,
+                exchange.answer(
                     .json([
                         "next": record["next"] ?? 0, "missed": record["missed"] ?? 0,
                         "columns": record["columns"] ?? [], "reservations": .array(rows),
                     ]))
-            case .failure(let error): self.answer(exchange, self.failure(error))
+            case .failure(let error): exchange.answer(HTTPResponse(error))
             }
         }
     }
 
     /// Sends events as server-sent events. Each carries its index, from which a browser resumes after a lost
     /// connection.
-    private func events(_ exchange: HTTPExchange, after: UInt64) {
+    func events(_ exchange: WebExchange, after: UInt64) {
         let watch = client.startWatch(
             "events?follow=1&after=\(after)",
             onItem: { event in
@@ -235,7 +183,7 @@ final class Console {
                 }
                 exchange.endStream()
             })
-        exchange.onStreamLost = { watch.cancel() }
-        exchange.beginStream(guarded(HTTPResponse(type: "text/event-stream", body: [])))
+        exchange.onLost = { watch.cancel() }
+        exchange.beginStream(type: "text/event-stream")
     }
 }

@@ -1,6 +1,6 @@
-// Decides who reads the console. The agent's user, and whom `--users` adds, are known by their connection: the kernel says whose it is.
-// With a certificate, all others may show a credential, as password or token of HTTP. The console cannot check a credential itself, so
-// it uses it: what a visitor reads comes from the node through a client with the visitor's own key and permissions.
+// Finds the operation and the caller of a request. The agent's user, and whom `--users` adds, may read; they are known by their
+// connection, because the kernel says whose it is. Everybody else, and every write, needs a token. The console cannot check a token
+// itself, so it uses it: it reaches the node through a client with the caller's own key and permissions.
 import Client
 import EventLoop
 import Glibc
@@ -10,106 +10,182 @@ import Transport
 import Wire
 
 final class ConsoleDoor {
-    /// Visitors whose clients are kept. The oldest goes first.
-    static let visitorLimit = 64
-    /// Credentials that are tried at the same time.
+    /// Callers whose clients are kept between requests.
+    static let callerLimit = 64
+    /// Tokens that are tried at the same time.
     static let trialLimit = 16
 
     private let loop: EventLoop
     private let options: ConsoleOptions
-    private let own: Console
-    /// By the text of the credential.
-    private var visitors: [String: Visitor] = [:]
-    private var visitorCount = 0
-    private var trials = 0
+    private let own: Caller
+    private let timer: LoopTimer
+    /// By token.
+    private var callers: [String: Caller] = [:]
+    private var trials: [String: LoopFuture<Caller>] = [:]
 
-    private struct Visitor {
-        var number: Int
-        var client: ClusterClient
-        var console: Console
+    private struct Refusal: Error {
+        var response: HTTPResponse
     }
 
     init(loop: EventLoop, options: ConsoleOptions) throws(CoterieError) {
         self.loop = loop
         self.options = options
         let key = try options.keyFile.map { path throws(CoterieError) in try KeyFile.readAccess(path) }
-        own = Console(
-            ClusterClient(
-                loop: loop, endpoints: options.addresses, key: key, origin: "--address", timeout: .seconds(5),
-                givesUpOnNobody: false))
+        let client = ClusterClient(
+            loop: loop, endpoints: options.addresses, key: key, origin: "--address", timeout: .seconds(5),
+            givesUpOnNobody: false)
+        own = Caller(loop: loop, client: client)
+        timer = LoopTimer(loop: loop)
+        timer.start(every: Caller.appenderLife) { [unowned self] in
+            for caller in callers.values { caller.closeAppenders(olderThan: loop.now - Caller.appenderLife) }
+        }
     }
 
-    func serve(_ exchange: HTTPExchange) {
-        let route = ConsoleRoute(exchange.request, hasCertificate: options.node != nil)
-        if route.isForEveryone || isKnown(exchange) { return own.serve(exchange, route) }
-        guard let node = options.node else {
-            let message =
-                "this console answers the user who runs the agent, and root; `coterie agent --http-users local` admits every user of this machine\n"
-            return own.answer(exchange, .text(message, status: 403))
+    private var hasCertificate: Bool { options.certificateFile != nil }
+
+    func serve(_ exchange: WebExchange) {
+        loop.spawn { [self] in
+            do throws(Refusal) {
+                let (operation, variables) = try route(exchange.request)
+                let caller =
+                    operation.access == .token
+                    ? try await bearer(of: exchange) : try await reader(of: exchange, operation.access)
+                (caller.activeRequests, caller.lastUse) = (caller.activeRequests + 1, loop.now)
+                await Call(operation, variables: variables, exchange: exchange, caller: caller).run()
+                await exchange.completion()
+                caller.activeRequests -= 1
+            } catch { exchange.answer(error.response) }
         }
-        guard let text = ConsoleDoor.credential(exchange.request.header("authorization") ?? "") else {
-            return refuse(
-                exchange, "this console asks for a credential: the text of its file is the password, or the token")
-        }
-        if let visitor = visitors[text] { return visitor.console.serve(exchange, route) }
-        guard let key = CredentialKey(text: text) else { return refuse(exchange, "this is no credential") }
-        admit(exchange, route, text, key, node)
     }
 
-    private func isKnown(_ exchange: HTTPExchange) -> Bool {
+    private func route(_ request: HTTPRequest) throws(Refusal) -> (operation: Operation, variables: [String]) {
+        // A server with a certificate need not look at the host: browsers do not take it for another name's.
+        guard hasCertificate || ConsoleDoor.isOurs(host: request.header("host") ?? "") else {
+            throw Refusal(
+                response: .text("this console answers to an address or a name without a dot only\n", status: 403))
+        }
+        let found = Operation.matching(request.path)
+        let method = request.method == "HEAD" ? "GET" : request.method
+        if let match = found.first(where: { $0.operation.method == method }) { return match }
+        guard !found.isEmpty else { throw Refusal(response: .text("no such path\n", status: 404)) }
+        let methods = found.map(\.operation.method).joined(separator: ", ")
+        var response = HTTPResponse.text("this path takes \(methods)\n", status: 405)
+        response.headers = [("Allow", methods)]
+        throw Refusal(response: response)
+    }
+
+    // MARK: - Callers
+
+    private func bearer(of exchange: WebExchange) async throws(Refusal) -> Caller {
+        guard hasCertificate || exchange.connection.isLoopback else {
+            let error = CoterieError(
+                .notAllowed, "tokens from other hosts need HTTPS", hint: "start the agent without --http-users any")
+            throw Refusal(response: HTTPResponse(error))
+        }
+        let header = exchange.request.header("authorization") ?? ""
+        guard header.lowercased().hasPrefix("bearer "), let token = ConsoleDoor.credential(header) else {
+            let error = CoterieError(
+                .notAllowed, "this request needs a token",
+                hint: "send Authorization: Bearer and the text of a credential's file")
+            throw Refusal(response: .unauthorized(error))
+        }
+        do { return try await caller(token, exchange) } catch {
+            throw Refusal(response: error.code == .notAllowed ? .unauthorized(error) : HTTPResponse(error))
+        }
+    }
+
+    private func reader(of exchange: WebExchange, _ access: Operation.Access) async throws(Refusal) -> Caller {
+        guard access != .everyone else { return own }
+        let token = ConsoleDoor.credential(exchange.request.header("authorization") ?? "")
+        // A proxy may send a password of its own.
+        let hasKey =
+            token.map { CredentialKey.isOne($0) || callers[$0] != nil || ConsoleDoor.isClusterKey($0) } ?? false
+        if !hasKey || options.node == nil || !hasCertificate && !exchange.connection.isLoopback {
+            if isKnown(exchange.connection) { return own }
+            guard hasCertificate else {
+                let message =
+                    "this console answers the user who runs the agent, and root; `coterie agent --http-users local` admits every user of this machine\n"
+                throw Refusal(response: .text(message, status: 403))
+            }
+        }
+        guard let token else {
+            throw challenge("this console asks for a credential: the text of its file is the password, or the token")
+        }
+        do throws(CoterieError) {
+            let caller = try await caller(token, exchange)
+            if let refusal = caller.readRefusal, access == .readers { throw refusal }
+            return caller
+        } catch {
+            if error.code == .notAllowed { throw challenge("\(error)") }
+            throw Refusal(response: .text("the node does not answer: \(error)\n", status: 503))
+        }
+    }
+
+    private func isKnown(_ connection: WebConnection) -> Bool {
         switch options.users {
         case .any: true
         // On loopback there is nobody else.
-        case .local: options.listen.isLoopback || exchange.peerUID != nil
+        case .local: options.listen.isLoopback || connection.peerUID != nil
         // An unknown user is refused: the connection has ended already, or comes from elsewhere.
-        case .owner: exchange.peerUID == 0 || exchange.peerUID == UInt32(geteuid())
+        case .owner: connection.peerUID == 0 || connection.peerUID == UInt32(geteuid())
         }
     }
 
-    /// Asks the node what the credential allows, and serves the visitor if that is `read`.
-    private func admit(
-        _ exchange: HTTPExchange, _ route: ConsoleRoute, _ text: String, _ key: CredentialKey, _ node: SocketAddress
-    ) {
-        guard trials < ConsoleDoor.trialLimit else {
-            return own.answer(exchange, .text("too many credentials are being tried\n", status: 503))
-        }
-        trials += 1
-        let client = ClusterClient(loop: loop, endpoints: [node], key: key, origin: "--node", timeout: .seconds(5))
-        client.query("status") { [weak self] answer in
-            guard let self else { return }
-            trials -= 1
-            switch answer {
-            case .success: keep(text, client).serve(exchange, route)
-            case .failure(let error):
-                client.close()
-                if error.code == .notAllowed { return refuse(exchange, "\(error)") }
-                own.answer(exchange, .text("the node does not answer: \(error)\n", status: 503))
-            }
-        }
-    }
-
-    private func keep(_ text: String, _ client: ClusterClient) -> Console {
-        // The visitor may have sent several requests at once.
-        if let visitor = visitors[text] {
-            client.close()
-            return visitor.console
-        }
-        if visitors.count >= ConsoleDoor.visitorLimit,
-            let oldest = visitors.min(by: { $0.value.number < $1.value.number })
-        {
-            oldest.value.client.close()
-            visitors[oldest.key] = nil
-        }
-        visitorCount += 1
-        let visitor = Visitor(number: visitorCount, client: client, console: Console(client))
-        visitors[text] = visitor
-        return visitor.console
-    }
-
-    private func refuse(_ exchange: HTTPExchange, _ message: String) {
+    private func challenge(_ message: String) -> Refusal {
         var response = HTTPResponse.text(message + "\n", status: 401)
         response.headers = [("WWW-Authenticate", "Basic realm=\"coterie\"")]
-        own.answer(exchange, response)
+        return Refusal(response: response)
+    }
+
+    private static func isClusterKey(_ token: String) -> Bool {
+        token.utf8.count == 2 * ClusterKey.byteCount && token.allSatisfy(\.isHexDigit)
+    }
+
+    private func caller(_ token: String, _ exchange: WebExchange) async throws(CoterieError) -> Caller {
+        guard exchange.connection.isLoopback || CredentialKey.isOne(token) else {
+            throw CoterieError(
+                .notAllowed, "this is no credential", hint: "the cluster key is a token on loopback only")
+        }
+        if let known = callers[token] { return known }
+        guard trials[token] != nil || trials.count < ConsoleDoor.trialLimit else {
+            throw CoterieError(.busy, "too many credentials are being tried")
+        }
+        let trial =
+            trials[token]
+            ?? LoopFuture(on: loop) { [self] () throws(CoterieError) in
+                defer { trials[token] = nil }
+                return try await admit(token)
+            }
+        trials[token] = trial
+        return try await trial.value()
+    }
+
+    /// Asks the node whether it accepts the token, and whether that allows `read`.
+    private func admit(_ token: String) async throws(CoterieError) -> Caller {
+        guard let key = try? KeyFile.parse(Array(token.utf8), from: "the token") else {
+            throw CoterieError(.notAllowed, "this is no credential")
+        }
+        guard let node = options.node else {
+            throw CoterieError(.notAllowed, "this console takes no tokens", hint: "start it with --node")
+        }
+        let client = ClusterClient(loop: loop, endpoints: [node], key: key, origin: "--node", timeout: .seconds(10))
+        let owner = (key as? CredentialKey).map { "credential \($0.id)" } ?? ""
+        let caller = Caller(loop: loop, client: client, token: token, owner: owner)
+        do { _ = try await client.query("status") } catch {
+            caller.readRefusal = error
+            if let failure = error.code == .notAllowed ? await caller.tokenRefusal() : error {
+                caller.close()
+                throw failure
+            }
+        }
+        if callers.count >= ConsoleDoor.callerLimit,
+            let oldest = callers.values.filter({ $0.activeRequests == 0 }).min(by: { $0.lastUse < $1.lastUse })
+        {
+            oldest.close()
+            callers[oldest.token] = nil
+        }
+        (callers[token], caller.lastUse) = (caller, loop.now)
+        return caller
     }
 
     /// The credential in an `Authorization` header: the password of `Basic` with any user, or the token of `Bearer`.
@@ -125,5 +201,15 @@ final class ConsoleDoor {
             return String(decoding: bytes[(colon + 1)...], as: UTF8.self)
         default: return nil
         }
+    }
+
+    /// Protects against DNS rebinding: a foreign web page can make a browser send requests here under a name of the
+    /// page's own domain, and then read the answers. Such a name contains a dot. IP addresses, `localhost` and short
+    /// names of a local network cannot be forged in this way.
+    static func isOurs(host authority: String) -> Bool {
+        if authority.hasPrefix("[") { return true }
+        let name = authority.prefix { $0 != ":" }
+        let isAddress = name.utf8.allSatisfy { ($0 >= 48 && $0 <= 57) || $0 == 46 }
+        return !name.isEmpty && (isAddress || !name.contains("."))
     }
 }

@@ -25,13 +25,13 @@ struct ConsoleOptions: Sendable {
 
     static let usage = """
         USAGE: coterie-console [--listen 127.0.0.1:7631] [--users owner|local|any] --address unix:PATH|HOST:PORT[,…] [--key FILE]
-                               [--certificate FILE --certificate-key FILE --node HOST:PORT]
+                               [--node HOST:PORT [--certificate FILE --certificate-key FILE]]
 
-        Serves the state of a cluster over HTTP, read-only. An agent starts it by itself: coterie agent --http 127.0.0.1:7631
+        Serves the HTTP API and the web console of a cluster. An agent starts it by itself: coterie agent --http 127.0.0.1:7631
 
         The console answers the user who runs it, and root; with --users local every user of this machine, and with --users any
         everybody who reaches its address, in clear text. With a certificate it serves HTTPS, and asks others for a credential, which
-        it shows to the node.
+        it shows to the node. Every write needs such a credential as its bearer token.
         """
 
     init(arguments: [String]) throws(CoterieError) {
@@ -80,7 +80,7 @@ struct ConsoleOptions: Sendable {
             throw CoterieError(.badInput, "--address is missing", hint: "see coterie-console --help")
         }
         let parts = [certificateFile, certificateKeyFile, node?.description]
-        guard parts.allSatisfy({ $0 == nil }) || parts.allSatisfy({ $0 != nil }) else {
+        guard parts.prefix(2).allSatisfy({ $0 == nil }) || parts.allSatisfy({ $0 != nil }) else {
             throw CoterieError(.badInput, "--certificate, --certificate-key and --node belong together")
         }
         guard listen.isLoopback || users == .any || certificateFile != nil else {

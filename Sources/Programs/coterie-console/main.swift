@@ -1,11 +1,9 @@
-// `coterie-console` serves the state of the cluster over HTTP, read-only. `coterie agent --http` starts and watches it
+// `coterie-console` serves the HTTP API and the web console. `coterie agent --http` starts and watches it
 // as a separate process, so that no HTTP is parsed in the process that runs consensus. The console gets all data from
 // the agent, as any client does.
 import EventLoop
 import Glibc
 import Model
-import Security
-import Transport
 
 signal(SIGPIPE, SIG_IGN)
 
@@ -29,14 +27,12 @@ do throws(CoterieError) {
     } catch {
         throw CoterieError(.failed, "cannot serve \(options.listen): \(error)")
     }
-    var certificate: ServerCertificate?
+    var certificate: CertificateFiles?
     if let file = options.certificateFile, let keyFile = options.certificateKeyFile {
-        do { certificate = try ServerCertificate(file: file, keyFile: keyFile) } catch {
-            throw CoterieError(.badInput, "the certificate \(file) can not be used: \(error)")
-        }
+        certificate = try CertificateFiles(file: file, keyFile: keyFile)
     }
     let door = try ConsoleDoor(loop: loop, options: options)
-    let server = HTTPServer(loop: loop, listener: listener, certificate: certificate) { door.serve($0) }
+    let server = try WebServer(loop: loop, listener: listener, certificate: certificate) { door.serve($0) }
     loop.run()
     withExtendedLifetime(server) {}
 } catch {

@@ -46,13 +46,17 @@ struct LoginCommand: ParsableCommand {
             guard let key = CredentialKey(text: grant.string("key")) else {
                 throw CoterieError(.failed, "the node's answer contains no key")
             }
-            let login = SavedLogin(
+            var login = SavedLogin(
                 name: wanted ?? ClusterRegistry.freeName(cluster, among: ClusterRegistry.read()), cluster: cluster,
                 id: id, role: grant.string("role"), expires: grant.string("expires"),
                 given: AccessToken.givenAddresses?.parts ?? [],
                 addresses: grant.list("addresses").compactMap(\.stringValue))
             try makeDirectory(SavedLogin.directory, mode: 0o700)
             try KeyFile.write(key, to: login.keyFile)
+            if let authority = grant["authority"]?.stringValue {
+                try writeFileDurably(login.authorityFile, Array(authority.utf8), mode: 0o600)
+            }
+            login.consoles = grant.list("consoles").compactMap(\.stringValue)
             try login.write()
             try ChosenCluster.choose(login.name)
             Invocation.show(login.document(isCurrent: true)) { _ in

@@ -36,7 +36,7 @@ private final class RecordedServer {
         listener = try Listener(loop: loop, bind: .loopback(port: 0))
         let address = try #require(listener.localAddress)
         access = KubernetesAccess(server: Endpoint(address), directory: directory.path, namespace: "t")
-        let (certificate, key) = try ServerCertificate.selfMade(names)
+        let (certificate, key) = try CertificateAuthority(Keyring(.random())).issue(names)
         directory.append("ca.crt", String(decoding: certificate, as: UTF8.self))
         directory.append("key", String(decoding: key, as: UTF8.self))
         directory.append("token", "first\n")

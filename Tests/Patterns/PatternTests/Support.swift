@@ -67,7 +67,7 @@ final class TestDirectory {
 
     /// Writes `tls.crt` and `tls.key`, for 127.0.0.1.
     func makeCertificate() throws {
-        let (certificate, key) = try ServerCertificate.selfMade(["IP:127.0.0.1"])
+        let (certificate, key) = try CertificateAuthority(Keyring(.random())).issue(["IP:127.0.0.1"])
         append("tls.crt", bytes: certificate)
         append("tls.key", bytes: key)
     }

@@ -1,0 +1,32 @@
+// Lets a caller choose the identity of a command, so that it applies once even if another client sends it again.
+import Model
+import Protocol
+import Security
+
+/// The session and sequence of a command. The cluster remembers its answer for ten minutes after the session's last use.
+public struct CommandKey: Sendable {
+    /// The most commands of one request.
+    private static let span: UInt64 = 1 << 20
+
+    let session: SessionID
+    let first: UInt64
+    private(set) var sequence: UInt64
+
+    /// - Parameters:
+    ///   - name: names the session. It must contain a secret of the caller, because whoever knows it gets the answers.
+    ///   - number: counts the session's requests. It frees the answers to all lower numbers.
+    public init(name: [UInt8], number: UInt32) throws(SecurityError) {
+        let digits = try ContentHasher.digest(of: name).digits
+        session = SessionID(
+            high: UInt64(digits.prefix(16), radix: 16) ?? 0, low: UInt64(digits.suffix(16), radix: 16) ?? 0)
+        first = UInt64(number) * CommandKey.span + 1
+        sequence = first
+    }
+
+    /// The key of a later command of the same request.
+    public func advanced(by count: Int) -> CommandKey {
+        var key = self
+        key.sequence += UInt64(count)
+        return key
+    }
+}

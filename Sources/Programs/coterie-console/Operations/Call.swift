@@ -1,0 +1,137 @@
+// One request that has found its operation and its caller.
+import API
+import Client
+import EventLoop
+import Glibc
+import Model
+import Protocol
+import Wire
+
+final class Call {
+    static let jsonLimit = 8 << 20
+
+    let exchange: WebExchange
+    let caller: Caller
+    /// The variables of the path, as they were sent.
+    let variables: [String]
+    private(set) var parameters: JSONValue = .null
+    private(set) var body: JSONValue = .null
+    /// Nil without an `Idempotency-Key`.
+    private(set) var key: CommandKey?
+    private let operation: Operation
+
+    init(_ operation: Operation, variables: [String], exchange: WebExchange, caller: Caller) {
+        (self.operation, self.variables, self.exchange, self.caller) = (operation, variables, exchange, caller)
+    }
+
+    var loop: EventLoop { caller.loop }
+    var client: ClusterClient { caller.client }
+    var console: Console { Console(client) }
+    /// The first variable of the path.
+    var name: String { percentDecoded(variables[0]) }
+
+    var api: ClusterAPI {
+        var api = ClusterAPI(client: client, loop: loop, caller: "http") { UInt64(max(0, time(nil))) }
+        api.key = key
+        return api
+    }
+
+    func run() async {
+        do {
+            if operation.access == .token { try await check() }
+            if let document = try await operation.run(self) {
+                exchange.answer(.json(document, status: operation.status))
+            }
+        } catch {
+            guard !exchange.hasResponse else { return exchange.abort() }
+            exchange.answer(await response(to: CoterieError(any: error)))
+        }
+    }
+
+    /// Sends a command that waits for the body's `waitMilliseconds`, or until the client leaves.
+    func command(_ command: StateCommand, key: CommandKey?) async throws(CoterieError) -> StateResult {
+        guard let wait = body.number("waitMilliseconds"), wait > 0 else {
+            return try await client.command(command, key: key)
+        }
+        // The task outlives the callback, which is removed before this function returns.
+        withUnsafeCurrentTask { task in exchange.onLost = { task?.cancel() } }
+        defer { exchange.onLost = nil }
+        return try await client.command(command, wait: .milliseconds(Int64(wait)), key: key)
+    }
+
+    private func check() async throws {
+        var members: [JSONValue.Member] = []
+        for pair in (exchange.request.query ?? "").split(separator: "&") {
+            let (name, text) = (
+                String(pair.prefix { $0 != "=" }), percentDecoded(String(pair.drop { $0 != "=" }.dropFirst()))
+            )
+            guard let field = operation.parameters.first(where: { $0.name == name }) else {
+                throw CoterieError(.badInput, "unknown parameter \(name.prefix(80))", hint: "see /openapi.json")
+            }
+            let number: Int64? = if case .integer = field.schema { Int64(text) } else { nil }
+            members.append(.init(name, number.map { .int($0) } ?? .string(text)))
+        }
+        parameters = .object(members)
+        try Schema.object(operation.parameters).check(parameters, at: "")
+        if operation.method != "GET" { key = try idempotencyKey() }
+        guard case .json(let schema) = operation.body else { return }
+        let bytes = try await exchange.readAll(limit: Call.jsonLimit)
+        do { body = bytes.isEmpty ? .object([]) : try JSONValue(parsing: bytes) } catch {
+            throw CoterieError(.badInput, "the body has \(error)")
+        }
+        try schema.check(body, at: "")
+    }
+
+    private func idempotencyKey() throws -> CommandKey? {
+        let request = exchange.request
+        guard let text = request.header("idempotency-key"), !text.isEmpty else { return nil }
+        guard text.utf8.count <= Limits.nameBytes else {
+            throw CoterieError(.badInput, "Idempotency-Key is longer than \(Limits.nameBytes) bytes")
+        }
+        if let slash = text.lastIndex(of: "/"), let number = UInt32(text[slash...].dropFirst()) {
+            return try CommandKey(name: Array("\(caller.token)\n\(text[..<slash])".utf8), number: number)
+        }
+        return try CommandKey(
+            name: Array("\(caller.token)\n\(text)\n\(request.method) \(request.path)".utf8), number: 0)
+    }
+
+    private func response(to error: CoterieError) async -> HTTPResponse {
+        if error.code == .notAllowed, let refusal = await caller.tokenRefusal() { return .unauthorized(refusal) }
+        var response = HTTPResponse(error)
+        if error.code == .tooLarge { response.status = 413 }
+        return response
+    }
+}
+
+extension CoterieError {
+    static let wrongAnswer = CoterieError(
+        .conflict, "the cluster gave the answer to another request", hint: "use each Idempotency-Key for one request")
+
+    init(any error: any Error) { self = error as? CoterieError ?? CoterieError(.failed, "\(error)") }
+
+    var document: JSONValue {
+        ["error": ["code": .string(code.rawValue), "message": .string(message), "hint": JSONValue(hint)]]
+    }
+}
+
+extension HTTPResponse {
+    init(_ error: CoterieError) {
+        let status =
+            switch error.code {
+            case .notFound: 404
+            case .badInput, .tooLarge: 400
+            case .notAllowed: 403
+            case .conflict: 409
+            case .noCluster, .noLeader, .unavailable, .busy: 503
+            case .deadline, .outcomeUnknown: 504
+            case .failed, .partial, .interrupted: 500
+            }
+        self = .json(error.document, status: status)
+    }
+
+    static func unauthorized(_ error: CoterieError) -> HTTPResponse {
+        var response = HTTPResponse.json(error.document, status: 401)
+        response.headers = [("WWW-Authenticate", "Bearer realm=\"coterie\"")]
+        return response
+    }
+}

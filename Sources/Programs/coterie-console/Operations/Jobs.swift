@@ -1,0 +1,223 @@
+// The operations that create, feed and end scatter jobs.
+import API
+import Client
+import Model
+import ScatterClient
+import ScatterCore
+import ScatterJobs
+import Security
+import Wire
+
+extension Schema {
+    static let job = Schema.document([
+        .required("id", .string),
+        .required("state", .choice(["running", "succeeded", "partial", "failed", "cancelled"])),
+        .optional("run", .count), .optional("mine", .boolean),
+    ])
+}
+
+extension Operation {
+    static let nothing = Content.json(.object([]))
+
+    static let jobs: [Operation] = [
+        Operation(
+            method: "POST", path: "/v1/gathers", summary: "Submit a scatter job", body: .json(JobOptions.schema),
+            status: 201, response: .json(.job)
+        ) { try await $0.submit() },
+        Operation(
+            method: "PUT", path: "/v1/gathers/{id}/files", summary: "Give an open job a tar archive",
+            parameters: [.optional("sha256", .string)], body: .bytes("application/octet-stream"),
+            response: .json(.object([.required("sha256", .string), .required("bytes", .count)]))
+        ) { try await $0.storeFiles() },
+        Operation(
+            method: "PUT", path: "/v1/gathers/{id}/input", summary: "Give an open job its whole input",
+            parameters: JobOptions.formatParameters, body: .bytes("application/octet-stream"),
+            response: .json(.object([.required("shards", .count), .required("warnings", .list(.string, limit: .max))]))
+        ) { try await $0.storeInput() },
+        Operation(
+            method: "POST", path: "/v1/gathers/{id}/shards", summary: "Append shards to an open job",
+            parameters: [.required("first", .range(0, ScatterGatherSpec.shardLimit)), .optional("end", .flag)],
+            body: .bytes("application/octet-stream"), response: .json(.object([.required("shards", .count)]))
+        ) { try await $0.appendShards() },
+        Operation(
+            method: "POST", path: "/v1/gathers/{id}/keepalive", summary: "Keep an open job from being cancelled",
+            body: nothing, response: nothing
+        ) { call in
+            _ = try await call.withOpenJob { try await $0.handle.send(.feed(.absent)) }
+            return .object([])
+        },
+        Operation(
+            method: "POST", path: "/v1/gathers/{id}/acknowledge", summary: "Allow results to be removed",
+            body: .json(
+                .object([
+                    .required("position", .range(0, UInt32.max)), .required("run", .range(1, UInt32.max)),
+                    .optional("whole", .boolean),
+                ])),
+            response: nothing
+        ) { call in
+            let action = ScatterJobCommand.Action.deliver(
+                position: call.body.count("position") ?? 0, isWhole: call.body.isSet("whole"),
+                run: (call.body.count("run") ?? 1) - 1)
+            _ = try await call.withOpenJob { try await $0.handle.send(action) }
+            return .object([])
+        },
+        Operation(
+            method: "POST", path: "/v1/gathers/{id}/cancel", summary: "Cancel a job", body: nothing,
+            response: .json(.job)
+        ) { call in
+            try await call.client.schedule(.cancelGather(id: call.name), key: call.key)
+            return try await call.jobDocument(call.name)
+        },
+        Operation(
+            method: "POST", path: "/v1/gathers/{id}/retry", summary: "Run the shards that have no result",
+            body: .json(.object([.optional("leaf", .string), .optional("merge", .string)])), response: .json(.job)
+        ) { call in
+            let request = RetryRequest(leaf: call.body.string("leaf"), merge: call.body.string("merge"), files: [])
+            _ = try await call.withJob { try await call.api.retry($0, request) }
+            return try await call.jobDocument(call.name)
+        },
+        Operation(method: "DELETE", path: "/v1/gathers/{id}", summary: "Delete an ended job", response: nothing) {
+            call in
+            try await call.client.schedule(.forgetGather(id: call.name), key: call.key)
+            return .object([])
+        },
+    ]
+}
+
+extension Call {
+    private static let shardBodyLimit = 64 << 20
+
+    func jobDocument(_ id: String) async throws(CoterieError) -> JSONValue {
+        caller.markingOwn(try await client.query("gathers/" + percentEncoded(id)))
+    }
+
+    private func openJob() async throws(CoterieError) -> JobHandle {
+        guard let handle = try await api.job(name) else {
+            throw CoterieError(.conflict, "gather \(name) is not replicated", hint: "use the command line for it")
+        }
+        return handle
+    }
+
+    /// The handle is closed if the client leaves.
+    func withJob<Value>(_ body: (JobHandle) async throws -> Value) async throws -> Value {
+        let handle = try await openJob()
+        defer {
+            exchange.onLost = nil
+            handle.close()
+        }
+        exchange.onLost = { handle.close(WebExchange.gone) }
+        return try await body(handle)
+    }
+
+    /// For small and frequent requests, which reuse the handle of the last one.
+    fileprivate func withOpenJob<Value>(_ body: (ShardAppender) async throws -> Value) async throws -> Value {
+        var kept = caller.takeAppender(of: name)
+        while true {
+            let appender: ShardAppender
+            if let kept { appender = kept } else { appender = ShardAppender(try await openJob()) }
+            appender.handle.failOnObstacle()
+            do {
+                let value = try await body(appender)
+                caller.keep(appender)
+                return value
+            } catch {
+                appender.handle.close()
+                // The job may have been deleted, and its name used again.
+                guard kept != nil, CoterieError(any: error).code == .notFound else { throw error }
+                kept = nil
+            }
+        }
+    }
+
+    fileprivate func submit() async throws -> JSONValue {
+        // A repeated request must choose the same name.
+        let seed = key == nil ? "\(UInt64.random(in: 0 ... .max))" : exchange.request.header("idempotency-key") ?? ""
+        let generated = String(
+            try ContentHasher.digest(of: Array("job \(caller.token) \(seed)".utf8)).digits.prefix(10))
+        let spec = try JobOptions.spec(body, name: body.string("name") ?? generated)
+        guard try await api.scatterSupport().isDurable else {
+            throw CoterieError(
+                .conflict, "jobs over HTTP need feature level 2",
+                hint: "run the newest release on every node; see: coterie status")
+        }
+        let job = try await api.submit(SubmitRequest(spec, input: body.isSet("open") ? .later : .inline))
+        defer { job.handle.close() }
+        job.handle.failOnObstacle()
+        _ = try await job.upload.value()
+        return try await jobDocument(spec.name)
+    }
+
+    fileprivate func storeFiles() async throws -> JSONValue {
+        let expected = parameters.string("sha256").flatMap { ContentDigest(digits: $0) }
+        guard expected != nil || parameters["sha256"] == nil else {
+            throw CoterieError(.badInput, "sha256 must be 64 lower-case hexadecimal digits")
+        }
+        let stored: (digest: ContentDigest, bytes: Int) = try await withJob { handle in
+            handle.keepFeeding()
+            var first: [UInt8]? = try await exchange.read()
+            if let expected, first == [] { return (expected, try await api.reuseArchive(expected, in: handle)) }
+            return try await api.storeArchive(in: handle, expecting: expected) { () throws(CoterieError) in
+                if let piece = first.take() { return piece }
+                return try await exchange.read()
+            }
+        }
+        return ["sha256": .string(stored.digest.digits), "bytes": JSONValue(stored.bytes)]
+    }
+
+    fileprivate func storeInput() async throws -> JSONValue {
+        try await withJob { handle in
+            let format = try JobOptions.format(parameters, for: handle.job.spec)
+            let before = handle.job
+            handle.keepFeeding()
+            let feeder = JobFeeder(handle, format: format, isReplay: true)
+            var count = 0
+            while case let piece = try await exchange.read(), !piece.isEmpty {
+                guard Sharder.readsInput(before.spec.sharder) else {
+                    throw CoterieError(.badInput, "index and grid take no input", hint: "send an empty body")
+                }
+                count += piece.count
+                try await feeder.write(piece)
+            }
+            try await feeder.finish()
+            try await handle.refresh()
+            guard handle.job.input.last?.endByte ?? 0 == count else {
+                throw CoterieError(.conflict, "gather \(name) has had other input", hint: "submit a new job")
+            }
+            return [
+                "shards": JSONValue(handle.job.shardCount),
+                "warnings": .array(feeder.warnings.map { .string("\($0)") }),
+            ]
+        }
+    }
+
+    fileprivate func appendShards() async throws -> JSONValue {
+        // The permission is checked before a large body takes memory.
+        let declared = exchange.request.header("content-length").flatMap { Int($0) } ?? .max
+        if declared > WebExchange.bufferBytes { try await withOpenJob { _ in } }
+        var rest = try await exchange.readAll(limit: Call.shardBodyLimit)[...]
+        var shards: [ArraySlice<UInt8>] = []
+        while !rest.isEmpty, shards.count <= ScatterGatherSpec.shardLimit {
+            let length = rest.prefix(4).reduce(0) { $0 << 8 | Int($1) }
+            guard rest.count >= 4 + length else {
+                throw CoterieError(
+                    .badInput, "the body ends inside shard \(shards.count) of the request",
+                    hint: "begin each with its length in 4 bytes, big-endian")
+            }
+            shards.append(rest.dropFirst(4).prefix(length))
+            rest = rest.dropFirst(4 + length)
+        }
+        let count = try await withOpenJob {
+            try await $0.append(shards, first: parameters.count("first") ?? 0, isLast: parameters.isSet("end"))
+        }
+        return ["shards": JSONValue(count)]
+    }
+}
+
+extension JobHandle {
+    /// Fails requests instead of letting them wait for room or for nodes. The client repeats them.
+    fileprivate func failOnObstacle() {
+        onObstacle = { [unowned self] in
+            if let obstacle { close(CoterieError(.busy, obstacle.message, hint: obstacle.hint)) }
+        }
+    }
+}

@@ -1,0 +1,147 @@
+// The operations that wait for scatter jobs and read their results.
+import EventLoop
+import Model
+import ScatterClient
+import ScatterCore
+import ScatterJobs
+import Wire
+
+extension Operation {
+    private static let mine = Field.optional("mine", .flag)
+
+    static let results: [Operation] = [
+        Operation(
+            method: "GET", path: "/v1/gathers/{id}/wait", summary: "Wait for the end of a job",
+            parameters: [.optional("timeoutMilliseconds", .range(0, 3_600_000))], response: .json(.job)
+        ) { try await $0.wait() },
+        Operation(
+            method: "GET", path: "/v1/gathers/{id}/output", summary: "Wait for a job, and read its output",
+            parameters: [mine], response: .bytes(Call.binary)
+        ) { call in try await call.withResults(call.sendOutput) },
+        Operation(
+            method: "GET", path: "/v1/gathers/{id}/results", summary: "Stream a job's results as they are committed",
+            parameters: [.optional("from", .range(0, UInt32.max)), mine], response: .bytes(Call.binary)
+        ) { call in try await call.withResults(call.sendResults) },
+        Operation(
+            method: "GET", path: "/v1/gathers/{id}/shards/{shard}/{part}",
+            summary: "Read the output, stderr or files of a shard or of the merge", parameters: [mine],
+            response: .bytes(Call.binary)
+        ) { call in try await call.withResults(call.sendPart) },
+    ]
+}
+
+extension Call {
+    fileprivate static let binary = "application/octet-stream"
+    private static let heartbeat = TimeSpan.seconds(2)
+
+    fileprivate func withResults(_ send: (JobHandle) async throws -> Void) async throws -> JSONValue? {
+        try await withJob { handle in
+            guard !parameters.isSet("mine") || handle.job.owner == caller.owner else {
+                throw CoterieError(.notAllowed, "gather \(name) was not created with this token")
+            }
+            try await send(handle)
+            exchange.endStream()
+        }
+        return nil
+    }
+
+    fileprivate func wait() async throws -> JSONValue {
+        let end = loop.now + .milliseconds(parameters["timeoutMilliseconds"]?.intValue ?? 60_000)
+        try await withJob { handle in
+            handle.follow()
+            while !handle.job.state.isTerminal, loop.now < end {
+                await handle.changed.wait(atMost: end - loop.now, on: loop)
+                try handle.checkOpen()
+            }
+        }
+        return try await jobDocument(name)
+    }
+
+    fileprivate func sendOutput(_ handle: JobHandle) async throws {
+        handle.follow()
+        while !handle.job.state.isTerminal { try await handle.nextChange() }
+        try await handle.refresh(whole: true)
+        let job = handle.job
+        guard job.state == .succeeded || job.state == .partial else {
+            let why = (job.end.failure ?? job.failures.first).map { ": " + $0.error } ?? ""
+            throw CoterieError(
+                .conflict, "gather \(name) has ended (\(job.state.rawValue))\(why)", hint: "see /v1/gathers/\(name)")
+        }
+        let reader = ResultReader(handle, follows: false)
+        if let merged = try await reader.merged() { return try await send(.output, of: merged) }
+        guard !job.results.contains(where: { $0.blobs.contains(where: \.isReleased) }) else {
+            throw CoterieError(
+                .notFound, "results of gather \(name) were delivered, and have been removed to make room")
+        }
+        var output = try await JoinedOutput(handle)
+        exchange.beginStream(type: Call.binary)
+        while let result = try await reader.next() {
+            guard result.head.state == .done else { continue }
+            try await output.pass(result) { piece throws(CoterieError) in try await exchange.write(piece) }
+        }
+        if reader.releasedCount > 0 { exchange.abort() }
+    }
+
+    fileprivate func sendPart(_ handle: JobHandle) async throws {
+        let parts: [String: StoredResult.Part] = ["output": .output, "stderr": .standardError, "files": .files]
+        guard let part = parts[variables[2]] else {
+            throw CoterieError(.notFound, "a result has no part \(variables[2])", hint: "output, stderr or files")
+        }
+        let reader = ResultReader(handle, follows: false)
+        var result: StoredResult?
+        if variables[1] == "merge" {
+            result = try await reader.merged()
+        } else if let shard = Int(variables[1]) {
+            result = try await reader.result(of: shard)
+        }
+        guard let result else { throw CoterieError(.notFound, "gather \(name) has no result of shard \(variables[1])") }
+        try await send(part, of: result)
+    }
+
+    private func send(_ part: StoredResult.Part, of result: StoredResult) async throws(CoterieError) {
+        exchange.beginStream(type: Call.binary)
+        try await result.read(part) { piece throws(CoterieError) in try await exchange.write(piece) }
+    }
+
+    fileprivate func sendResults(_ handle: JobHandle) async throws {
+        handle.follow()
+        exchange.beginStream(type: Call.binary)
+        let reader = ResultReader(handle, from: parameters.count("from") ?? 0, follows: true)
+        var isInRecord = false
+        let timer = LoopTimer(loop: loop)
+        defer { timer.close() }
+        timer.start(every: Call.heartbeat) { [exchange] in if !isInRecord { exchange.send([0, 0, 0, 0]) } }
+        do throws(CoterieError) {
+            while let result = try await reader.next() {
+                isInRecord = true
+                try await write(head: Call.head(result.head, position: reader.position, run: handle.job.run + 1))
+                for part in [StoredResult.Part.standardError, .output, .files] {
+                    try await send(part, of: result)
+                }
+                isInRecord = false
+            }
+            try await write(head: ["end": try await jobDocument(name), "removed": JSONValue(reader.releasedCount)])
+        } catch {
+            guard !isInRecord else { throw error }
+            try await write(head: error.document)
+        }
+    }
+
+    private func write(head: JSONValue) async throws(CoterieError) {
+        let bytes = head.utf8
+        try await exchange.write(withUnsafeBytes(of: UInt32(bytes.count).bigEndian) { Array($0) } + bytes)
+    }
+
+    private static func head(_ result: ShardResult, position: Int, run: Int) -> JSONValue {
+        let state = result.state == .done ? "done" : result.state == .timedOut ? "timedOut" : "failed"
+        let facts = result.facts
+        return [
+            "shard": JSONValue(result.shard), "state": .string(state), "position": JSONValue(position),
+            "run": JSONValue(run), "node": .string(result.node), "attempts": JSONValue(result.attempts),
+            "label": .string(result.label), "error": .string(result.error),
+            "exitCode": facts.exitCode.map { JSONValue($0) } ?? .null, "milliseconds": JSONValue(facts.milliseconds),
+            "stderrBytes": JSONValue(facts.errorBytes), "outputBytes": JSONValue(facts.outputBytes),
+            "filesBytes": JSONValue(facts.fileBytes),
+        ]
+    }
+}

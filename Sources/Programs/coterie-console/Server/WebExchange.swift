@@ -1,0 +1,239 @@
+// One request and its response. Both bodies stream through bounded buffers: the library's connection is suspended while the
+// handler has enough of the request, or nothing of the response.
+import CMicroHTTPD
+import EventLoop
+import Glibc
+import Model
+import Wire
+
+/// Confined to the loop. If the client has gone, the response is dropped.
+final class WebExchange {
+    static let bufferBytes = 1 << 20
+    /// A stream without backpressure is cut off when its client is this far behind.
+    static let backlogLimit = 4 << 20
+    /// A body must bring this many bytes in this time.
+    static let pace = (bytes: 16 << 10, time: TimeSpan.seconds(10))
+    /// A refused body up to this size is read and dropped, because closing the connection early can destroy the response.
+    static let drainLimit = 64 << 20
+    static let gone = CoterieError(.interrupted, "the client has gone")
+
+    let request: HTTPRequest
+    let connection: WebConnection
+    /// Called once if the client leaves before the response is complete. Set it before a long wait.
+    var onLost: (() -> Void)? {
+        didSet { if onLost != nil { watchClient() } }
+    }
+    /// Whether the status has been decided.
+    var hasResponse: Bool { response != nil }
+
+    private unowned let server: WebServer
+    /// Nil when the library is done with the request.
+    private var link: OpaquePointer?
+    private let changed = LoopCondition()
+    private var endWatcher: EndWatcher?
+    private var isSuspended = false
+    private var isLost = false
+
+    private var isInHead = true
+    private var wantsBody = false
+    private var hasWholeBody = false
+    private var inbound: [UInt8] = []
+    private var dropped = 0
+    private var progress: (bytes: Int, since: MonotonicTime)
+
+    private var response: HTTPResponse?
+    private var isStream = false
+    private var hasEnded = false
+    private var outbound: ArraySlice<UInt8> = []
+
+    init(_ request: HTTPRequest, on connection: WebConnection, link: OpaquePointer, server: WebServer) {
+        (self.request, self.connection, self.link, self.server) = (request, connection, link, server)
+        progress = (0, server.loop.now)
+    }
+
+    private var declaredLength: Int { request.header("content-length").map { Int($0) ?? .max } ?? 0 }
+
+    // MARK: - The request's body
+
+    /// The next piece; empty at the end.
+    func read() async throws(CoterieError) -> [UInt8] {
+        wantsBody = true
+        while inbound.isEmpty, !hasWholeBody, !isLost {
+            resume()
+            await changed.wait()
+        }
+        guard !isLost else { throw WebExchange.gone }
+        defer { inbound = [] }
+        return inbound
+    }
+
+    func readAll(limit: Int) async throws(CoterieError) -> [UInt8] {
+        var all: [UInt8] = []
+        while max(declaredLength, all.count) <= limit {
+            let piece = try await read()
+            if piece.isEmpty { return all }
+            all += piece
+        }
+        throw CoterieError(.tooLarge, "the request's body is larger than \(limit >> 20) MiB", hint: "send less at once")
+    }
+
+    // MARK: - The response
+
+    func answer(_ response: HTTPResponse) {
+        guard self.response == nil else { return }
+        (self.response, hasEnded) = (response, true)
+        resume()
+    }
+
+    /// Begins a response whose body follows in parts.
+    func beginStream(type: String) {
+        guard response == nil else { return }
+        (response, isStream) = (HTTPResponse(type: type, body: []), true)
+        resume()
+    }
+
+    /// For a source that cannot wait.
+    func send(_ bytes: some Collection<UInt8>) {
+        guard outbound.count <= WebExchange.backlogLimit else { return abort() }
+        guard !isLost, !hasEnded, !bytes.isEmpty else { return }
+        outbound += bytes
+        resume()
+    }
+
+    /// Waits while the client is behind.
+    func write(_ bytes: some Collection<UInt8>) async throws(CoterieError) {
+        while outbound.count >= WebExchange.bufferBytes, !isLost { await changed.wait() }
+        guard !isLost else { throw WebExchange.gone }
+        send(bytes)
+    }
+
+    func endStream() {
+        hasEnded = true
+        resume()
+    }
+
+    /// Closes the connection, so that the client cannot take a part of the response for the whole.
+    func abort() {
+        guard link != nil else { return }
+        shutdown(connection.descriptor, Int32(SHUT_RDWR))
+        lose()
+        resume()
+    }
+
+    /// Returns when the response has been sent, or the client has gone.
+    func completion() async { while link != nil { await changed.wait() } }
+
+    // MARK: - For the server
+
+    /// Takes a piece of the body. Without one, the head or the whole request has arrived. False closes the connection.
+    func advance(_ piece: UnsafeRawBufferPointer?) -> Bool {
+        guard !isLost else { return false }
+        defer { changed.signal() }
+        if let piece {
+            progress.bytes += piece.count
+            guard response == nil else {
+                dropped += piece.count
+                return dropped <= WebExchange.drainLimit
+            }
+            inbound += piece
+            if inbound.count >= WebExchange.bufferBytes { suspend() }
+        } else if isInHead {
+            // A response at this point refuses the body, and closes the connection.
+            let isBodyInDoubt = request.header("expect") != nil || declaredLength > WebExchange.drainLimit
+            if isBodyInDoubt, response != nil { return queueResponse() }
+            if isBodyInDoubt, !wantsBody { suspend() } else { isInHead = false }
+        } else {
+            hasWholeBody = true
+            if response != nil { return queueResponse() }
+            suspend()
+        }
+        return true
+    }
+
+    func checkPace(now: MonotonicTime) {
+        if isSuspended || hasWholeBody || progress.bytes >= WebExchange.pace.bytes {
+            progress = (0, now)
+        } else if now - progress.since > WebExchange.pace.time {
+            abort()
+        }
+    }
+
+    func completed() {
+        link = nil
+        if hasEnded { onLost = nil }
+        lose()
+    }
+
+    private func lose() {
+        let report = onLost
+        (isLost, onLost, inbound, outbound) = (true, nil, [], [])
+        endWatcher?.close()
+        changed.signal()
+        report?()
+    }
+
+    /// The library does not notice that the client of a suspended connection has gone.
+    private func watchClient() {
+        guard !isLost else { return lose() }
+        guard endWatcher == nil else { return }
+        endWatcher = try? EndWatcher(loop: server.loop, descriptor: connection.descriptor) { [weak self] in
+            if self?.hasEnded == false { self?.abort() }
+        }
+    }
+
+    private func suspend() {
+        guard !isSuspended, let link else { return }
+        isSuspended = true
+        MHD_suspend_connection(link)
+    }
+
+    private func resume() {
+        guard isSuspended, let link else { return }
+        isSuspended = false
+        MHD_resume_connection(link)
+        server.runSoon()
+    }
+
+    private func queueResponse() -> Bool {
+        guard var response else { return false }
+        let made: OpaquePointer?
+        if isStream {
+            made = MHD_create_response_from_callback(
+                .max, 64 << 10,
+                { context, _, buffer, room in
+                    guard let context else { return -2 }
+                    return Unmanaged<WebExchange>.fromOpaque(context).takeUnretainedValue()
+                        .fill(UnsafeMutableRawBufferPointer(start: buffer, count: room))
+                }, Unmanaged.passUnretained(self).toOpaque(), nil)
+        } else {
+            made = MHD_create_response_from_buffer(response.body.count, &response.body, coterie_http_copy)
+        }
+        guard let made else { return false }
+        defer { MHD_destroy_response(made) }
+        // Browsers do not guess content types, and show nothing of this inside another page.
+        var headers = response.headers
+        headers += [
+            ("Content-Type", response.type), ("Cache-Control", "no-store"), ("X-Content-Type-Options", "nosniff"),
+        ]
+        if !headers.contains(where: { $0.name == "Content-Security-Policy" }) {
+            headers.append(("Content-Security-Policy", "default-src 'none'; frame-ancestors 'none'"))
+        }
+        for (name, value) in headers { MHD_add_response_header(made, name, value) }
+        return MHD_queue_response(link, UInt32(response.status), made) == coterie_http_yes
+    }
+
+    /// The number of bytes, or the library's codes for the end (-1) and for an error (-2).
+    private func fill(_ buffer: UnsafeMutableRawBufferPointer) -> Int {
+        guard !isLost else { return -2 }
+        guard !outbound.isEmpty else {
+            if hasEnded { return -1 }
+            suspend()
+            return 0
+        }
+        let count = min(buffer.count, outbound.count)
+        outbound.prefix(count).withUnsafeBytes { buffer.copyMemory(from: $0) }
+        outbound = count == outbound.count ? [] : outbound.dropFirst(count)
+        changed.signal()
+        return count
+    }
+}
