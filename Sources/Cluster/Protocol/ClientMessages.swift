@@ -29,10 +29,10 @@ public struct SessionID: Hashable, Comparable, Sendable {
 public enum StateCommand: Sendable {
     case queue(QueueCommand)
     case lease(LeaseCommand)
-    case scheduling(SchedulingCommand)
-    case credential(CredentialCommand)
+    // Large payloads are indirect, because every command is as large as the largest, and is copied many times.
+    indirect case scheduling(SchedulingCommand)
+    indirect case credential(CredentialCommand)
     case level(LevelCommand)
-    /// Indirect, so that a job does not enlarge every command.
     indirect case scatter(ScatterJobCommand)
     /// Advances log time, so that leases and delays expire. The leader writes it when something is due and no other
     /// command is.
@@ -45,8 +45,8 @@ public enum StateCommand: Sendable {
 public enum StateResult: Sendable {
     case queue(QueueResult)
     case lease(LeaseResult)
-    case scheduling(SchedulingResult)
-    case credential(CredentialResult)
+    indirect case scheduling(SchedulingResult)
+    indirect case credential(CredentialResult)
     case done
     /// The client sent a command again after it had acknowledged the reply. A client error; nothing was applied.
     case stale

@@ -72,7 +72,7 @@ public enum QueueCommand: Sendable, Hashable {
     /// Deletes a reserved job as done, with a result for its producer.
     case complete(id: UInt64, lease: UInt64, result: [UInt8])
     /// Releases a job after this delay, or buries it if the delay is nil, and records why.
-    case fail(id: UInt64, lease: UInt64, JobFailure, delayMilliseconds: UInt64?)
+    indirect case fail(id: UInt64, lease: UInt64, JobFailure, delayMilliseconds: UInt64?)
     /// Releases a job without counting the reservation as an attempt: the worker is to blame, not the job.
     case giveBack(id: UInt64, lease: UInt64, delayMilliseconds: UInt64)
     /// Deletes a job in any state. Its worker finds out at the next touch.
