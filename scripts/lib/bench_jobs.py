@@ -13,11 +13,13 @@ import statistics
 import subprocess
 import sys
 import tempfile
+import threading
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor, wait
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Self
 
 from release_cluster import REPOSITORY, Client, Failure, Node, program_directory, run_isolated, until, workspace
 
@@ -37,10 +39,11 @@ class Size:
     stream_shards: int
     ray_calls: int
     memory_shards: int
+    files: int
 
 
-FULL = Size(rounds=3, commands=4_000, megabytes=400, stream_shards=200_000, ray_calls=5_000, memory_shards=1_000_000)
-QUICK = Size(rounds=1, commands=300, megabytes=32, stream_shards=5_000, ray_calls=300, memory_shards=10_000)
+FULL = Size(rounds=3, commands=4_000, megabytes=400, stream_shards=200_000, ray_calls=5_000, memory_shards=1_000_000, files=10_000)
+QUICK = Size(rounds=1, commands=300, megabytes=32, stream_shards=5_000, ray_calls=300, memory_shards=10_000, files=200)
 
 
 def install_ray() -> None:
@@ -62,6 +65,33 @@ def find_root(job: str) -> Path | None:
             if words[1:2] == ["root"] and any(word.endswith(job) for word in words):
                 return process
     return None
+
+
+class PeakMemory:
+    """Samples the resident memory of the largest Coterie process among our descendants: client, agent, root or leaf."""
+
+    def __init__(self) -> None:
+        self.mebibytes = 0.0
+        self.done = threading.Event()
+        self.thread = threading.Thread(target=self.watch)
+
+    def __enter__(self) -> Self:
+        self.thread.start()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.done.set()
+        self.thread.join()
+
+    def watch(self) -> None:
+        while not self.done.wait(0.1):
+            pending = [str(os.getpid())]
+            while pending:
+                with contextlib.suppress(OSError, IndexError):
+                    process = Path("/proc") / pending.pop()
+                    pending += [pid for task in process.glob("task/*/children") for pid in task.read_text().split()]
+                    if (status := (process / "status").read_text()).startswith("Name:\tcoterie"):
+                        self.mebibytes = max(self.mebibytes, int(status.split("VmRSS:")[1].split()[0]) / 1024)
 
 
 class Bench:
@@ -139,6 +169,24 @@ class Bench:
         for name, rate in json.loads(output.splitlines()[-1]).items():
             self.note(f"{name}/s", rate)
 
+    def scaling(self) -> None:
+        """The same jobs with a tenth and with all of their input."""
+        for part, share in (("tenth", 1), ("all", 10)):
+            size, files = self.size.megabytes * 10**6 // 2 * share, self.size.files // 10 * share
+            self.seconds(f"head -c {size} <(base64 -w {LINE - 1} /dev/urandom) >long && sync long")
+            folder = self.directory / "in"
+            folder.mkdir()
+            for number in range(files):
+                (folder / str(number)).write_text(f"{number}\n")
+            for name, command, expected in (
+                ("bytes", f"--bytes {BLOCK} --leaf cat <long | wc -c", size),
+                ("files", """--files 'in/*' --out out --leaf 'cp "$1" $COTERIE_OUT' && diff -r in out && ls out | wc -l""", files),
+            ):
+                with PeakMemory() as memory:
+                    self.note(f"{name} {part} ms", 1000 * self.seconds(f"{self.scatter} {command}", f"{expected}\n"))
+                self.note(f"{name} {part} MiB", memory.mebibytes)
+            self.seconds("rm -r long in out")
+
     def memory(self) -> None:
         """The kernel keeps the peak of the memory; descriptors are sampled."""
         root, kibibytes, descriptors = None, 0, 0
@@ -158,6 +206,7 @@ class Bench:
 
 ROWS: dict[str, Callable[[Bench], None]] = {
     "commands": Bench.commands, "one-shot": Bench.one_shot, "bulk": Bench.bulk, "stream": Bench.stream, "memory": Bench.memory,
+    "scaling": Bench.scaling,
 }
 
 
@@ -191,6 +240,9 @@ def table_lines(medians: dict[str, float], size: Size) -> list[Line]:
         Line(f"root's peak MiB, {size.memory_shards:,} shards", "root MiB", most=100),
         Line(f"root's descriptors, {size.memory_shards:,} shards", "root descriptors", most=200),
     ]
+    for name, title in (("bytes", f"{size.megabytes * 5:,} MB"), ("files", f"{size.files:,} files")):
+        lines += [Line(f"{title}, ms / a tenth", f"{name} all ms", f"{name} tenth ms", most=12),
+                  Line(f"{title}, largest process, MiB / a tenth", f"{name} all MiB", f"{name} tenth MiB", most=1.5)]
     return [line for line in lines if line.ours in medians and (line.other is None or line.other in medians)]
 
 
@@ -222,7 +274,7 @@ def run(options: argparse.Namespace) -> None:
         for number in range(size.rounds):
             print(f"round {number + 1} of {size.rounds}", file=sys.stderr)
             for name in options.only or ROWS:
-                if name != "memory" or number == size.rounds - 1:
+                if name not in ("memory", "scaling") or number == size.rounds - 1:
                     ROWS[name](bench)
     medians = {name: statistics.median(values) for name, values in bench.figures.items()}
     print_table(medians, size)
