@@ -43,13 +43,16 @@ public final class ContentClient {
         }
         guard let stream else { throw CoterieError(.unavailable, "the connection to the content store is closed") }
         next &+= 1
-        let fields = request.encoded
         var head = ByteWriter()
-        head.u32(UInt32(5 + fields.count + request.bytes.count))
-        head.u8(FrameKind.request.rawValue)
-        head.u32(next)
-        stream.write(head.bytes + fields)
-        stream.write(request.bytes)
+        if !request.bytes.isEmpty {
+            head.u32(UInt32(5 + request.bytes.count))
+            head.u8(FrameKind.item.rawValue)
+            head.u32(next)
+            stream.write(whole: head.take())
+            stream.write(whole: request.bytes)
+        }
+        Frame(kind: FrameKind.request.rawValue, channel: next, payload: request.encoded).encode(into: &head)
+        stream.write(whole: head.bytes)
         if pending.isEmpty {
             lastHeard = loop.now
             timer.start(every: .milliseconds(500)) { [weak self] in self?.checkDeadlines() }
@@ -80,13 +83,13 @@ public final class ContentClient {
         self.stream = stream
         decoder = FrameDecoder(limit: ContentService.frameBytes)
         stream.start(
-            onBytes: { [weak self] in self?.received($0) }, onEnd: { [weak self] in self?.interrupt("was closed") },
+            borrowing: { [weak self] in self?.received($0) }, onEnd: { [weak self] in self?.interrupt("was closed") },
             onClose: { [weak self] _ in self?.interrupt("was lost") })
     }
 
-    private func received(_ bytes: ArraySlice<UInt8>) {
+    private func received(_ bytes: UnsafeRawBufferPointer) {
         lastHeard = loop.now
-        decoder.feed(bytes)
+        decoder.feed(raw: bytes)
         do throws(WireError) {
             while let frame = try decoder.next() {
                 guard frame.kind != FrameKind.present.rawValue else { continue }

@@ -45,6 +45,9 @@ public final class RawStream {
     /// Queues bytes, without any limit: check ``isCongested``.
     public func write(_ bytes: some Collection<UInt8>) { if !isGone { stream.write(bytes) } }
 
+    /// Faster for large arrays.
+    public func write(whole bytes: [UInt8]) { if !isGone { stream.write(bytes) } }
+
     /// Closes the sending side. The peer sees the end after the queued bytes.
     public func shutdown() { if !isGone { stream.shutdown() } }
 
@@ -72,6 +75,17 @@ public final class RawStream {
         endHandler = onEnd
         closeHandler = onClose
         loop.beforeWaiting { [weak self] in self?.deliver() }
+    }
+
+    /// Like ``start(onBytes:onEnd:onClose:)``, but bytes are not copied, and are valid only during the call.
+    public func start(
+        borrowing onBytes: @escaping (UnsafeRawBufferPointer) -> Void, onEnd: @escaping () -> Void,
+        onClose: @escaping (CoterieError?) -> Void
+    ) {
+        start(onBytes: { $0.withUnsafeBytes(onBytes) }, onEnd: onEnd, onClose: onClose)
+        stream.onPlainBytes = { [weak self] bytes in
+            if self?.buffer.isEmpty == true { onBytes(bytes) } else { self?.received(ArraySlice(bytes)) }
+        }
     }
 
     public func pauseReading() {

@@ -1,4 +1,5 @@
-// Requests to the content store of a node, one frame each. The frame's channel pairs a reply with its request.
+// Requests to the content store of a node, one frame each. The bytes of a `put` precede it in an `item` frame, so that
+// they need not be copied out. The frame's channel pairs a reply with its request.
 //
 // A client dials the store of one job, which is where its permission is checked: a digest alone opens nothing. The node
 // then makes the copies, or finds one, through streams to the replica service of other nodes.
@@ -37,9 +38,9 @@ public struct ContentRequest: TaggedRecord, Sendable {
         case put
         /// Stores `blob` if another job of the same owner has it on this node; otherwise answers with nothing.
         case reuse
-        /// Answers with the bytes of `blob`.
+        /// Answers with the bytes of `blob`, or with `count` of them from `offset`.
         case get
-        /// Only between nodes: removes `blob`, which did not get enough copies.
+        /// Removes `blob`, which will not be committed. A client can only remove results that it stored on the same stream.
         case discard
 
         public static var absent: Kind { .put }
@@ -52,7 +53,11 @@ public struct ContentRequest: TaggedRecord, Sendable {
     public var node = NodeID.absent
     public var key: UInt64 = 0
     public var owner = ""
-    /// Follows the fields.
+    public var offset = 0
+    /// 0 for the whole blob.
+    public var count = 0
+    /// The blob will soon be read again.
+    public var staysCached = false
     public var bytes: [UInt8]
 
     public init(_ kind: Kind, _ blob: Blob = .absent, bytes: [UInt8] = [], as contentClass: ContentClass = .input) {
@@ -68,12 +73,17 @@ public struct ContentRequest: TaggedRecord, Sendable {
         field(4, &key)
         field(5, &owner)
         field(6, &node)
+        field(7, &offset)
+        field(8, &count)
+        field(9, &staysCached)
     }
 
-    public init(_ frame: Frame) throws(WireError) {
-        var reader = ByteReader(frame.payload)
-        try self.init(reading: &reader)
-        bytes = Array(try reader.raw(min(reader.remaining, Blob.largestBytes)))
-        try reader.finish()
+    /// Asks for a part of a blob.
+    public init(_ part: BlobPart) {
+        self.init(.get, part.blob)
+        (offset, count, staysCached) = (part.offset, part.count, true)
     }
+
+    /// What a `get` answers, given the whole blob.
+    public func part(of whole: [UInt8]) -> [UInt8] { count == 0 ? whole : Array(whole.dropFirst(offset).prefix(count)) }
 }

@@ -45,6 +45,19 @@ __attribute__((target("sse4.2"))) static uint32_t by_hardware(uint32_t crc, cons
     while (n--) rest = __builtin_ia32_crc32qi(rest, *p++);
     return rest;
 }
+
+__attribute__((target("sse4.2"))) static uint32_t thirds_by_hardware(const unsigned char *p, size_t n) {
+    size_t third = n / 24 * 8;
+    uint64_t a = ~0u, b = ~0u, c = ~0u;
+    for (size_t i = 0; i < third; i += 8) {
+        uint64_t words[3];
+        for (int k = 0; k < 3; k++) memcpy(&words[k], p + k * third + i, 8);
+        a = __builtin_ia32_crc32di(a, words[0]);
+        b = __builtin_ia32_crc32di(b, words[1]);
+        c = __builtin_ia32_crc32di(c, words[2]);
+    }
+    return (uint32_t)(a + 3 * b) + 5 * by_hardware((uint32_t)c, p + 3 * third, n - 3 * third);
+}
 #endif
 
 uint32_t coterie_crc32c(uint32_t crc, const void *bytes, size_t count) {
@@ -53,4 +66,11 @@ uint32_t coterie_crc32c(uint32_t crc, const void *bytes, size_t count) {
     if (__builtin_cpu_supports("sse4.2")) return ~by_hardware(~crc, bytes, count);
 #endif
     return ~by_table(~crc, bytes, count);
+}
+
+uint32_t coterie_crc32c_thirds(const void *bytes, size_t count) {
+#if defined(__x86_64__)
+    if (count > 0 && __builtin_cpu_supports("sse4.2")) return thirds_by_hardware(bytes, count);
+#endif
+    return coterie_crc32c(0, bytes, count);
 }

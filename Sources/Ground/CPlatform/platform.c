@@ -7,6 +7,7 @@
 #include <fcntl.h>
 #include <linux/close_range.h>
 #include <linux/errqueue.h>
+#include <malloc.h>
 #include <netinet/in.h>
 #include <pthread.h>
 #include <signal.h>
@@ -213,6 +214,15 @@ int coterie_start_process(const struct coterie_spawn *options) {
     }
     return pid;
 }
+
+void coterie_reuse_large_buffers(void) {
+    mallopt(M_MMAP_THRESHOLD, 8 << 20);
+    mallopt(M_TRIM_THRESHOLD, 64 << 20);
+}
+
+void coterie_trim_heap(void) { malloc_trim(0); }
+
+void coterie_widen_pipe(int descriptor) { fcntl(descriptor, F_SETPIPE_SZ, 1 << 20); }
 
 int coterie_pidfd(int pid) {
     long fd = syscall(SYS_pidfd_open, pid, 0);

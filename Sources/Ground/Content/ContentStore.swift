@@ -35,7 +35,10 @@ public struct ContentStore: Sendable {
     }
 
     /// The content of a blob; nil if it is missing. A blob that is damaged or unreadable is removed, so that it gets repaired.
-    public func get(_ digest: ContentDigest, limit: Int) -> [UInt8]? {
+    /// - Parameter isKnownSound: a faster test than the hash. If it fails, the hash decides.
+    public func get(
+        _ digest: ContentDigest, limit: Int, staysCached: Bool = true, isKnownSound: ([UInt8]) -> Bool = { _ in false }
+    ) -> [UInt8]? {
         let descriptor = open(path(digest), O_RDONLY | O_CLOEXEC)
         guard descriptor >= 0 else { return nil }
         defer { close(descriptor) }
@@ -49,6 +52,8 @@ public struct ContentStore: Sendable {
                 filled += count
             }
         }
+        if !staysCached { posix_fadvise(descriptor, 0, 0, POSIX_FADV_DONTNEED) }
+        if isKnownSound(bytes) { return bytes }
         guard let found = try? ContentHasher.digest(of: bytes) else { return nil }
         if found != digest { remove(digest.digits) }
         return found == digest ? bytes : nil

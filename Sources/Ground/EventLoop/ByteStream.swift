@@ -318,27 +318,37 @@ public final class ByteStream: LoopHandleOwner {
         if done == nil { write(Array(bytes)) }
     }
 
-    public func write(_ bytes: [UInt8]) { bytes.withUnsafeBytes { write($0) } }
+    /// Needs no copy, unless the array has much spare capacity, which a queue would keep too.
+    public func write(_ bytes: [UInt8]) {
+        let unsent: Int = bytes.withUnsafeBytes { writeAtOnce($0) }
+        guard unsent > 0 else { return }
+        queue(bytes.capacity < 2 * bytes.count ? bytes.suffix(unsent) : Array(bytes.suffix(unsent))[...])
+    }
 
     /// Sends bytes. The part that the kernel does not accept at once is copied and queued. Does nothing after
     /// ``shutdown()`` or on a closed stream.
     public func write(_ bytes: UnsafeRawBufferPointer) {
-        guard !isClosed, !isShuttingDown, !bytes.isEmpty else { return }
-        var rest = bytes[...]
-        if queuedBytes == 0 {
-            var buffer = uv_buf_init(
-                UnsafeMutablePointer(mutating: bytes.baseAddress?.assumingMemoryBound(to: CChar.self)),
-                UInt32(clamping: bytes.count))
-            let written = uv_try_write(raw, &buffer, 1)
-            if written >= 0 {
-                rest = bytes[Int(written)...]
-            } else if written != UV_EAGAIN.rawValue {
-                // Report the error from the loop, never during the caller's own call.
-                return failLater(UVError(code: written))
-            }
-            if rest.isEmpty { return }
-        }
-        let request = WriteRequest.make(UnsafeRawBufferPointer(rebasing: rest), self)
+        let unsent: Int = writeAtOnce(bytes)
+        guard unsent > 0 else { return }
+        queue(Array(UnsafeRawBufferPointer(rebasing: bytes.suffix(unsent)).assumingMemoryBound(to: UInt8.self))[...])
+    }
+
+    /// Returns the number of bytes that must be queued.
+    private func writeAtOnce(_ bytes: UnsafeRawBufferPointer) -> Int {
+        guard !isClosed, !isShuttingDown, !bytes.isEmpty else { return 0 }
+        guard queuedBytes == 0 else { return bytes.count }
+        var buffer = uv_buf_init(
+            UnsafeMutablePointer(mutating: bytes.baseAddress?.assumingMemoryBound(to: CChar.self)),
+            UInt32(clamping: bytes.count))
+        let written = uv_try_write(raw, &buffer, 1)
+        guard written < 0, written != UV_EAGAIN.rawValue else { return bytes.count - max(0, Int(written)) }
+        // Report the error from the loop, never during the caller's own call.
+        failLater(UVError(code: written))
+        return 0
+    }
+
+    private func queue(_ rest: ArraySlice<UInt8>) {
+        let request = WriteRequest(rest, self)
         queuedBytes += rest.count
         if queuedBytes > lowWater { needsDrain = true }
         let status = request.submit(raw)

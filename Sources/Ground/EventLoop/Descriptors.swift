@@ -7,7 +7,10 @@ public func errnoText(_ code: Int32 = errno) -> String { String(cString: strerro
 /// Writes all bytes. Blocks, also if another process that shares the descriptor (standard output, for example) has made
 /// it non-blocking. Returns nil on success, else the error number.
 public func writeAll(_ descriptor: Int32, _ bytes: some Collection<UInt8>) -> Int32? {
-    let bytes = Array(bytes)
+    writeAll(descriptor, Array(bytes)[...])
+}
+
+public func writeAll(_ descriptor: Int32, _ bytes: ArraySlice<UInt8>) -> Int32? {
     var done = 0
     while done < bytes.count {
         let count = bytes.withUnsafeBytes { write(descriptor, $0.baseAddress.map { $0 + done }, $0.count - done) }

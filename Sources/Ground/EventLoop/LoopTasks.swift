@@ -52,6 +52,9 @@ public final class LoopFuture<Value> {
         }
     }
 
+    /// Whether ``value()`` would return or throw at once.
+    public var isReady: Bool { result != nil }
+
     nonisolated(nonsending) public func value() async throws(CoterieError) -> Value {
         while true {
             if let result { return try result.get() }

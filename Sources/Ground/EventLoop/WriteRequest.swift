@@ -1,24 +1,21 @@
 // The part of a write to a stream that the kernel has not taken at once.
 import CUV
 
-/// A queued write: libuv's request and a copy of the bytes.
+/// A queued write: libuv's request and its bytes.
 final class WriteRequest {
     private let request = UnsafeMutablePointer<uv_write_t>.allocate(capacity: 1)
-    private let bytes: UnsafeMutableRawBufferPointer
+    /// Shares the storage of the writer's array. That neither moves nor changes while this reference exists.
+    private let bytes: ArraySlice<UInt8>
     private let stream: ByteStream
 
-    static func make(_ bytes: UnsafeRawBufferPointer, _ stream: ByteStream) -> WriteRequest {
-        WriteRequest(bytes, stream)
-    }
-
-    private init(_ source: UnsafeRawBufferPointer, _ stream: ByteStream) {
-        bytes = .allocate(byteCount: source.count, alignment: 1)
-        bytes.copyMemory(from: source)
-        self.stream = stream
-    }
+    init(_ bytes: ArraySlice<UInt8>, _ stream: ByteStream) { (self.bytes, self.stream) = (bytes, stream) }
 
     func submit(_ raw: UnsafeMutablePointer<uv_stream_t>) -> Int32 {
-        var buffer = uv_buf_init(bytes.baseAddress?.assumingMemoryBound(to: CChar.self), UInt32(clamping: bytes.count))
+        var buffer = bytes.withUnsafeBytes {
+            uv_buf_init(
+                UnsafeMutablePointer(mutating: $0.baseAddress?.assumingMemoryBound(to: CChar.self)),
+                UInt32(clamping: $0.count))
+        }
         request.pointee.data = Unmanaged.passRetained(self).toOpaque()
         let status = uv_write(request, raw, &buffer, 1) { request, status in
             guard let data = request?.pointee.data else { return }
@@ -30,8 +27,5 @@ final class WriteRequest {
         return status
     }
 
-    deinit {
-        request.deallocate()
-        bytes.deallocate()
-    }
+    deinit { request.deallocate() }
 }

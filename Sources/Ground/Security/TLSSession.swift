@@ -206,7 +206,9 @@ public final class TLSSession {
     }
 
     /// Encrypts data. ``pump()`` returns the cipher text.
-    public func write(_ plain: [UInt8]) throws(SecurityError) {
+    public func write(_ plain: [UInt8]) throws(SecurityError) { try write(plain[...]) }
+
+    public func write(_ plain: ArraySlice<UInt8>) throws(SecurityError) {
         if let failure { throw failure }
         guard isEstablished, !saidAll else { throw .notWritable }
         guard !plain.isEmpty else { return }
@@ -217,7 +219,8 @@ public final class TLSSession {
             guard SSL_key_update(ssl, SSL_KEY_UPDATE_NOT_REQUESTED) == 1 else { throw fail(libraryError()) }
         }
         var written = 0
-        guard SSL_write_ex(ssl, plain, plain.count, &written) == 1, written == plain.count else {
+        let result: Int32 = plain.withUnsafeBytes { SSL_write_ex(ssl, $0.baseAddress, $0.count, &written) }
+        guard result == 1, written == plain.count else {
             throw fail(libraryError())
         }
     }

@@ -27,9 +27,11 @@ public final class FrameLink {
     /// the memory before it has identified itself.
     public func raiseFrameLimit(to limit: Int) { decoder.limit = limit }
 
-    public func start() {
+    /// - Parameter avoidsCopies: for bulk data on a link that never becomes a raw stream.
+    public func start(avoidsCopies: Bool = false) {
         stream.onEstablished = { [weak self] in self?.onEstablished?() }
-        stream.onBytes = { [weak self] bytes in self?.received(bytes) }
+        stream.onBytes = { [weak self] bytes in bytes.withUnsafeBytes { self?.received($0) } }
+        if avoidsCopies { stream.onPlainBytes = { [weak self] bytes in self?.received(bytes) } }
         stream.onEnd = { [weak self] in self?.finish(nil) }
         stream.onClose = { [weak self] error in self?.finish(error) }
         stream.start()
@@ -55,8 +57,8 @@ public final class FrameLink {
         return (stream, decoder.takePending())
     }
 
-    private func received(_ bytes: ArraySlice<UInt8>) {
-        decoder.feed(bytes)
+    private func received(_ bytes: UnsafeRawBufferPointer) {
+        decoder.feed(raw: bytes)
         do {
             while !raw, let onFrame, let frame = try decoder.next() { onFrame(frame) }
         } catch {

@@ -21,6 +21,9 @@ public struct DetachedStream: @unchecked Sendable {
 /// A stream in both directions on top of a ``ByteStream``. All data written in one turn of the loop leaves in one TLS
 /// record and one system call. Confined to its loop. There are no callbacks after `close()`.
 public final class SecureStream {
+    /// Larger data is encrypted in pieces of this size, which stay in the processor's cache.
+    private static let pieceBytes = 256 << 10
+
     private let loop: EventLoop
     public let stream: ByteStream
     private let tls: TLSSession?
@@ -83,6 +86,10 @@ public final class SecureStream {
     /// ``shutdown()``.
     public func write(_ bytes: [UInt8]) {
         guard !closed, !saidAll else { return }
+        if established, bytes.count >= SecureStream.pieceBytes {
+            flush()
+            return send(bytes)
+        }
         outgoing.append(contentsOf: bytes)
         scheduleFlush()
     }
@@ -107,8 +114,7 @@ public final class SecureStream {
         for shift in [UInt32(0), 8, 16, 24] { outgoing.append(UInt8(truncatingIfNeeded: length >> shift)) }
         outgoing.append(kind)
         for shift in [UInt32(0), 8, 16, 24] { outgoing.append(UInt8(truncatingIfNeeded: channel >> shift)) }
-        outgoing.append(contentsOf: payload)
-        scheduleFlush()
+        write(payload)
     }
 
     private func scheduleFlush() {
@@ -126,13 +132,17 @@ public final class SecureStream {
         guard !closed, established, !outgoing.isEmpty else { return }
         let plain = outgoing
         outgoing = []
-        guard let tls else {
-            stream.write(plain)
-            return
-        }
+        send(plain)
+    }
+
+    private func send(_ plain: [UInt8]) {
+        guard !closed else { return }
+        guard let tls else { return stream.write(plain) }
         do {
-            try tls.write(plain)
-            stream.write(tls.pump())
+            for start in stride(from: 0, to: plain.count, by: SecureStream.pieceBytes) {
+                try tls.write(plain[start...].prefix(SecureStream.pieceBytes))
+                stream.write(tls.pump())
+            }
         } catch {
             fail(SecureStream.refusal(error))
         }

@@ -43,15 +43,19 @@ public struct Frame: Hashable, Sendable {
 public struct FrameDecoder: Sendable {
     private var buffer: [UInt8] = []
     private var start = 0
+    /// A large frame whose payload is still arriving, which then goes to its final place at once.
+    private var large: Frame?
+    private var missing = 0
     /// Maximum size of a received frame without its header. The limit may be raised later.
     public var limit: Int
 
     public init(limit: Int = Limits.frameBytes) { self.limit = limit }
 
     /// Number of buffered bytes that are not a complete frame yet.
-    public var pendingBytes: Int { buffer.count - start }
+    public var pendingBytes: Int { buffer.count - start + (large.map { Frame.headerBytes + $0.payload.count } ?? 0) }
 
     public mutating func feed(_ bytes: some Sequence<UInt8>) {
+        guard missing == 0 else { return feed(ArraySlice(bytes)) }
         forgetConsumed()
         buffer.append(contentsOf: bytes)
     }
@@ -59,7 +63,16 @@ public struct FrameDecoder: Sendable {
     /// Faster version for array slices, which are appended as a block of memory.
     public mutating func feed(_ bytes: ArraySlice<UInt8>) {
         forgetConsumed()
-        buffer.append(contentsOf: bytes)
+        guard missing > 0 else { return buffer.append(contentsOf: bytes) }
+        bytes.withUnsafeBytes { feed(raw: $0) }
+    }
+
+    public mutating func feed(raw: UnsafeRawBufferPointer) {
+        forgetConsumed()
+        let (bytes, taken) = (raw.assumingMemoryBound(to: UInt8.self), min(missing, raw.count))
+        if taken > 0 { large?.payload.append(contentsOf: UnsafeBufferPointer(rebasing: bytes[..<taken])) }
+        buffer.append(contentsOf: UnsafeBufferPointer(rebasing: bytes[taken...]))
+        missing -= taken
     }
 
     private mutating func forgetConsumed() {
@@ -70,24 +83,38 @@ public struct FrameDecoder: Sendable {
 
     /// Ends the framing and returns the bytes after the last frame. Used when the connection continues as a raw stream.
     public mutating func takePending() -> [UInt8] {
-        defer {
-            buffer = []
-            start = 0
+        defer { (buffer, start, large, missing) = ([], 0, nil, 0) }
+        var writer = ByteWriter()
+        if let large {
+            writer.u32(UInt32(5 + large.payload.count + missing))
+            writer.u8(large.kind)
+            writer.u32(large.channel)
+            writer.raw(large.payload)
         }
-        return Array(buffer[start...])
+        return writer.bytes + buffer[start...]
     }
 
     /// Returns the next complete frame, or nil if more bytes are needed. After an error, the stream cannot be
     /// read further.
     public mutating func next() throws(WireError) -> Frame? {
+        if large != nil { return missing == 0 ? large.take() : nil }
         guard pendingBytes >= 4 else { return nil }
         var reader = ByteReader(buffer[start...])
         let length = Int(try reader.u32())
         guard length <= limit else { throw .tooLong(at: 0, length: length, limit: limit) }
         guard length >= 5 else { throw .invalid(at: 0, what: "frame length") }
-        guard pendingBytes >= 4 + length else { return nil }
+        let isComplete: Bool = pendingBytes >= 4 + length
+        guard isComplete || length > 256 << 10 && pendingBytes >= Frame.headerBytes else { return nil }
         let kind = try reader.u8()
         let channel = try reader.u32()
+        guard isComplete else {
+            large = Frame(kind: kind, channel: channel, payload: [])
+            large?.payload.reserveCapacity(length - 5)
+            missing = length - 5 - reader.remaining
+            large?.payload.append(contentsOf: buffer[(start + Frame.headerBytes)...])
+            start = buffer.count
+            return nil
+        }
         let payload = Array(try reader.raw(length - 5))
         start += 4 + length
         if start == buffer.count {

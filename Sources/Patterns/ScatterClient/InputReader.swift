@@ -5,6 +5,9 @@ import ScatterCore
 import ScatterJobs
 
 public final class InputReader {
+    /// From this size on, a shard is worth a request of its own, and its leaf fetches it.
+    public static let largeShardBytes = 512 << 10
+
     private let handle: JobHandle
     /// The segments that were used last, the latest last.
     private var recent: [(number: Int, blob: InputBlob)] = []
@@ -20,9 +23,56 @@ public final class InputReader {
 
     public func range(of shard: Int) async throws(CoterieError) -> ShardRange {
         guard Sharder.readsInput(handle.job.spec.sharder) else { return ShardRange(0, 0) }
-        let blob = try await segment(handle.job.input.partitioningIndex { $0.endShard > shard })
+        let number: Int = handle.job.input.partitioningIndex { $0.endShard > shard }
+        if let range = await largeRange(of: shard, in: number) { return range }
+        let blob = try await segment(number)
         guard blob.shards.indices.contains(shard - blob.firstShard) else { throw damaged }
         return blob.shards[shard - blob.firstShard]
+    }
+
+    /// Enough of a range that is not empty to name it.
+    public func beginning(of range: ShardRange) async throws(CoterieError) -> ArraySlice<UInt8> {
+        if range.count >= InputReader.largeShardBytes,
+            let first = parts(of: ShardRange(range.start, range.start + UInt64(ShardResult.labelBytes))).first,
+            let bytes = try? await handle.tryToFetch(first)
+        {
+            return bytes
+        }
+        return try await bytes(in: range)
+    }
+
+    /// Where the bytes of a range are stored.
+    public func parts(of range: ShardRange) -> [BlobPart] {
+        let (start, end, input) = (Int(range.start), Int(range.end), handle.job.input)
+        var parts: [BlobPart] = []
+        for number in input.partitioningIndex(where: { $0.endByte > start })..<input.count {
+            let (before, body) = layout(number)
+            guard before.endByte < end else { break }
+            let (from, to) = (max(start, before.endByte), min(end, input[number].endByte))
+            if to > from {
+                parts.append(BlobPart(body.blob, offset: body.offset + from - before.endByte, count: to - from))
+            }
+        }
+        return parts
+    }
+
+    private func layout(_ number: Int) -> (before: InputSegment, body: BlobPart) {
+        let (segment, before) = (handle.job.input[number], number > 0 ? handle.job.input[number - 1] : .absent)
+        let count: Int = segment.endByte - before.endByte
+        let offset: Int = InputBlob.offset(firstByte: before.endByte, firstShard: before.endShard, count: count)
+        return (before, BlobPart(segment.blob, offset: offset, count: count))
+    }
+
+    /// Of a segment whose shards are large, only the list of shards is fetched. Nil for other segments, and after a failure.
+    private func largeRange(of shard: Int, in number: Int) async -> ShardRange? {
+        guard number < handle.job.input.count, !recent.contains(where: { $0.number == number }) else { return nil }
+        let (segment, (before, body)) = (handle.job.input[number], layout(number))
+        let end: Int = body.offset + body.count
+        guard segment.cutByte - before.cutByte >= (segment.endShard - before.endShard) * InputReader.largeShardBytes,
+            end < body.blob.size,
+            let tail = try? await handle.tryToFetch(BlobPart(body.blob, offset: end, count: body.blob.size - end))
+        else { return nil }
+        return (try? InputBlob.shards(in: tail))?.dropFirst(shard - before.endShard).first
     }
 
     /// The first bytes of a range that is not empty, up to the end of their segment.

@@ -8,6 +8,8 @@ import ScatterJobs
 
 public final class JobFeeder {
     static let segmentsInFlight = 4
+    /// The most segments in one commit.
+    static let segmentsUncommitted = 64
     static let headerLimit = 1 << 20
     /// The first segment waits this long for the end of the input, so that the leaves of a small job know the number of shards.
     static let firstDelay = TimeSpan.milliseconds(100)
@@ -26,6 +28,7 @@ public final class JobFeeder {
     private var sealedCount = 0
     private var lastByte: UInt8 = 0
     private var storing = FIFO<(segment: InputSegment, blob: LoopFuture<Blob>)>()
+    private var inFlight = 0
     private var isFinished = false
     private let progressed = LoopCondition()
     private let timer: LoopTimer
@@ -52,6 +55,7 @@ public final class JobFeeder {
     }
 
     public var warnings: [InputWarning] { sharder.warnings }
+    private var hasRoom: Bool { inFlight < JobFeeder.segmentsInFlight && storing.count < JobFeeder.segmentsUncommitted }
     private var position: Int { sealed.endByte + bytes.count }
 
     /// Adds input. Waits while too much is on its way.
@@ -60,7 +64,7 @@ public final class JobFeeder {
             head += input.prefix(JobFeeder.headerLimit)
         }
         let start = position
-        bytes += input
+        if bytes.isEmpty { bytes = input } else { bytes += input }
         if !handle.job.spec.shardsAreFiles { input.withUnsafeBytes { sharder.feed($0) { add($0, input, at: start) } } }
         lastByte = input.last ?? lastByte
         try await sealIfFull()
@@ -118,7 +122,7 @@ public final class JobFeeder {
 
     private func sealLate() {
         guard !shards.isEmpty, sealed.endShard + shards.count <= ScatterGatherSpec.shardLimit else { return }
-        if storing.count < JobFeeder.segmentsInFlight { seal() }
+        if hasRoom { seal() }
         if !shards.isEmpty { timer.start(after: .milliseconds(10)) { [weak self] in self?.sealLate() } }
     }
 
@@ -127,7 +131,7 @@ public final class JobFeeder {
             throw CoterieError(
                 .tooLarge, "the input has more than \(ScatterGatherSpec.shardLimit) shards", hint: "make them larger")
         }
-        while storing.count >= JobFeeder.segmentsInFlight, failure == nil { await progressed.wait() }
+        while !hasRoom, failure == nil { await progressed.wait() }
         if let failure { throw failure }
         if !bytes.isEmpty || !shards.isEmpty { seal() }
     }
@@ -140,18 +144,21 @@ public final class JobFeeder {
         let blob = InputBlob(
             firstByte: sealed.endByte, firstShard: sealed.endShard, bytes: bytes.prefix(size), shards: cut
         ).encoded
-        bytes = Array(bytes.dropFirst(size))
+        if size == bytes.count { bytes = [] } else { bytes.removeFirst(size) }
         shards.removeFirst(cut.count)
         (sealed.endByte, sealed.endShard) = (end, sealed.endShard + cut.count)
         sealed.cutByte = cut.last.map { Int($0.end) } ?? sealed.cutByte
         sealedCount += 1
         guard !isReplay || sealedCount > handle.job.input.count else { return }
-        let handle = handle
-        storing.append(
-            (
-                sealed,
-                LoopFuture(on: handle.loop) { () throws(CoterieError) in try await handle.store(blob, as: .input) }
-            ))
+        inFlight += 1
+        let stored = LoopFuture(on: handle.loop) { [self] () throws(CoterieError) -> Blob in
+            defer {
+                inFlight -= 1
+                progressed.signal()
+            }
+            return try await handle.store(blob, as: .input)
+        }
+        storing.append((sealed, stored))
         progressed.signal()
     }
 
@@ -165,9 +172,9 @@ public final class JobFeeder {
             var feed = ScatterJobCommand.Feed()
             feed.position = count
             if !isOpen { (feed.opens, feed.files, feed.header, isOpen) = (true, files, try await storeHeader(), true) }
-            if var next = storing.first {
+            while var next = storing.first, feed.segments.isEmpty || next.blob.isReady {
                 next.segment.blob = try await next.blob.value()
-                feed.segments = [next.segment]
+                feed.segments.append(next.segment)
                 storing.popFirst()
             }
             feed.isLast = isFinished && storing.isEmpty

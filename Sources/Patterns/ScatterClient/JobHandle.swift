@@ -37,6 +37,7 @@ public final class JobHandle {
     /// - Parameter patience: how long the cluster, or stored data, may be unavailable; nil for no limit.
     public init(loop: EventLoop, id: String, backend: any ScatterBackend, patience: TimeSpan?) {
         (self.loop, self.id, self.backend, self.patience) = (loop, id, backend, patience)
+        reuseLargeBuffers()
     }
 
     /// Every call in progress, and every later one, throws this error.
@@ -197,12 +198,28 @@ public final class JobHandle {
     public static let quietWait = TimeSpan.seconds(3)
 
     /// The bytes of a blob. Throws `notFound` if it has been released.
-    public func fetch(_ blob: Blob) async throws(CoterieError) -> [UInt8] {
+    /// - Parameter keeps: false if the blob will not be needed again, so that it displaces no prefetched one.
+    public func fetch(_ blob: Blob, keeps: Bool = true) async throws(CoterieError) -> [UInt8] {
         let bytes = future(of: blob)
+        if !keeps { cache.removeAll { $0.bytes === bytes } }
         do { return try await bytes.value() } catch {
             cache.removeAll { $0.bytes === bytes }
             throw error
         }
+    }
+
+    /// One attempt, past the cache.
+    public func tryToFetch(_ part: BlobPart) async throws(CoterieError) -> ArraySlice<UInt8> {
+        try checkOpen()
+        // Cutting costs the node a copy.
+        let isMost: Bool = part.count > part.blob.size / 4 * 3
+        var request = ContentRequest(part)
+        // What is left beside the framing belongs to another shard.
+        if isMost { (request.offset, request.count, request.staysCached) = (0, 0, part.blob.size - part.count > 32) }
+        let answer = try await backend.content(request)
+        let bytes: ArraySlice<UInt8> = answer.dropFirst(isMost ? part.offset : 0).prefix(part.count)
+        guard bytes.count == part.count else { throw CoterieError(.failed, "an answer of the wrong kind") }
+        return bytes
     }
 
     public func prefetch(_ blob: Blob) { if !blob.isReleased { _ = future(of: blob) } }

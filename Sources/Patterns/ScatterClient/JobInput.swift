@@ -4,6 +4,7 @@ import EventLoop
 import Glibc
 import JobFiles
 import Model
+import ScatterJobs
 
 package final class JobInput {
     private let source: InputSource
@@ -43,7 +44,7 @@ package final class JobInput {
     private func readMore() async throws(CoterieError) -> [UInt8] {
         let bytes = try await loop.blocking { [source, copy] in
             Result { () throws(CoterieError) in
-                let bytes = try source.read(limit: 1 << 20)
+                let bytes = try source.read(limit: Blob.usualBytes)
                 if copy >= 0, let code = writeAll(copy, bytes) {
                     throw CoterieError(
                         .failed, "cannot keep a copy of the input: \(errnoText(code))", hint: "set TMPDIR")

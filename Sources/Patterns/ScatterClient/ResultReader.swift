@@ -30,8 +30,8 @@ public struct StoredResult {
             let size = blob.size - ResultBlob.prefixBytes
             defer { skip = max(0, skip - size) }
             guard skip < size else { continue }
-            if left > size - skip { for next in blobs[(number + 1)...].prefix(2) { handle.prefetch(next) } }
-            let bytes = number == 0 ? first : try await handle.fetch(blob)
+            if left > size - skip { for next in blobs[(number + 1)...].prefix(3) { handle.prefetch(next) } }
+            let bytes = number == 0 ? first : try await handle.fetch(blob, keeps: false)
             let piece = bytes.dropFirst(ResultBlob.prefixBytes + skip).prefix(left)
             left -= piece.count
             try await take(piece)
@@ -110,7 +110,13 @@ public final class ResultReader {
     private func result(of shard: Int, in batch: Int) async throws(CoterieError) -> StoredResult {
         let blobs = handle.job.results[batch].blobs
         if indexes.last?.digest != blobs.first?.digest, handle.job.results[batch].done.count > 0 {
-            for next in handle.job.results[(batch + 1)...].prefix(3) { next.blobs.first.map(handle.prefetch) }
+            // Large results are committed out of order, and one that is fetched too early is not kept.
+            let isLarge: Bool = blobs.count > 1 && !handle.job.spec.unordered
+            let following: [ResultBatch] =
+                isLarge
+                ? handle.job.batch(ofShard: shard + 1).map { [handle.job.results[$0]] } ?? []
+                : Array(handle.job.results[(batch + 1)...].prefix(3))
+            for next in following { next.blobs.first.map(handle.prefetch) }
         }
         return try await result(of: shard, in: blobs)
     }

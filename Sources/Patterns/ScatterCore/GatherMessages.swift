@@ -2,6 +2,9 @@
 //
 //     root ─ durable ─▶ leaf ─ offer… ask… ─▶ root ─ adopted… shard input… inputEnd ─▶ leaf ─ output… finished ─▶ root ─ release ─▶ leaf
 //
+// Large input and results go between the leaf and the content store, and the messages only name the blobs. If the store
+// fails the leaf, they pass through the root, which knows how to wait for nodes and room.
+//
 // Frames of a shard carry its attempt, so that late frames of an earlier attempt are recognised.
 //
 // A job of an older client is not replicated. That client exchanges input and result with the root, and the root's leaves
@@ -20,6 +23,8 @@ public enum GatherLimits {
     public static let chunkBytes = 128 << 10
     /// Largest message; more is refused by the receiver's decoder.
     public static let messageBytes = 512 << 10
+    /// Most blobs in one message.
+    public static let blobCount = 500
     /// The service that the leaves of a pool dial.
     public static let poolService = "pool/leaf"
     public static let fileCount = 1_000
@@ -137,11 +142,17 @@ public enum GatherMessage: Hashable, Sendable {
     case offer(AttemptID, shard: Int, number: Int)
     /// The leaf cannot run any shard of this job, and no other will.
     case giveUp(String, standardError: String)
+    /// In place of `output`: blobs that hold the whole result as a batch, head included.
+    case storedOutput(AttemptID, [Blob])
+    /// The leaf cannot fetch the shard's input, so the root must send all of it.
+    case inputWanted(AttemptID, shard: Int)
 
     // Root to leaf.
     case leafWelcome(job: String)
     case shard(ShardOrder)
     case shardInput(AttemptID, [UInt8])
+    /// Input that follows the bytes of `shardInput`.
+    case storedInput(AttemptID, [BlobPart])
     case shardInputEnd(AttemptID)
     /// `grace` between TERM and KILL.
     case cancel(AttemptID, grace: TimeSpan)
@@ -181,6 +192,8 @@ public enum GatherMessage: Hashable, Sendable {
         case .offer: 38
         case .giveUp: 39
         case .queued: 47
+        case .storedOutput: 40
+        case .inputWanted: 41
         case .leafWelcome: 48
         case .shard: 49
         case .shardInput: 50
@@ -191,6 +204,7 @@ public enum GatherMessage: Hashable, Sendable {
         case .durable: 55
         case .adopted: 56
         case .release: 57
+        case .storedInput: 58
         }
     }
 
@@ -286,6 +300,15 @@ public enum GatherMessage: Hashable, Sendable {
         case .giveUp(let why, let standardError):
             w.text(why, max: GatherLimits.errorBytes)
             w.text(standardError, max: GatherLimits.errorBytes)
+        case .storedOutput(let attempt, let blobs):
+            w.u64(attempt.number)
+            blobs.write(to: &w)
+        case .storedInput(let attempt, let parts):
+            w.u64(attempt.number)
+            parts.write(to: &w)
+        case .inputWanted(let attempt, let shard):
+            w.u64(attempt.number)
+            w.natural(shard)
         case .durable(let epoch): w.natural(epoch)
         case .adopted(let old, let new):
             w.u64(old.number)
@@ -363,6 +386,9 @@ public enum GatherMessage: Hashable, Sendable {
         case 39:
             return .giveUp(
                 try r.string(max: GatherLimits.errorBytes), standardError: try r.string(max: GatherLimits.errorBytes))
+        case 40: return .storedOutput(AttemptID(try r.u64()), try [Blob](reading: &r))
+        case 41: return .inputWanted(AttemptID(try r.u64()), shard: try r.natural(max: GatherProgress.shardLimit))
+        case 58: return .storedInput(AttemptID(try r.u64()), try [BlobPart](reading: &r))
         case 55: return .durable(epoch: try r.natural(max: 1 << 44))
         case 56: return .adopted(AttemptID(try r.u64()), as: AttemptID(try r.u64()))
         case 57:

@@ -42,7 +42,20 @@ public struct InputBlob: Sendable {
         firstByte = try reader.natural(max: 1 << 44)
         firstShard = try reader.natural(max: ScatterGatherSpec.shardLimit)
         bytes = try reader.slice(max: blob.count)
-        shards = []
+        shards = try InputBlob.shards(in: reader.raw(reader.remaining))
+    }
+
+    /// Where the bytes begin in the stored form.
+    public static func offset(firstByte: Int, firstShard: Int, count: Int) -> Int {
+        var writer = ByteWriter()
+        for number in [firstByte, firstShard, count] { writer.natural(number) }
+        return 1 + writer.count
+    }
+
+    /// Reads what follows the bytes in the stored form.
+    public static func shards(in tail: ArraySlice<UInt8>) throws(WireError) -> [ShardRange] {
+        var reader = ByteReader(tail)
+        var shards: [ShardRange] = []
         var end: UInt64 = 0
         for _ in 0..<(try reader.count(max: InputBlob.shardLimit, itemBytes: 2)) {
             let start = end + UInt64(try reader.natural(max: 1 << 44))
@@ -50,5 +63,6 @@ public struct InputBlob: Sendable {
             shards.append(ShardRange(start, end))
         }
         try reader.finish()
+        return shards
     }
 }

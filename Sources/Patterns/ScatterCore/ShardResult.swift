@@ -67,6 +67,16 @@ public struct ShardResult: Hashable, Sendable {
         (self.label, self.error, self.facts) = (label, error, facts)
     }
 
+    /// - Parameter beginning: the first bytes of the shard's input, without the header.
+    public static func label(of shard: Int, in spec: ScatterGatherSpec, grid: Grid?, beginning: ArraySlice<UInt8>)
+        -> String
+    {
+        if spec.sharder == .arguments {
+            return String(decoding: beginning.prefix(labelBytes).prefix { $0 != 0 }, as: UTF8.self)
+        }
+        return grid?.variables(ofShard: shard)?.map { "\($0.name)=\($0.value)" }.joined(separator: " ") ?? ""
+    }
+
     public func encode(into writer: inout ByteWriter) {
         writer.natural(shard)
         writer.u8(state.rawValue)

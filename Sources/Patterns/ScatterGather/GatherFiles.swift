@@ -37,7 +37,9 @@ final class SpoolFile {
         }
     }
 
-    func append(_ bytes: [UInt8]) throws(CoterieError) {
+    func append(_ bytes: [UInt8]) throws(CoterieError) { try append(bytes[...]) }
+
+    func append(_ bytes: ArraySlice<UInt8>) throws(CoterieError) {
         var problem: CoterieError?
         bytes.withUnsafeBytes { buffer in
             do throws(CoterieError) { try append(buffer) } catch { problem = error }
@@ -160,7 +162,9 @@ final class ResultBuffer {
 
     var count: UInt64 { file?.count ?? UInt64(memory.count) }
 
-    func append(_ bytes: [UInt8]) throws(CoterieError) {
+    func append(_ bytes: [UInt8]) throws(CoterieError) { try append(bytes[...]) }
+
+    func append(_ bytes: ArraySlice<UInt8>) throws(CoterieError) {
         if file == nil && memory.count + bytes.count <= ResultBuffer.memoryLimit {
             return memory.append(contentsOf: bytes)
         }
@@ -179,6 +183,14 @@ final class ResultBuffer {
         try file.append(memory)
         (memory, self.file) = ([], file)
         return file
+    }
+
+    /// Fills all of `target`, or returns false.
+    func copy(at offset: Int, into target: UnsafeMutableBufferPointer<UInt8>) -> Bool {
+        guard let file, !target.isEmpty else {
+            return target.initialize(fromContentsOf: memory.dropFirst(offset).prefix(target.count)) == target.count
+        }
+        return pread(file.descriptor, target.baseAddress, target.count, off_t(offset)) == target.count
     }
 
     /// For a child process that reads all of it.

@@ -30,6 +30,22 @@ public struct Blob: TaggedRecord, Hashable, Sendable {
     }
 }
 
+/// A stretch of a blob.
+public struct BlobPart: TaggedRecord, Hashable, Sendable {
+    public var blob: Blob
+    public var offset: Int
+    public var count: Int
+
+    public init(_ blob: Blob, offset: Int, count: Int) { (self.blob, self.offset, self.count) = (blob, offset, count) }
+    public static var absent: BlobPart { BlobPart(.absent, offset: 0, count: 0) }
+
+    public mutating func fields(_ field: inout FieldCoder) {
+        field(1, &blob)
+        field(2, &offset)
+        field(3, &count)
+    }
+}
+
 extension ContentDigest: TaggedValue {
     public static let absent: ContentDigest = {
         guard let zeros = ContentDigest(digits: String(repeating: "0", count: 64)) else {

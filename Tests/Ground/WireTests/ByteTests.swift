@@ -134,6 +134,7 @@ import Wire
     private let frames = [
         Frame(kind: 1, channel: 0, payload: []), Frame(kind: 255, channel: .max, payload: [1, 2, 3]),
         Frame(kind: 7, channel: 9, payload: [UInt8](repeating: 5, count: 70_000)),
+        Frame(kind: 8, channel: 3, payload: (0..<300_000).map { UInt8(truncatingIfNeeded: $0 / 3) }),
     ]
 
     @Test func theBytesOfAFrameStayWhatTheyAre() {
@@ -165,6 +166,16 @@ import Wire
         var short = FrameDecoder()
         short.feed([4, 0, 0, 0])
         #expect(throws: WireError.self) { try short.next() }
+    }
+
+    @Test func theBeginningOfALargeFrameCanBeTakenAsRawBytes() throws {
+        var decoder = FrameDecoder()
+        let begun = frames[3].encoded.prefix(1_000)
+        decoder.feed(begun.prefix(500))
+        #expect(try decoder.next() == nil)
+        decoder.feed(Array(begun.suffix(500)))
+        #expect(decoder.pendingBytes == 1_000)
+        #expect(decoder.takePending() == Array(begun))
     }
 
     @Test func whatFollowsTheLastFrameCanBeTakenAsRawBytes() throws {

@@ -10,6 +10,8 @@ import Wire
         bytesOut: 7,
         failures: [GatherFailure(shard: 1, node: "n", attempts: 4, error: "exit code 1")])
 
+    private static let blob = Blob(digest: .absent, size: 70, holders: [NodeID(high: 1, low: 2)])
+
     static let messages: [GatherMessage] = [
         .clientHello(fetches: true, detaches: false, resultOffset: 9),
         .file(path: "a/b", executable: true, bytes: [1, 2], isLast: true),
@@ -28,7 +30,8 @@ import Wire
         .shard(ShardOrder(attempt: AttemptID(1), shard: 2, total: nil, number: 3, time: .seconds(4), inputBytes: 5)),
         .shard(ShardOrder(attempt: AttemptID(1), shard: 2, total: 9, number: 3, time: nil, inputBytes: 5)),
         .shardInput(AttemptID(6), [7]), .shardInputEnd(AttemptID(8)), .cancel(AttemptID(9), grace: .milliseconds(40)),
-        .stop,
+        .stop, .inputWanted(AttemptID(1), shard: 2), .storedOutput(AttemptID(3), [blob, blob]),
+        .storedInput(AttemptID(4), [BlobPart(blob, offset: 5, count: 6)]),
     ]
 
     @Test(arguments: messages) func comesBackAsItWas(message: GatherMessage) throws {

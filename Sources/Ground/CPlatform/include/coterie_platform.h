@@ -83,6 +83,16 @@ int coterie_open_terminal(const char *_Nonnull ptmx, int *_Nonnull pair, unsigne
 /// Tells the programs in a terminal its new size.
 void coterie_resize_terminal(int descriptor, unsigned short rows, unsigned short columns);
 
+/// Makes the allocator keep freed buffers of a few MiB for reuse. Otherwise each one costs page faults, which take longer
+/// than copying its bytes.
+void coterie_reuse_large_buffers(void);
+
+/// Returns free pages to the system.
+void coterie_trim_heap(void);
+
+/// Lets a pipe hold 1 MiB, if the descriptor is one and the system allows it.
+void coterie_widen_pipe(int descriptor);
+
 /// The commit that this program was built from, as Package.swift was told it; else empty.
 const char *_Nonnull coterie_commit(void);
 

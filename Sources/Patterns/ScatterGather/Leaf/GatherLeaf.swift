@@ -37,6 +37,9 @@ public final class GatherLeaf: SuppliedContainer {
     /// Tasks that have not ended, and shards that were asked for.
     private var (active, asked) = (0, 0)
     private var heldBytes = 0
+    /// Results on their way to the content store.
+    private var storing = 0
+    private var job = ScatterJob.absent
     private var outage = Outage()
     private var isStopped = false
     private let isDisconnected = LoopCondition()
@@ -131,8 +134,12 @@ public final class GatherLeaf: SuppliedContainer {
             case .shardInput(let attempt, let bytes):
                 guard let task = tasks[attempt], task.result == nil else { return }
                 do { try task.input.append(bytes) } catch { ended(task, .init(.notStarted(error.message))) }
+            case .storedInput(let attempt, let parts): tasks[attempt]?.storedInput += parts
             case .shardInputEnd(let attempt):
                 guard let task = tasks[attempt], task.result == nil else { return }
+                if !task.storedInput.isEmpty, let handle {
+                    return fetchInput(ShardTransfer(handle: handle, task: task))
+                }
                 task.hasInput = true
                 waiting.append(task)
             case .adopted(let old, let new):
@@ -141,7 +148,7 @@ public final class GatherLeaf: SuppliedContainer {
                     return
                 }
                 (task.attempt, task.isAdopted, tasks[new]) = (new, true, task)
-                if task.result != nil { outbox.append(task) }
+                if task.result != nil, !task.isStoring { outbox.append(task) }
             case .cancel(let attempt, let grace): if let task = tasks[attempt] { drop(task, grace: grace) }
             case .release(let attempts): for attempt in attempts { if let task = tasks[attempt] { drop(task) } }
             case .stop: end(0)
@@ -220,7 +227,7 @@ public final class GatherLeaf: SuppliedContainer {
             try await loop.blocking { Result { () throws(CoterieError) in try workspace.keepChanges() } }.get()
         }
         guard !isStopped else { return }
-        prepared = (job.key, job.run)
+        (prepared, self.job) = ((job.key, job.run), job)
         use(
             job.spec.streamLeaf
                 ? StreamRunner(loop: loop, spec: job.spec, options: options, workspace: workspace)
@@ -240,12 +247,51 @@ public final class GatherLeaf: SuppliedContainer {
 
     // MARK: - Shards
 
+    private func fetchInput(_ transfer: ShardTransfer) {
+        loop.spawn { [self] in
+            let task = transfer.task
+            do throws(CoterieError) {
+                try await transfer.fetchInput()
+                task.hasInput = true
+                waiting.append(task)
+                advance()
+            } catch {
+                task.input = ResultBuffer(directory: options.scratch)
+                if !task.isDropped { channel?.send(.inputWanted(task.attempt, shard: task.order.shard)) }
+            }
+        }
+    }
+
+    private func store(_ result: ShardTask.Result, _ transfer: ShardTransfer) {
+        let (task, spec) = (transfer.task, job.spec)
+        let headerBytes = UInt64(job.header.first?.size ?? 0)
+        let beginning: [UInt8] = (try? task.input.read(at: headerBytes, limit: ShardResult.labelBytes)) ?? []
+        let label = ShardResult.label(
+            of: task.order.shard, in: spec, grid: try? Grid(spec.grid), beginning: beginning[...])
+        let head = ShardResult(
+            shard: task.order.shard, state: .done, node: options.node.isEmpty ? options.name : options.node,
+            attempts: task.order.number, label: label, facts: result.facts)
+        (task.isStoring, storing) = (true, storing + 1)
+        loop.spawn { [self, epoch] in
+            task.storedOutput = await transfer.store(result, head: head, epoch: epoch)
+            (task.isStoring, storing) = (false, storing - 1)
+            if task.isAdopted { outbox.append(task) }
+            advance()
+        }
+    }
+
     private func ended(_ task: ShardTask, _ result: ShardTask.Result) {
         guard !task.isDropped, task.result == nil else { return }
         (task.result, task.hasInput) = (result, true)
         (active, heldBytes) = (active - 1, heldBytes + result.facts.bodyBytes)
+        if let handle, result.outcome == .exited(0),
+            (ResultBuffer.memoryLimit + 1...ResultWriter.resultLimit).contains(result.facts.bodyBytes)
+        {
+            store(result, ShardTransfer(handle: handle, task: task))
+        } else if task.isAdopted {
+            outbox.append(task)
+        }
         task.input = ResultBuffer(directory: options.scratch)
-        if task.isAdopted { outbox.append(task) }
     }
 
     private func drop(_ task: ShardTask, grace: TimeSpan = .zero) {
@@ -271,7 +317,7 @@ public final class GatherLeaf: SuppliedContainer {
             if !task.isDropped { runner.run(task) }
         }
         let isHoldingMuch = heldBytes > GatherLeaf.heldLimit.bytes || tasks.count > GatherLeaf.heldLimit.results
-        while isReady, !isHoldingMuch, outbox.count < runner.window, active + asked < runner.window {
+        while isReady, !isHoldingMuch, outbox.count + storing < runner.window, active + asked < runner.window {
             asked += 1
             channel?.send(.ask)
         }
@@ -280,9 +326,12 @@ public final class GatherLeaf: SuppliedContainer {
     /// Returns true when the whole result has been sent.
     private func sendPiece(of task: ShardTask, _ channel: GatherChannel) -> Bool {
         guard var result = task.result else { return true }
+        for start in stride(from: 0, to: task.storedOutput.count, by: GatherLimits.blobCount) {
+            channel.send(.storedOutput(task.attempt, Array(task.storedOutput[start...].prefix(GatherLimits.blobCount))))
+        }
         do throws(CoterieError) {
             let isLegacy = handle == nil
-            let bytes = try result.read(at: task.sent, forOlderRoot: isLegacy)
+            let bytes = task.storedOutput.isEmpty ? try result.read(at: task.sent, forOlderRoot: isLegacy) : []
             task.sent += bytes.count
             if !bytes.isEmpty {
                 channel.send(.output(task.attempt, bytes))

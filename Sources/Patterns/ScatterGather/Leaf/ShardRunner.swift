@@ -1,6 +1,7 @@
 // A shard at a leaf, and what runs it.
 import Model
 import ScatterCore
+import ScatterJobs
 
 final class ShardTask {
     struct Result {
@@ -26,6 +27,17 @@ final class ShardTask {
             }
             return []
         }
+
+        /// Fills `target` from the body. Returns the number of bytes, which is less at the end and after an error.
+        func copy(at offset: Int, into target: UnsafeMutableBufferPointer<UInt8>) -> Int {
+            var (skipped, filled): (Int, Int) = (offset, 0)
+            for case let part? in [ResultBuffer(standardError, directory: ""), output, files] {
+                let wanted: Int = max(0, min(Int(part.count) - skipped, target.count - filled))
+                guard part.copy(at: skipped, into: .init(rebasing: target[filled..<filled + wanted])) else { break }
+                (skipped, filled) = (max(0, skipped - Int(part.count)), filled + wanted)
+            }
+            return filled
+        }
     }
 
     let order: ShardOrder
@@ -36,10 +48,15 @@ final class ShardTask {
     /// The present connection's root knows the task.
     var isAdopted = true
     var input: ResultBuffer
+    /// Input that is still to be fetched.
+    var storedInput: [BlobPart] = []
     var hasInput = false
     var result: Result?
+    /// The blobs of the result, if the leaf has stored it.
+    var storedOutput: [Blob] = []
     /// How much of the result's body has been sent.
     var sent = 0
+    var isStoring = false
     /// Nobody wants the result any more.
     var isDropped = false
 

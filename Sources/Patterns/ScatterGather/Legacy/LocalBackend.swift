@@ -54,7 +54,7 @@ final class LocalBackend: ScatterBackend {
             while bytes.count < place.count {
                 bytes += try spool.read(at: place.start + UInt64(bytes.count), limit: Int(place.count) - bytes.count)
             }
-            return bytes
+            return request.part(of: bytes)
         case .reuse, .discard: return []
         }
     }

@@ -12,6 +12,8 @@ final class Dispatcher {
         var leaf: LeafID
         var head: ShardResult
         var body: ResultBuffer
+        /// In place of the body, if the leaf has stored the result itself.
+        var blobs: [Blob] = []
     }
 
     /// A root dispatches only this long after the cluster last confirmed its epoch. Gossip needs longer to declare a silent
@@ -179,9 +181,9 @@ final class Dispatcher {
     /// - Parameter beginning: the first bytes of the shard's input.
     func describe(_ attempt: AttemptID, inputBytes: UInt64, beginning: ArraySlice<UInt8>) {
         recorder.record.sized(attempt, bytes: inputBytes)
-        guard handle.job.spec.sharder == .arguments else { return }
-        attempts[attempt]?.head.label = String(
-            decoding: beginning.prefix(ShardResult.labelBytes).prefix { $0 != 0 }, as: UTF8.self)
+        guard handle.job.spec.sharder == .arguments, let shard = attempts[attempt]?.head.shard else { return }
+        attempts[attempt]?.head.label = ShardResult.label(
+            of: shard, in: handle.job.spec, grid: grid, beginning: beginning)
     }
 
     func output(_ attempt: AttemptID, _ bytes: [UInt8], from leaf: LeafID) {
@@ -190,11 +192,20 @@ final class Dispatcher {
         do { try known.body.append(bytes) } catch { fail(error.message) }
     }
 
+    func stored(_ attempt: AttemptID, _ blobs: [Blob], from leaf: LeafID) {
+        guard let known = attempts[attempt], known.leaf == leaf, known.blobs.count <= ResultWriter.blobLimit else {
+            return
+        }
+        attempts[attempt]?.blobs += blobs
+    }
+
     /// - Parameter facts: nil from an older leaf, which sends either the result or the end of the standard error.
     func ended(_ id: AttemptID, _ outcome: AttemptOutcome, _ facts: AttemptFacts?, from leaf: LeafID) {
         guard var attempt = attempts[id], attempt.leaf == leaf else { return }
         var outcome = outcome
-        let size = Int(attempt.body.count)
+        // Stored content begins with a head.
+        let stored: Int = attempt.blobs.reduce(0) { $0 + $1.size - ResultBlob.prefixBytes }
+        let size: Int = attempt.blobs.isEmpty ? Int(attempt.body.count) : min(stored, facts?.bodyBytes ?? 0)
         if let facts {
             attempt.head.facts = facts
         } else {
@@ -252,9 +263,9 @@ final class Dispatcher {
 
     private func begin(_ grant: ShardGrant) {
         let leaf = leaves[grant.leaf]
-        let label = grid?.variables(ofShard: grant.shard)?.map { "\($0.name)=\($0.value)" }.joined(separator: " ")
+        let label = ShardResult.label(of: grant.shard, in: handle.job.spec, grid: grid, beginning: [])
         let head = ShardResult(
-            shard: grant.shard, state: .done, node: leaf?.node ?? "", attempts: grant.number, label: label ?? "",
+            shard: grant.shard, state: .done, node: leaf?.node ?? "", attempts: grant.number, label: label,
             facts: AttemptFacts())
         attempts[grant.attempt] = Attempt(leaf: grant.leaf, head: head, body: ResultBuffer(directory: scratch))
         recorder.record.began(grant, node: head.node, pod: leaf?.pod ?? "", now: loop.now)
@@ -272,7 +283,11 @@ final class Dispatcher {
             recorder.record.ended(id, isDone: true, now: loop.now)
             lastFailures[shard] = nil
             guard let attempt = attempts.removeValue(forKey: id) else { return }
-            writer.add(attempt.head, attempt.body, heldBy: (attempt.leaf, id))
+            if attempt.blobs.isEmpty {
+                writer.add(attempt.head, attempt.body, heldBy: (attempt.leaf, id))
+            } else {
+                writer.add(attempt.head, storedIn: attempt.blobs, heldBy: (attempt.leaf, id))
+            }
         case .discard(let id):
             recorder.record.ended(id, now: loop.now)
             guard var attempt = attempts.removeValue(forKey: id) else { return }

@@ -3,20 +3,27 @@ import EventLoop
 import Model
 import ScatterClient
 import ScatterCore
+import ScatterJobs
 
 final class LeafLink {
+    private enum Order {
+        case shard(ShardGrant, total: Int?)
+        case input(AttemptID, shard: Int)
+    }
+
     let id: LeafID
     private(set) var node = ""
     private(set) var pod = ""
     private weak var dispatcher: Dispatcher?
     private let loop: EventLoop
     private var channel: GatherChannel?
-    private var orders = FIFO<(grant: ShardGrant, total: Int?)>()
+    private var orders = FIFO<Order>()
     /// Orders that are queued or being sent, and have not been cancelled.
     private var unsent: Set<AttemptID> = []
-    private var sending: AttemptID?
     /// The attempt that waited for a slot at the leaf's last heartbeat.
     private var queued: AttemptID?
+    /// Those of them that the leaf has heard of.
+    private var announced: Set<AttemptID> = []
     private let hasWork = LoopCondition()
     private var saidHello = false
     private var isWelcomed = false
@@ -50,6 +57,10 @@ final class LeafLink {
             channel?.send(.adopted(attempt, as: new))
             loop.spawn { _ = try? await LeafLink.describe(new, shard: shard, to: dispatcher) }
         case .output(let attempt, let bytes): dispatcher.output(attempt, bytes, from: id)
+        case .storedOutput(let attempt, let blobs): dispatcher.stored(attempt, blobs, from: id)
+        case .inputWanted(let attempt, let shard):
+            announced.insert(attempt)
+            queue(.input(attempt, shard: shard), for: attempt)
         case .ended(let attempt, let outcome): dispatcher.ended(attempt, outcome, nil, from: id)
         case .finished(let attempt, let outcome, let facts): dispatcher.ended(attempt, outcome, facts, from: id)
         case .giveUp(let why, let standardError): dispatcher.fail(why, on: node, standardError: standardError)
@@ -73,10 +84,11 @@ final class LeafLink {
                     channel?.send(.durable(epoch: dispatcher.epoch))
                 }
                 while channel != nil {
-                    if let (grant, total) = orders.popFirst() {
-                        try await send(grant, total: total, dispatcher)
-                    } else {
-                        await hasWork.wait()
+                    switch orders.popFirst() {
+                    case .shard(let grant, let total): try await send(grant, total: total, dispatcher)
+                    case .input(let attempt, let shard):
+                        try await send(dispatcher.input.range(of: shard), of: attempt, byReference: false, dispatcher)
+                    case nil: await hasWork.wait()
                     }
                 }
             } catch {
@@ -100,35 +112,51 @@ final class LeafLink {
         } while offset < file.content.count
     }
 
-    /// Names the attempt after its input, and returns the input's place and first bytes.
+    /// Names the attempt after its input, and returns the input's place.
     @discardableResult
     private static func describe(_ attempt: AttemptID, shard: Int, to dispatcher: Dispatcher) async throws(CoterieError)
-        -> (ShardRange, ArraySlice<UInt8>)
+        -> ShardRange
     {
         let range = try await dispatcher.input.range(of: shard)
-        let bytes = range.count > 0 ? try await dispatcher.input.bytes(in: range) : []
-        dispatcher.describe(attempt, inputBytes: range.count, beginning: bytes)
-        return (range, bytes)
+        let isNamed: Bool = dispatcher.handle.job.spec.sharder == .arguments && range.count > 0
+        let beginning: ArraySlice<UInt8> = isNamed ? try await dispatcher.input.beginning(of: range) : []
+        dispatcher.describe(attempt, inputBytes: range.count, beginning: beginning)
+        return range
     }
 
     private func send(_ grant: ShardGrant, total: Int?, _ dispatcher: Dispatcher) async throws(CoterieError) {
         let attempt = grant.attempt
         guard unsent.contains(attempt) else { return }
         let header = try await dispatcher.input.headerBytes()
-        var (range, bytes) = try await LeafLink.describe(attempt, shard: grant.shard, to: dispatcher)
+        let range = try await LeafLink.describe(attempt, shard: grant.shard, to: dispatcher)
         guard unsent.contains(attempt) else { return }
-        sending = attempt
+        announced.insert(attempt)
         let order = ShardOrder(
             attempt: attempt, shard: grant.shard, total: total, number: grant.number,
             time: grant.deadline.map { max($0 - loop.now, .milliseconds(1)) },
             inputBytes: range.count + UInt64(header.count))
         channel?.send(.shard(order))
-        await send(header[...], of: attempt)
-        while !bytes.isEmpty {
-            await send(bytes, of: attempt)
-            range.start += UInt64(bytes.count)
-            bytes = range.count > 0 && unsent.contains(attempt) ? try await dispatcher.input.bytes(in: range) : []
+        let byReference: Bool = dispatcher.legacy == nil && range.count >= InputReader.largeShardBytes
+        try await send(range, of: attempt, byReference: byReference, dispatcher)
+    }
+
+    private func send(_ range: ShardRange, of attempt: AttemptID, byReference: Bool, _ dispatcher: Dispatcher)
+        async throws(CoterieError)
+    {
+        await send(try await dispatcher.input.headerBytes()[...], of: attempt)
+        if byReference {
+            let parts: [BlobPart] = dispatcher.input.parts(of: range)
+            for start in stride(from: 0, to: parts.count, by: GatherLimits.blobCount) {
+                channel?.send(.storedInput(attempt, Array(parts[start...].prefix(GatherLimits.blobCount))))
+            }
         }
+        var rest = range
+        while !byReference, rest.count > 0, unsent.contains(attempt) {
+            let bytes = try await dispatcher.input.bytes(in: rest)
+            await send(bytes, of: attempt)
+            rest.start += UInt64(bytes.count)
+        }
+        announced.remove(attempt)
         if unsent.remove(attempt) != nil { channel?.send(.shardInputEnd(attempt)) }
     }
 
@@ -141,14 +169,16 @@ final class LeafLink {
         }
     }
 
-    func give(_ grant: ShardGrant, total: Int?) {
-        orders.append((grant, total))
-        unsent.insert(grant.attempt)
+    func give(_ grant: ShardGrant, total: Int?) { queue(.shard(grant, total: total), for: grant.attempt) }
+
+    private func queue(_ order: Order, for attempt: AttemptID) {
+        orders.append(order)
+        unsent.insert(attempt)
         hasWork.signal()
     }
 
     func cancel(_ attempt: AttemptID, grace: TimeSpan) {
-        if unsent.remove(attempt) != nil, sending != attempt {
+        if unsent.remove(attempt) != nil, !announced.contains(attempt) {
             // The leaf knows nothing of this shard, but its request was used up.
             dispatcher?.ask(self)
         } else {

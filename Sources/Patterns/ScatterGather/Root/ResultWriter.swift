@@ -14,6 +14,7 @@ final class ResultWriter {
 
     /// The blobs of a larger result would not fit into one log entry.
     static let resultLimit = 32 << 30
+    static let blobLimit = resultLimit / Blob.usualBytes + 1
     static let blobsInFlight = 4
     static let batchResults = 4_096
 
@@ -30,7 +31,10 @@ final class ResultWriter {
         var failures: [GatherFailure] = []
 
         var size: Int { bytes.count + Int(large?.count ?? 0) }
-        var isFull: Bool { large != nil || bytes.count >= Blob.usualBytes || count >= ResultWriter.batchResults }
+        var isFull: Bool {
+            large != nil || !record.blobs.isEmpty || bytes.count >= Blob.usualBytes
+                || count >= ResultWriter.batchResults
+        }
     }
 
     let epoch: Int
@@ -64,6 +68,15 @@ final class ResultWriter {
         if let failure, batch.failures.count < GatherProgress.failureLimit { batch.failures.append(failure) }
         if !isLarge { open = batch.isFull ? nil : batch }
         if batch.count == 1 || batch.isFull { hasWork.signal() }
+    }
+
+    /// A result that its leaf has stored, and that only needs to be committed.
+    func add(_ head: ShardResult, storedIn blobs: [Blob], heldBy holder: Holder) {
+        let batch = Batch()
+        batch.record.note(head)
+        (batch.record.blobs, batch.count, batch.lowest, batch.holders) = (blobs, 1, head.shard, [holder])
+        batches.append(batch)
+        hasWork.signal()
     }
 
     private func pack(_ head: ShardResult, _ body: ResultBuffer, into batch: Batch) {
@@ -121,7 +134,15 @@ final class ResultWriter {
     /// Stores the batches with the lowest shards. The one that an ordered reader waits for may use the last of the room,
     /// because delivering it is what frees the rest.
     private func storeRound(isShortOfRoom: Bool) async -> ([Batch], CoterieError?) {
-        let round = batches.sorted { $0.lowest < $1.lowest }.prefix(isShortOfRoom ? 1 : ResultWriter.blobsInFlight)
+        var (round, writing, blobs): ([Batch], Int, Int) = ([], 0, 0)
+        for batch in batches.sorted(by: { $0.lowest < $1.lowest }) {
+            let needsWriting: Bool = batch.stored < batch.size
+            if needsWriting, writing >= (isShortOfRoom ? 1 : ResultWriter.blobsInFlight) { continue }
+            blobs += max(batch.record.blobs.count, batch.size / Blob.usualBytes + 1)
+            guard round.isEmpty || blobs <= ResultWriter.blobLimit else { break }
+            round.append(batch)
+            writing += needsWriting ? 1 : 0
+        }
         if round.contains(where: { $0 === open }) { open = nil }
         let writes = round.map { batch in
             let isNext = batch.lowest <= committed.shards.firstMissing

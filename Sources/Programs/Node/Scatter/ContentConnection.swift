@@ -10,6 +10,8 @@ import Wire
 final class ContentConnection {
     /// Requests in progress, beyond which no more are read. It bounds the memory of a connection.
     static let requestLimit = 6
+    /// The blobs of the largest result.
+    static let resultLimit = 16_384
 
     let authority: Authority
     /// Nil for another node.
@@ -20,18 +22,25 @@ final class ContentConnection {
     private let link: FrameLink
     private let copies: ContentCopies
     private var active = 0
-    private var waiting = FIFO<Frame>()
+    private var waiting = FIFO<(frame: Frame, bytes: [UInt8])>()
+    /// For the next request.
+    private var bytes: [UInt8] = []
+    /// The latest results that were stored on this stream. A leaf takes back a result that it cannot complete.
+    private var results: [Blob] = []
 
     init(_ stream: SecureStream, loop: EventLoop, copies: ContentCopies, authority: Authority, job: (String, UInt64)?) {
         (self.stream, self.loop, self.copies, self.authority, self.job) = (stream, loop, copies, authority, job)
         link = FrameLink(stream, frameLimit: ContentService.frameBytes)
         link.onFrame = { [weak self] frame in
-            self?.waiting.append(frame)
-            self?.advance()
+            guard let self else { return }
+            guard frame.kind != FrameKind.item.rawValue else { return bytes = frame.payload }
+            waiting.append((frame, bytes))
+            bytes = []
+            advance()
         }
         link.onClose = { [weak self] _ in self?.close() }
         stream.onDrain = { [weak self] in self?.advance() }
-        link.start()
+        link.start(avoidsCopies: true)
         link.send(kind: FrameKind.connected.rawValue)
     }
 
@@ -44,12 +53,15 @@ final class ContentConnection {
     func beat() { if !stream.isCongested { link.send(kind: FrameKind.present.rawValue) } }
 
     private func advance() {
-        while !isClosed, active < ContentConnection.requestLimit, !stream.isCongested, let frame = waiting.popFirst() {
+        while !isClosed, active < ContentConnection.requestLimit, !stream.isCongested,
+            let (frame, bytes) = waiting.popFirst()
+        {
             active += 1
             loop.spawn { [self] in
                 do throws(CoterieError) {
                     link.send(
-                        kind: FrameKind.response.rawValue, channel: frame.channel, payload: try await answer(frame))
+                        kind: FrameKind.response.rawValue, channel: frame.channel,
+                        payload: try await answer(frame, bytes))
                 } catch {
                     link.send(kind: FrameKind.refused.rawValue, channel: frame.channel, payload: error.encoded)
                 }
@@ -60,10 +72,11 @@ final class ContentConnection {
         if waiting.isEmpty { stream.resumeReading() } else { stream.pauseReading() }
     }
 
-    private func answer(_ frame: Frame) async throws(CoterieError) -> [UInt8] {
-        guard let request = try? ContentRequest(frame) else {
+    private func answer(_ frame: Frame, _ bytes: [UInt8]) async throws(CoterieError) -> [UInt8] {
+        guard var request = try? ContentRequest(encoded: frame.payload), bytes.count <= Blob.largestBytes else {
             throw CoterieError(.badInput, "malformed request for job data")
         }
+        request.bytes = bytes
         guard let (id, key) = job else {
             guard request.node == copies.node else {
                 throw CoterieError(.unavailable, "another node has taken its address")
@@ -80,9 +93,11 @@ final class ContentConnection {
         let owner = ContentCopies.Job(key: key, owner: record.owner)
         let count = ContentPlan.copies(of: record.spec, members: copies.view.members)
         switch request.kind {
-        case .get: return try await copies.fetch(request.blob, for: owner)
+        case .get: return try await copies.fetch(request, for: owner)
         case .put:
-            return try await copies.store(request.bytes, copies: count, as: request.contentClass, for: owner).encoded
+            let blob = try await copies.store(request.bytes, copies: count, as: request.contentClass, for: owner)
+            if request.contentClass == .result { remember(blob) }
+            return blob.encoded
         case .reuse:
             // Only for the owner itself: a job's own pods must not reach the data of its owner's other jobs.
             guard authority.jobOwner == record.owner,
@@ -90,7 +105,17 @@ final class ContentConnection {
                 let bytes = await copies.disk.read(request.blob.digest, key: other)
             else { return [] }
             return try await copies.store(bytes, copies: count, as: .input, for: owner).encoded
-        case .discard: throw CoterieError(.notAllowed, "only nodes remove job data")
+        case .discard:
+            guard let blob = results.last(where: { $0.digest == request.blob.digest }) else {
+                throw CoterieError(.notAllowed, "only nodes remove job data that was not just stored")
+            }
+            await copies.discard(blob, for: owner)
+            return []
         }
+    }
+
+    private func remember(_ blob: Blob) {
+        if results.count >= 2 * ContentConnection.resultLimit { results.removeFirst(ContentConnection.resultLimit) }
+        results.append(blob)
     }
 }

@@ -86,7 +86,9 @@ final class ContentCopies {
                 try await disk.write(request.bytes, request.blob.digest, key: request.key, owner: request.owner) ? 1 : 0
             ]
         case .get:
-            if let bytes = await disk.read(request.blob.digest, key: request.key) { return bytes }
+            if let bytes = await disk.read(request.blob.digest, key: request.key, staysCached: request.staysCached) {
+                return request.part(of: bytes)
+            }
         case .discard:
             await disk.remove([request.blob.digest.digits], key: request.key)
             return []
@@ -137,7 +139,7 @@ final class ContentCopies {
             }
         }
         guard blob.holders.count < copies else { return blob }
-        for id in created { _ = try? await send(ContentRequest(.discard, blob), to: id, for: job) }
+        await discard(Blob(digest: digest, size: blob.size, holders: created), for: job)
         if let full = failures.first(where: { $0.code == .tooLarge }) {
             throw CoterieError(
                 .tooLarge, "there is no room for the job's data (\(full.message))",
@@ -151,10 +153,18 @@ final class ContentCopies {
             hint: "start another node, or submit the job with a lower --copies")
     }
 
-    /// Asks every living node if need be, because the holders that a client knows may be out of date.
+    func discard(_ blob: Blob, for job: Job) async {
+        for id in blob.holders { _ = try? await send(ContentRequest(.discard, blob), to: id, for: job) }
+    }
+
     func fetch(_ blob: Blob, for job: Job) async throws(CoterieError) -> [UInt8] {
-        for id in candidates(for: blob.digest, preferred: blob.holders) {
-            if let bytes = try? await send(ContentRequest(.get, blob), to: id, for: job) { return bytes }
+        try await fetch(ContentRequest(.get, blob), for: job)
+    }
+
+    /// Asks every living node if need be, because the holders that a client knows may be out of date.
+    func fetch(_ request: ContentRequest, for job: Job) async throws(CoterieError) -> [UInt8] {
+        for id in candidates(for: request.blob.digest, preferred: request.blob.holders) {
+            if let bytes = try? await send(request, to: id, for: job) { return bytes }
         }
         throw CoterieError(
             .unavailable, "no running node has a part of the job's data",

@@ -6,6 +6,7 @@ import Model
 import Protocol
 import ScatterJobs
 import Transport
+import Wire
 
 final class ContentDisk {
     /// A file that no job names stays for so long, because a commit may be on its way.
@@ -14,6 +15,8 @@ final class ContentDisk {
     private struct File {
         var size: Int
         var oldAt: MonotonicTime
+        /// Known if this process wrote the file. Finds damage at a fraction of the cost of the hash.
+        var checksum: UInt32?
     }
 
     let budget: Int
@@ -23,6 +26,8 @@ final class ContentDisk {
     /// Bytes by job, with writes in progress.
     private var usage: [UInt64: Int] = [:]
     private var owners: [UInt64: String] = [:]
+    /// The last read or write since memory was returned to the system.
+    private var transferredAt: MonotonicTime?
 
     /// - Parameter budget: nil for a quarter of the file system.
     init(loop: EventLoop, directory: String, budget: Int?) {
@@ -104,6 +109,13 @@ final class ContentDisk {
 
     // MARK: - Files
 
+    /// Returns the buffers of past transfers to the system, once there are no more.
+    func restIfIdle() {
+        guard let last = transferredAt, loop.now - last > .seconds(2) else { return }
+        transferredAt = nil
+        loop.blocking(trimHeap) { _ in }
+    }
+
     /// Returns true if the file is new.
     @discardableResult
     func write(_ bytes: [UInt8], _ digest: ContentDigest, key: UInt64, owner: String) async throws(CoterieError) -> Bool
@@ -112,22 +124,34 @@ final class ContentDisk {
         owners[key] = owner
         usage[key, default: 0] += bytes.count
         let store = store(key)
-        let result = await loop.blocking { Result { () throws(CoterieError) in try store.put(bytes, digest: digest) } }
+        let result = await loop.blocking {
+            Result { () throws(CoterieError) -> UInt32 in
+                let checksum: UInt32 = CRC32C.transient(bytes)
+                try store.put(bytes, digest: digest)
+                return checksum
+            }
+        }
+        transferredAt = loop.now
         var earlier: File? = File(size: bytes.count, oldAt: .zero)
-        if case .success = result {
-            let file = File(size: bytes.count, oldAt: loop.now + ContentDisk.patience)
+        if case .success(let checksum) = result {
+            let file = File(size: bytes.count, oldAt: loop.now + ContentDisk.patience, checksum: checksum)
             earlier = files[key, default: [:]].updateValue(file, forKey: digest.digits)
         }
         usage[key, default: 0] -= earlier?.size ?? 0
-        try result.get()
+        _ = try result.get()
         return earlier == nil
     }
 
-    /// Nil if the blob is missing or damaged.
-    func read(_ digest: ContentDigest, key: UInt64) async -> [UInt8]? {
-        guard files[key]?[digest.digits] != nil else { return nil }
+    /// Nil if the blob is missing or damaged. Large blobs are mostly read once, and then leave the page cache.
+    func read(_ digest: ContentDigest, key: UInt64, staysCached: Bool = false) async -> [UInt8]? {
+        guard let file = files[key]?[digest.digits] else { return nil }
         let store = store(key)
-        let bytes = await loop.blocking { store.get(digest, limit: Blob.largestBytes) }
+        let bytes = await loop.blocking {
+            store.get(digest, limit: Blob.largestBytes, staysCached: staysCached || file.size < 1 << 20) { bytes in
+                bytes.count == file.size && file.checksum == CRC32C.transient(bytes)
+            }
+        }
+        transferredAt = loop.now
         if bytes == nil, access(store.path(digest), F_OK) != 0 { forget(digest.digits, key) }
         return bytes
     }

@@ -31,6 +31,7 @@ final class ContentThread {
         init() throws(UVError) { loop = try EventLoop() }
 
         func start(_ settings: Settings, _ view: ContentView, _ key: ClusterKey) {
+            reuseLargeBuffers()
             let disk = ContentDisk(loop: loop, directory: settings.directory, budget: settings.budget)
             let copies = ContentCopies(
                 loop: loop, node: settings.node, name: settings.name, disk: disk, view: view, key: key)
@@ -43,6 +44,7 @@ final class ContentThread {
             LoopTimer(loop: loop).start(every: .seconds(1)) { [self] in
                 connections.removeAll(where: \.isClosed)
                 for connection in connections { connection.beat() }
+                disk.restIfIdle()
             }
         }
 

@@ -1,5 +1,6 @@
 // Writes the committed results of a job: output to standard output, the standard error of each shard as a group of lines,
 // and output files into `--out`. It tells the cluster how far it has come, for `gather attach` and for retention.
+import CPlatform
 import EventLoop
 import Glibc
 import JobFiles
@@ -20,12 +21,13 @@ final class ResultPrinter {
 
     private let display: JobDisplay
     private let line: ProgressLine
-    private var buffer: [UInt8] = []
+    private var buffer: ArraySlice<UInt8> = []
     /// The reader's position behind the last whole result in the buffer, and behind the last one that is written.
     private var position = (buffered: 0, written: 0)
     /// The job's run when the output began.
     private var run = 0
     private var isWriting = false
+    private var isWidened = false
     private var isStopped = false
     private var failuresSeen = 0
     private var leftover: ShardResult?
@@ -171,7 +173,11 @@ final class ResultPrinter {
 
     func write(_ bytes: ArraySlice<UInt8>) async throws(CoterieError) {
         if buffer.count + bytes.count > ResultPrinter.bufferBytes { try await flush() }
-        buffer += bytes
+        if buffer.isEmpty, bytes.count > ResultPrinter.bufferBytes { buffer = bytes } else { buffer += bytes }
+        if !isWidened, bytes.count > ResultPrinter.bufferBytes {
+            isWidened = true
+            coterie_widen_pipe(1)
+        }
     }
 
     /// Writes on another thread, because the reader of the output may be slow.

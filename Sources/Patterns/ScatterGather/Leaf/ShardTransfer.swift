@@ -1,0 +1,64 @@
+// Moves the input and the result of a large shard between its leaf and the content store, past the root. Each transfer is
+// one attempt. If it fails, the leaf falls back on the root.
+import EventLoop
+import Model
+import Protocol
+import ScatterClient
+import ScatterCore
+import ScatterJobs
+import Wire
+
+struct ShardTransfer {
+    static let blobsInFlight = 3
+
+    let handle: JobHandle
+    let task: ShardTask
+
+    /// Appends the stored input to the task's input. Returns early if the task is dropped.
+    func fetchInput() async throws(CoterieError) {
+        var parts: ArraySlice<BlobPart> = task.storedInput[...]
+        task.storedInput = []
+        var fetches = FIFO<LoopFuture<ArraySlice<UInt8>>>()
+        while !task.isDropped {
+            while fetches.count < ShardTransfer.blobsInFlight, let part = parts.popFirst() {
+                fetches.append(
+                    LoopFuture(on: handle.loop) { () throws(CoterieError) in try await handle.tryToFetch(part) })
+            }
+            guard let next = fetches.popFirst() else { return }
+            try task.input.append(await next.value())
+        }
+    }
+
+    /// Stores the result as a batch of its own. After a failure, or if the task is dropped, leaves nothing and returns no blobs.
+    func store(_ result: ShardTask.Result, head: ShardResult, epoch: Int) async -> [Blob] {
+        var writes: [LoopFuture<Blob?>] = []
+        var (offset, isSound): (Int, Bool) = (0, true)
+        // The root counts its own blobs from 1.
+        let firstSerial: UInt64 = 1 << 63 | task.order.attempt.number << 20
+        while isSound, offset < result.facts.bodyBytes, !task.isDropped {
+            var beginning = ByteWriter()
+            beginning.raw(ResultBlob.prefix(epoch: epoch, serial: firstSerial + UInt64(writes.count)))
+            if offset == 0 { head.encode(into: &beginning) }
+            let count: Int = min(Blob.usualBytes, result.facts.bodyBytes - offset)
+            let blob = [UInt8](unsafeUninitializedCapacity: beginning.count + count) { buffer, filled in
+                filled = buffer.initialize(fromContentsOf: beginning.bytes)
+                let rest = UnsafeMutableBufferPointer(rebasing: buffer[filled..<filled + count])
+                filled += result.copy(at: offset, into: rest)
+            }
+            (offset, isSound) = (offset + count, blob.count == beginning.count + count)
+            let request = ContentRequest(.put, bytes: blob, as: .result)
+            writes.append(
+                LoopFuture(on: handle.loop) { () throws(CoterieError) in try await handle.tryToStore(request) })
+            if writes.count >= ShardTransfer.blobsInFlight,
+                (try? await writes[writes.count - ShardTransfer.blobsInFlight].value()) == nil
+            {
+                isSound = false
+            }
+        }
+        var blobs: [Blob] = []
+        for write in writes { if let blob = try? await write.value() { blobs.append(blob) } }
+        guard !isSound || blobs.count < writes.count || task.isDropped else { return blobs }
+        for blob in blobs { _ = try? await handle.tryToStore(ContentRequest(.discard, blob)) }
+        return []
+    }
+}
