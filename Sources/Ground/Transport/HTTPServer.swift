@@ -1,6 +1,5 @@
-// An HTTP/1.1 server on the event loop, for the elector, with TLS if it has a certificate. Answers the
-// requests of a connection in order.
-// An answer can be given at once or later, as a whole or as a stream.
+// An HTTP/1.1 server on the event loop, for the elector and standing services, with TLS if it has a certificate.
+// Answers the requests of a connection in order. An answer can be given at once or later, as a whole or as a stream.
 import EventLoop
 import Model
 import Security
@@ -10,6 +9,8 @@ public final class HTTPServer {
     public struct Limits: Sendable {
         /// Maximum number of connections. Further ones are closed at once.
         public var connections = 256
+        /// The largest body that the handler gets. With nil, bodies are dropped.
+        public var bodyBytes: Int?
         /// A connection without a request for this long is closed. Streams are exempt.
         public var idle: TimeSpan = .seconds(60)
         /// The maximum number of unsent bytes of a stream. If a client falls further behind, its connection is closed,
@@ -130,6 +131,7 @@ private final class HTTPConnection {
     private let stream: SecureStream
     private let idle: LoopTimer
     private var parser = HTTPRequestParser()
+    private var hasSentContinue = false
     /// The request that is being answered. The next request waits, so that the answers keep their order.
     private var current: HTTPExchange?
     private var isAdvancing = false
@@ -142,6 +144,7 @@ private final class HTTPConnection {
         self.id = id
         self.stream = stream
         idle = LoopTimer(loop: server.loop)
+        if let limit = server.limits.bodyBytes { parser = HTTPRequestParser(bodyLimit: limit, keepsBodies: true) }
     }
 
     func start() {
@@ -184,12 +187,17 @@ private final class HTTPConnection {
         do throws(HTTPError) {
             while let server, current == nil, !isFinishing, !stream.isCongested, let request = try parser.next() {
                 idle.stop()
+                hasSentContinue = false
                 let exchange = HTTPExchange(request, self)
                 current = exchange
                 server.handler(exchange)
             }
         } catch {
             return refuse(error)
+        }
+        if parser.expectsContinue, !hasSentContinue {
+            hasSentContinue = true
+            write(Array("HTTP/1.1 100 Continue\r\n\r\n".utf8))
         }
         if hasEnded && current == nil { finish() }
     }

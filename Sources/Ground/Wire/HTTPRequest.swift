@@ -1,9 +1,11 @@
-// Parses HTTP/1.1 requests (RFC 9112) for the elector. Works incrementally and with bounded memory.
-// Refuses folded headers, conflicting lengths and transfer codings, because attackers use them.
+// Parses HTTP/1.1 requests (RFC 9112) for the elector and standing services. Works incrementally and with bounded
+// memory. Refuses folded headers, conflicting lengths and transfer codings, because attackers use them.
 
-/// A parsed request. The parser drops the body, because the elector uses none.
+/// A parsed request.
 public struct HTTPRequest: Hashable, Sendable {
     public var method: String
+    /// Empty unless the parser keeps bodies.
+    public var body: [UInt8] = []
     /// The path without the query.
     public var path: String
     /// The text after `?`, not decoded; nil if there is none.
@@ -21,7 +23,7 @@ public struct HTTPRequest: Hashable, Sendable {
 
     public static func == (a: Self, b: Self) -> Bool {
         a.method == b.method && a.path == b.path && a.query == b.query && a.keepAlive == b.keepAlive
-            && a.headers.elementsEqual(b.headers, by: ==)
+            && a.body == b.body && a.headers.elementsEqual(b.headers, by: ==)
     }
 
     public func hash(into hasher: inout Hasher) {
@@ -52,10 +54,15 @@ public struct HTTPRequestParser: Sendable {
     private var skip = 0
     private let headLimit: Int
     private let bodyLimit: Int
+    private let keepsBodies: Bool
+    /// The incomplete request has `Expect: 100-continue`, so its client waits for that status before it sends the body.
+    public private(set) var expectsContinue = false
 
-    public init(headLimit: Int = 16_384, bodyLimit: Int = 65_536) {
+    /// - Parameter keepsBodies: otherwise a request is returned without waiting for its body, which is dropped.
+    public init(headLimit: Int = 16_384, bodyLimit: Int = 65_536, keepsBodies: Bool = false) {
         self.headLimit = headLimit
         self.bodyLimit = bodyLimit
+        self.keepsBodies = keepsBodies
     }
 
     public mutating func feed(_ bytes: some Collection<UInt8>) throws(HTTPError) {
@@ -91,16 +98,24 @@ public struct HTTPRequestParser: Sendable {
         guard hosts == 1 || (hosts == 0 && parts[2] == "HTTP/1.0") else {
             throw HTTPError(status: 400, message: "exactly one Host is needed")
         }
+        if keepsBodies, buffer.count < length + body {
+            expectsContinue = parts[2] == "HTTP/1.1" && head.value("expect")?.lowercased() == "100-continue"
+            return nil
+        }
+        expectsContinue = false
         buffer.removeFirst(length)
+        let kept: [UInt8] = keepsBodies ? Array(buffer[..<body]) : []
         let drop = min(body, buffer.count)
         buffer.removeFirst(drop)
         skip = body - drop
         let connection = head.value("connection")?.lowercased() ?? ""
         let target = parts[1].split(separator: "?", maxSplits: 1, omittingEmptySubsequences: false)
-        return HTTPRequest(
+        var request = HTTPRequest(
             method: String(parts[0]), path: String(target[0]), query: target.count > 1 ? String(target[1]) : nil,
             headers: head.headers,
             keepAlive: parts[2] == "HTTP/1.1" ? connection != "close" : connection == "keep-alive")
+        request.body = kept
+        return request
     }
 }
 

@@ -22,6 +22,17 @@ private func read(_ pieces: [[UInt8]]) -> (requests: [HTTPRequest], refusal: Int
         "GET /v1/pods/a%20b/logs?tail=5&container=c HTTP/1.1\r\nHost: node1:7631\r\nLast-Event-ID:  7 \r\n\r\n"
         + "\r\nPOST / HTTP/1.1\r\nHost: x\r\nContent-Length: 5\r\n\r\nab\r\nc" + "HEAD / HTTP/1.0\r\n\r\n"
 
+    @Test(arguments: [1, 7, 1_000]) func keptBodiesAreWhole(piece: Int) throws {
+        var parser = HTTPRequestParser(keepsBodies: true)
+        let bytes = Array(HTTPTests.three.utf8)
+        var bodies: [[UInt8]] = []
+        for start in stride(from: 0, to: bytes.count, by: piece) {
+            try parser.feed(bytes[start...].prefix(piece))
+            while let request = try parser.next() { bodies.append(request.body) }
+        }
+        #expect(bodies == [[], Array("ab\r\nc".utf8), []])
+    }
+
     @Test func requestsAreReadHoweverTheirBytesAreCut() {
         let bytes = Array(HTTPTests.three.utf8)
         let whole = read([bytes])
