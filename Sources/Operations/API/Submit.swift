@@ -150,6 +150,7 @@ extension ClusterAPI {
         case .stream(let input, _):
             var offset = 0
             while case let bytes = try await input.read(at: offset), !bytes.isEmpty {
+                if offset == 0 { try format.check(beginning: bytes) }
                 offset += bytes.count
                 try await feeder.write(bytes)
             }

@@ -3,12 +3,12 @@
 struct CSVScanner: Sendable {
     private static let quote = UInt8(ascii: "\"")
     /// In a tie the earlier one wins: a name is more likely to contain a comma than a tab.
-    private static let candidates: [UInt8] = [9, UInt8(ascii: ";"), UInt8(ascii: ",")]
+    static let candidates: [UInt8] = [9, UInt8(ascii: ";"), UInt8(ascii: ","), UInt8(ascii: "|")]
 
     private var delimiter: UInt8?
     /// Rows that are still to be searched for the delimiter, and how often each candidate stood outside quotes.
     private var rowsToDetect: Int
-    private var counts: [Int] = [0, 0, 0]
+    private var counts: [Int] = [0, 0, 0, 0]
     private var isQuoted = false
     /// Whether a quote as the next byte is syntax: at the start of a field, or as the second of two. Elsewhere it is data.
     private var quoteOpens = true

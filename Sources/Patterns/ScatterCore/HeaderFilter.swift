@@ -8,13 +8,16 @@ public struct HeaderFilter: Sendable {
     /// A longer beginning is no header.
     static let limit = 1 << 20
 
-    private let format: RecordFormat
+    private var format: RecordFormat
     private var scanner: RecordScanner
     /// The beginning of the current result, until it is known whether it is a header.
     private var held: [UInt8] = []
     private var isHolding: Bool
     private var first: [UInt8]?
     private var columns: Set<[UInt8]>?
+    /// For an input header of several lines, until the first result shows whether it keeps those above the column names: their
+    /// number, and the names that only the last one has.
+    private var preamble: (lines: Int, names: Set<[UInt8]>)?
 
     /// - Parameter format: that of the input. Without header lines, all bytes pass.
     public init(_ format: RecordFormat) {
@@ -27,8 +30,10 @@ public struct HeaderFilter: Sendable {
     /// so that equal rows of data are never dropped.
     public init(inputHeader: [UInt8]) {
         let lines: Int = inputHeader.count { $0 == 10 }
-        self.init(lines > 1 ? RecordFormat(.lines, headerLines: lines) : .csv)
+        self.init(.csv)
         columns = HeaderFilter.fields(of: inputHeader)
+        guard lines > 1, let end = inputHeader.dropLast().lastIndex(of: 10) else { return }
+        preamble = (lines, columns?.subtracting(HeaderFilter.fields(of: Array(inputHeader[..<end]))) ?? [])
     }
 
     private static func fields(of header: [UInt8]) -> Set<[UInt8]> {
@@ -41,6 +46,14 @@ public struct HeaderFilter: Sendable {
         let base = UInt64(held.count)
         held += bytes
         _ = bytes.withUnsafeBytes { scanner.readHeader(in: $0, base: base) }
+        if let row = scanner.header, let (lines, names) = preamble {
+            preamble = nil
+            if names.isDisjoint(with: HeaderFilter.fields(of: Array(held[Int(row.start)..<Int(row.end)]))) {
+                format = RecordFormat(.lines, headerLines: lines)
+                scanner = RecordScanner(format)
+                _ = held.withUnsafeBytes { scanner.readHeader(in: $0, base: 0) }
+            }
+        }
         return scanner.header != nil || held.count > HeaderFilter.limit ? release() : []
     }
 

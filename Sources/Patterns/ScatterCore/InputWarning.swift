@@ -2,6 +2,7 @@
 
 public enum InputWarning: Hashable, Sendable, CustomStringConvertible {
     case compressed(Compression)
+    case utf16
     /// Plain lines are cut into several shards, but the input is CSV with a line break in the field at this position.
     case multilineCSV(at: UInt64)
     /// CSV ends inside the quotes that open at this position.
@@ -11,6 +12,8 @@ public enum InputWarning: Hashable, Sendable, CustomStringConvertible {
         switch self {
         case .compressed(let format):
             "the input is compressed with \(format.rawValue), so its shards are unreadable pieces (decompress it first)"
+        case .utf16:
+            "the input is UTF-16, so its shards are unreadable pieces (convert it with: iconv -f UTF-16 -t UTF-8)"
         case .multilineCSV(let position):
             "the input looks like CSV with a line break inside the quotes at byte \(position), "
                 + "so a shard may end in the middle of a row (use --csv)"
@@ -30,6 +33,12 @@ struct InputProbe: Sendable {
     init(checksQuotes: Bool) { csv = checksQuotes ? CSVScanner(delimiter: nil, headerRows: 1) : nil }
 
     var compression: Compression? { Compression(beginning: magic) }
+
+    var isUTF16: Bool { InputProbe.isUTF16(magic) }
+
+    static func isUTF16(_ beginning: [UInt8]) -> Bool {
+        beginning.starts(with: [0xFF, 0xFE]) || beginning.starts(with: [0xFE, 0xFF])
+    }
 
     var multilineField: UInt64? {
         guard let csv, csv.hasSeenDelimiter, compression == nil else { return nil }

@@ -7,7 +7,7 @@ public struct RecordFormat: Hashable, Sendable {
         /// Ends with a NUL byte, as from `find -print0`.
         case nulTerminated
         /// A row of CSV or TSV, as Python's `csv` module reads it. It ends with LF, CRLF or CR outside quotes. Without a
-        /// delimiter, the most frequent of comma, semicolon and tab in the header, or else in the first row, is taken.
+        /// delimiter, the most frequent of comma, semicolon, tab and bar in the header, or else in the first row, is taken.
         case csv(delimiter: UInt8?)
         /// Begins at a line with this prefix, such as `>` in FASTA. What precedes the first one belongs to it.
         case startingWith([UInt8])
@@ -18,6 +18,8 @@ public struct RecordFormat: Hashable, Sendable {
     public var records: Records
     /// So many lines at the start (rows in CSV, items if NUL-terminated) are a header and belong to no shard.
     public var headerLines: Int
+    /// The user has not said how long the header is.
+    public var isHeaderAssumed = false
 
     public init(_ records: Records, headerLines: Int = 0) {
         self.records = records

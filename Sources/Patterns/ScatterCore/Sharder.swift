@@ -59,6 +59,7 @@ public struct Sharder: Sendable {
         var found: [InputWarning] = []
         // A single shard is the whole input, which a leaf can read in any format.
         if shardCount > 1, let format = probe.compression { found.append(.compressed(format)) }
+        if shardCount > 1, probe.isUTF16 { found.append(.utf16) }
         if shardCount > 1, let field = probe.multilineField { found.append(.multilineCSV(at: field)) }
         if isFinished, let quote = scanner.openQuote { found.append(.unclosedQuote(at: quote)) }
         return found

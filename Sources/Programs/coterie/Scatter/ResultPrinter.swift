@@ -92,6 +92,11 @@ final class ResultPrinter {
                     + "to keep a file, write it into $COTERIE_OUT and add --out DIR")
         }
         if hasMissingProgram, job.failures.isEmpty { hints.append(GatherReport.shippingHint) }
+        if job.spec.resources.memoryBytes > 0,
+            job.failures.contains(where: { $0.error.contains("exit code 137") || $0.error.contains("signal 9") })
+        {
+            hints.append("a shard was killed, probably because it exceeded its memory limit; raise --memory")
+        }
         if isIncomplete { hints.append("a part of the result was delivered before, and has been removed to make room") }
         if job.spec.merge != nil, !display.isUnmerged, job.end.merged?.done.isEmpty != false, !job.done.isEmpty,
             job.state.isTerminal

@@ -12,6 +12,7 @@ struct ScatterInputFlags: ParsableArguments {
     @Option(help: ArgumentHelp("The input; - is standard input (default).", valueName: "file"), completion: .file())
     var input: String?
     @Option(
+        parsing: .upToNextOption,
         help: ArgumentHelp("One shard for each file that matches, passed as $1; may be repeated.", valueName: "pattern")
     )
     var files: [String] = []
@@ -59,6 +60,7 @@ struct ScatterInputFlags: ParsableArguments {
             path: input == "-" ? nil : input,
             format: RecordFormat(records.first ?? .lines, headerLines: header ?? (csv ? 1 : 0)),
             sharder: try flags.sharder())
+        plan.format.isHeaderAssumed = csv && header == nil
         plan.decompresses = decompress || plan.sharder == nil || plan.format != .lines
         let isOwnInput = !files.isEmpty || !grid.isEmpty
         guard [plan.sharder != nil, !files.isEmpty, !grid.isEmpty].count(where: \.self) <= 1 else {
