@@ -97,7 +97,10 @@ public struct ScatterPods: Sendable {
                 }
         }
         // A pod that ended belongs to an earlier run, or has failed. One that is tied to a lost node cannot start again.
-        var steps = delete(pods.filter { $0.status.phase.isTerminal || $0.node == nil && !isUsable($0.spec.nodeName) })
+        // A refused leaf stays, so that it is not created again and again, and the job can show the reason.
+        let replaceable = pods.filter { !$0.isRefused || $0.name == root.name }
+        var steps = delete(
+            replaceable.filter { $0.status.phase.isTerminal || $0.node == nil && !isUsable($0.spec.nodeName) })
         var new: [PodSpec] = []
         if let pod = pods.first(where: { $0.name == root.name }) {
             if pod.status.phase == .failed, !pod.deleting {
@@ -145,7 +148,7 @@ public struct ScatterPods: Sendable {
             return Array(repeating: nil, count: max(0, min(limit, job.spec.parallel) - leaves.count))
         }
         let alive = Set(nodes.filter(\.isPresent).map(\.view.id))
-        let working = leaves.filter { $0.node.map(alive.contains) ?? true }
+        let working = leaves.filter { !$0.isRefused && ($0.node.map(alive.contains) ?? true) }
         var wanted: [(level: Int, load: Int, name: String)] = []
         for node in nodes
         where node.view.isAlive && !node.view.isCordoned && node.view.ailment == nil && node.view.selects(leaf) {

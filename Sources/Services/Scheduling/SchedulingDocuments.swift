@@ -59,12 +59,20 @@ extension SchedulingMachine {
         return .object(members)
     }
 
-    /// The reasons why these pods have no node yet, without duplicates.
+    /// The reasons why these pods have no node yet, or cannot start, without duplicates.
     public func obstacles(ofPods names: [String]) -> [String] {
         var obstacles: [String] = []
         for name in names {
-            guard let pod = pod(named: name), pod.isUnbound else { continue }
-            for reason in pod.pendingReasons where !obstacles.contains(reason) { obstacles.append(reason) }
+            guard let pod = pod(named: name) else { continue }
+            var reasons: [String] = pod.isUnbound ? pod.pendingReasons : []
+            if pod.isRefused || ["ImagePullBackOff", "ErrImageNeverPull"].contains(pod.status.reason) {
+                reasons.append(pod.status.message)
+            }
+            for container in pod.status.containers where !container.ready && !container.isDoneInit {
+                guard let exit = container.lastExit else { continue }
+                reasons.append("the container \(container.name) ended with exit code \(exit.code), and is restarted")
+            }
+            for reason in reasons where !obstacles.contains(reason) { obstacles.append(reason) }
         }
         return obstacles
     }

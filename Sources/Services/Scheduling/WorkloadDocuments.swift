@@ -208,4 +208,7 @@ extension PodRecord {
         }
         return ["starts"]
     }
+
+    /// Its node has found the specification unusable, as with a host path that it lacks. A successor there would fare alike.
+    public var isRefused: Bool { status.phase == .failed && status.reason.hasPrefix("Invalid") }
 }
