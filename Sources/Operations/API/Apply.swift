@@ -67,7 +67,7 @@ extension ClusterAPI {
     }
 
     /// The values of a Secret are sealed. Nil if the cluster has no object of this name.
-    private func config(_ reference: ConfigReference) async throws(CoterieError)
+    func config(_ reference: ConfigReference) async throws(CoterieError)
         -> ConfigObject?
     {
         let path = "configs/\(reference.kind.rawValue)/\(percentEncoded(reference.name))/data"
@@ -93,7 +93,8 @@ extension ClusterAPI {
         let pods: [PodSpec] = try Expansion.pods(of: [object]).map(\.spec)
         let command: SchedulingCommand
         switch object {
-        case .scatterGather(let spec): return try await applyScatterGather(spec, pods: pods, onWarning)
+        case .scatterGather(let spec, let template):
+            return try await applyScatterGather(spec, template: template, pods: pods, onWarning)
         case .pod:
             return try await client.schedule(.applyPods(pods, owner: nil), key: key) == .unchanged
                 ? .unchanged : .created
@@ -138,7 +139,7 @@ extension ManifestObject {
     /// The objects that a response lists for this one.
     fileprivate var reportedNames: [ObjectName] {
         get throws(ManifestFailure) {
-            guard case .scatterGather(let spec) = self else { return [ObjectName(kind: kind, name: name)] }
+            guard case .scatterGather(let spec, _) = self else { return [ObjectName(kind: kind, name: name)] }
             return try spec.reportedNames
         }
     }

@@ -67,11 +67,24 @@ extension ClusterAPI {
             switch deletion {
             case .command(let command): try await client.schedule(command, key: api.key)
             case .claim: try await deleteClaim(object.name, within: request.claimTimeout)
-            case .scatterGather: try await api.deleteScatterGather(object.name)
+            case .scatterGather:
+                do { try await api.deleteScatterGather(object.name) } catch {
+                    guard error.code == .notFound, object.kind == "ScatterGather",
+                        (try? await standingRoots(object.name)) != nil
+                    else { throw error }
+                    try await deleteStandingService(object.name)
+                }
             }
             onDeleted(object)
         }
         return DeleteResponse(deleted: steps.map(\.object))
+    }
+
+    private func deleteStandingService(_ name: String) async throws(CoterieError) {
+        for (kind, name) in StandingService(name: name).objects {
+            guard case .command(let command) = try Deletion(ObjectName(kind: kind, name: name)) else { continue }
+            do { try await client.schedule(command) } catch { if error.code != .notFound { throw error } }
+        }
     }
 
     private func deleteClaim(_ name: String, within timeout: TimeSpan)

@@ -7,10 +7,13 @@ import ScatterClient
 import ScatterCore
 import ScatterJobs
 import Scheduling
+import Wire
 
 extension ClusterAPI {
     /// - Parameter pods: the expansion of `spec`.
-    func applyScatterGather(_ spec: ScatterGatherSpec, pods: [PodSpec], _ onWarning: (String) -> Void)
+    func applyScatterGather(
+        _ spec: ScatterGatherSpec, template: LeafTemplate?, pods: [PodSpec], _ onWarning: (String) -> Void
+    )
         async throws(CoterieError) -> ApplyResponse.Outcome
     {
         if try await scatterSupport().isDurable {
@@ -19,7 +22,9 @@ extension ClusterAPI {
                     "ScatterGather \(spec.name) has no input, so it has nothing to do (add spec.input, or use coterie scatter)"
                 )
             }
-            let job = try await submit(SubmitRequest(spec, input: .inline))
+            var request = SubmitRequest(spec, input: .inline)
+            request.template = template
+            let job = try await submit(request)
             defer { job.handle.close() }
             var obstacle: CoterieError?
             job.handle.onObstacle = {
@@ -35,10 +40,31 @@ extension ClusterAPI {
             }
             return .created
         }
-        try spec.requireOnlyLegacyOptions()
+        try spec.requireOnlyLegacyOptions(needsMore: template != nil)
         let seed: GatherSeed = GatherSeeds.seed(of: spec, id: spec.name, caller: caller)
         return try await client.schedule(.createGather(seed, pods: pods), key: key) == .unchanged
             ? .unchanged : .created
+    }
+
+    /// The template of a file, with the values of the cluster's ConfigMaps and Secrets.
+    package func leafTemplate(_ file: ManifestFile) async throws -> LeafTemplate {
+        var stored: [ConfigObject] = []
+        for reference in try LeafTemplateFile(name: file.name, text: file.text, cluster: nil).absent {
+            if let object = try await config(reference) { stored.append(object) }
+        }
+        return try LeafTemplateFile(name: file.name, text: file.text, cluster: stored).template
+    }
+
+    /// The ready root pods of a standing service; nil if there is no such service.
+    package func standingRoots(_ name: String) async throws(CoterieError) -> [String]? {
+        let service: JSONValue
+        do { service = try await client.query("services/" + percentEncoded(name)) } catch {
+            if error.code == .notFound { return nil }
+            throw error
+        }
+        let label: String? = service["spec"]?["selector"]?[StandingService.label]?.stringValue
+        guard label == String(name.prefix { $0 != "." }) else { return nil }
+        return (service["status"]?["endpoints"]?.arrayValue ?? []).compactMap { $0["pod"]?.stringValue }
     }
 
     /// Cancels the job and then deletes its record, so that the name is free again.

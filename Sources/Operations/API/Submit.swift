@@ -27,6 +27,8 @@ package struct SubmitRequest {
     package var input: Input
     /// For the working directories, beside the files that the specification contains.
     package var files: [TreeFile] = []
+    /// The pod of the leaves.
+    package var template: LeafTemplate?
     /// Shards that need not run, because the caller has their results.
     package var skipped = ShardSet()
 
@@ -90,7 +92,7 @@ extension ClusterAPI {
         let id = request.spec.name
         var seed = ScatterJob(id: id, spec: request.spec)
         if let why = ScatterPods.violation(id: id) ?? seed.spec.violation { throw CoterieError(.badInput, why) }
-        (seed.rootPod, seed.leafPod) = Expansion.jobPods(request.spec)
+        (seed.rootPod, seed.leafPod) = Expansion.jobPods(request.spec, template: request.template)
         (seed.client, seed.skipped) = (caller, request.skipped)
         let handle = handle(id)
         if let key {

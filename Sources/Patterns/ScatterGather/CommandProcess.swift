@@ -56,7 +56,8 @@ final class CommandProcess {
         errors = CommandErrors(loop: loop, stream: child?.error, keeping: AttemptFacts.errorLimit)
     }
 
-    /// The environment has `PATH`, `HOME`, `LANG` and `variables`. Nothing else of the container's own is passed on.
+    /// The environment has `PATH`, `HOME`, `LANG` and `variables`. The container's other variables are passed on only
+    /// if it comes from a pod template.
     static func options(_ arguments: [String], in directory: String, variables: [String: String], scratch: String)
         -> ChildProcess.Options
     {
@@ -71,7 +72,15 @@ final class CommandProcess {
     private static let inherited: [String: String] = [
         "PATH": environmentVariable("PATH") ?? "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
         "HOME": environmentVariable("HOME"), "LANG": environmentVariable("LANG") ?? "C.UTF-8",
-    ].compactMapValues { $0 }
+    ].compactMapValues { $0 }.merging(ofTemplate) { $1 }
+
+    private static var ofTemplate: [(String, String)] {
+        guard environmentVariable("COTERIE_INHERIT_ENV") != nil else { return [] }
+        return ChildProcess.currentEnvironment.map { entry in
+            let parts = entry.utf8.split(separator: UInt8(ascii: "="), maxSplits: 1, omittingEmptySubsequences: false)
+            return (String(Substring(parts[0])), parts.count == 2 ? String(Substring(parts[1])) : "")
+        }
+    }
 
     var input: ByteStream? { child?.input }
 

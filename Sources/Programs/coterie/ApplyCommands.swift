@@ -201,14 +201,15 @@ struct ExpandCommand: ParsableCommand {
                 "coterie: not printed: Secret \(names). To apply these pods, give the Secret's file with another -f")
         }
         let claims = objects.volumeClaims + pods.flatMap(\.ownClaims)
+        let services: [ServiceSpec] = objects.compactMap { if case .service(let spec) = $0 { spec } else { nil } }
         guard Invocation.options.json else {
-            return writeOut(PodYAML.text(pods, configMaps: configMaps, claims: claims))
+            return writeOut(PodYAML.text(pods, configMaps: configMaps, claims: claims, services: services))
         }
         Invocation.print([
             "apiVersion": "v1", "kind": "PodList",
             "items": .array(pods.map { PodYAML.document($0, withDefaults: true) }),
             "configMaps": .array(PodYAML.configMapDocuments(pods, configMaps)),
-            "volumeClaims": .array(claims.map { $0.document() }),
+            "volumeClaims": .array(claims.map { $0.document() }), "services": .array(services.map(PodYAML.document)),
         ])
     }
 }

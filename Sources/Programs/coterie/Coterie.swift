@@ -49,7 +49,8 @@ struct Coterie: ParsableCommand {
                 subcommands: [
                     SidecarGroup.self, AmbassadorGroup.self, AdapterCommand.self, ElectorCommand.self,
                     WorkerCommand.self,
-                    RootCommand.self, LeafCommand.self, ProbeCommand.self, SupplyCommand.self,
+                    RootCommand.self, LeafCommand.self, ServiceRootCommand.self, ServiceLeafCommand.self,
+                    ProbeCommand.self, SupplyCommand.self,
                 ]),
             CommandGroup(
                 name: "Operations:",

@@ -48,7 +48,7 @@ struct GatherFlags: ParsableArguments {
     @Option(
         help: ArgumentHelp("The share of shards that must succeed, 0 to 1 (default 1).", valueName: "share"),
         transform: parseShare)
-    var minSuccess = 1.0
+    var minSuccess: Double?
     @Flag(help: "Results as they come.") var unordered = false
     @Flag(help: "Start the leaf once, and pass it many shards: a line of output for each line of input.")
     var streamLeaf = false
@@ -83,7 +83,7 @@ struct GatherFlags: ParsableArguments {
         }
         var spec = ScatterGatherSpec(
             name: id, leaf: leaf, merge: merge, mergeFiles: mergeFiles, sharder: sharder, shardTimeout: shardTimeout,
-            deadline: deadline, retries: retries, hedge: hedge, minSuccess: minSuccess, unordered: unordered,
+            deadline: deadline, retries: retries, hedge: hedge, minSuccess: minSuccess ?? 1, unordered: unordered,
             streamLeaf: streamLeaf)
         (spec.parallel, spec.sharesSlots) = (parallel ?? spec.parallel, parallel == nil)
         (spec.okExit, spec.streamFrames, spec.setup) = (okExit?.codes ?? [], frames, setup)
@@ -141,7 +141,7 @@ struct ExitCodeList {
     return hedge
 }
 
-@Sendable private func parseShare(_ text: String) throws -> Double {
+@Sendable func parseShare(_ text: String) throws -> Double {
     guard let share = Double(text), (0...1).contains(share) else { throw ValidationError("not a share from 0 to 1") }
     return share
 }

@@ -5,11 +5,13 @@ import Client
 import EventLoop
 import Glibc
 import JobFiles
+import Manifests
 import Model
 import ScatterClient
 import ScatterCore
 import ScatterGather
 import ScatterJobs
+import Transport
 import Wire
 
 struct ScatterCommand: ParsableCommand {
@@ -26,15 +28,25 @@ struct ScatterCommand: ParsableCommand {
             coterie scatter --files 'photos/*.jpg' --leaf 'convert "$1" -resize 50% "$COTERIE_OUT/${1##*/}"' --out small
             coterie scatter --csv --input orders.csv.gz --workdir . --leaf 'python3 score.py'
             coterie scatter --grid lr=0.1,0.01 --grid seed=1..5 --workdir . --leaf 'python3 train.py $lr $seed' --detach
+            echo 'free software' | coterie scatter --to search --deadline 200ms
             """)
     @Option(parsing: .unconditional, help: ArgumentHelp("The command for one shard.", valueName: "command"))
-    var leaf: String
+    var leaf: String?
+    @Option(
+        help: ArgumentHelp(
+            "Instead of --leaf: send the input to this standing service, as one request or cut by --lines.",
+            valueName: "name"))
+    var to: String?
     @OptionGroup var flags: GatherFlags
     @OptionGroup var source: ScatterInputFlags
     @OptionGroup var shipped: ShippedFileFlags
     @OptionGroup var output: ResultFlags
     @Option(help: ArgumentHelp("The job's id (default: a random one).", valueName: "name")) var name: String?
     @Option(help: "What the pods see as their root file system.") var image: String = ImageReference.host
+    @Option(
+        help: ArgumentHelp("A pod template for the leaves: image, volumes, Secrets, sidecars.", valueName: "file"),
+        completion: .file())
+    var template: String?
     @Option(help: ArgumentHelp("KEY=VALUE of the nodes that may run leaves; may be repeated.", valueName: "tag"))
     var on: [String] = []
     @Option(help: ArgumentHelp("Cores that a shard reserves, and may use.", valueName: "number"), transform: parseCores)
@@ -45,6 +57,8 @@ struct ScatterCommand: ParsableCommand {
     @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
 
     func run() throws {
+        if let to { return try ServiceRequests(to: to, self).run() }
+        guard let leaf else { throw CoterieError(.badInput, "scatter: --leaf or --to is needed") }
         let id = name ?? String(hexadecimal(.random(in: 0 ... .max)).prefix(10))
         if let why = ScatterPods.violation(id: id) { throw CoterieError(.badInput, "--name \(id): \(why)") }
         if detach, output.out != nil {
@@ -58,27 +72,44 @@ struct ScatterCommand: ParsableCommand {
         spec.resources = ResourceAmounts(memoryBytes: min(memory ?? 0, 1 << 50), cpuMilli: cpus ?? 0)
         (spec.grid, spec.shardsAreFiles) = (source.grid, !source.files.isEmpty)
         let files = try shipped.list()
+        let template: ManifestFile? = try readTemplate()
         let command = UnsafeTransfer(self)
         // A pod of Kubernetes may start before the pool to which it brings a job.
         try Invocation.withClientAndLoop(givesUpOnNobody: environment("COTERIE_POD") == nil) { [spec] client, loop in
-            try await command.value.submit(spec, input, files, client, loop)
+            try await command.value.submit(spec, input, files, template, client, loop)
         }
         if detach { Invocation.show(["id": .string(id)]) { _ in id + "\n" } }
     }
 
+    /// Reports the errors that need no cluster.
+    private func readTemplate() throws -> ManifestFile? {
+        guard let template else { return nil }
+        let file = ManifestFile(name: template, text: try readFile(template, limit: Limits.manifestBytes))
+        for note in try LeafTemplateFile(name: file.name, text: file.text, cluster: nil).notes {
+            writeError("coterie: \(note)")
+        }
+        return file
+    }
+
     private func submit(
-        _ spec: ScatterGatherSpec, _ plan: ScatterInput, _ files: [TreeFile], _ client: ClusterClient, _ loop: EventLoop
+        _ spec: ScatterGatherSpec, _ plan: ScatterInput, _ files: [TreeFile], _ templateFile: ManifestFile?,
+        _ client: ClusterClient, _ loop: EventLoop
     )
         async throws
     {
         let api = ClusterAPI(client, loop)
         let support = try await api.scatterSupport()
+        if support.isPool, templateFile != nil {
+            throw CoterieError(
+                .badInput, "the leaves of a pool are running already, so they cannot take --template",
+                hint: "put it into spec.template of the ScatterGather that the pool is expanded from")
+        }
         // No input is read before a cluster has answered.
         var (spec, begun): (ScatterGatherSpec, [UInt8]) = (spec, [])
         if plan.sharder == nil { (spec.sharder, begun) = await loop.blocking { plan.chooseSharder() } }
         guard support.isDurable else {
             try spec.requireOnlyLegacyOptions(
-                needsMore: plan.format != .lines || shipped.workdir != nil || output.out != nil)
+                needsMore: plan.format != .lines || shipped.workdir != nil || output.out != nil || templateFile != nil)
             var options = GatherClientOptions(id: spec.name)
             if Sharder.readsInput(spec.sharder) {
                 options.input = plan.path.map { .path($0) } ?? .descriptor(0, begun: begun)
@@ -89,9 +120,12 @@ struct ScatterCommand: ParsableCommand {
         }
         // The leaves of a pool are not on its node.
         if support.isPool { spec.sharesSlots = false }
+        var template: LeafTemplate?
+        if let templateFile { template = try await api.leafTemplate(templateFile) }
+        template?.constrain(&spec)
         let keepsCopy = support.isPool && !plan.isRegularFile
         var request = SubmitRequest(spec, input: try plan.open(spec, begun: begun, keepsCopy: keepsCopy, on: loop))
-        request.files = files
+        (request.files, request.template) = (files, template)
         var display = try JobDisplay(output, client: client, loop: loop)
         display.cancelsOnSignal = true
         let run = JobRun(display)

@@ -1,0 +1,80 @@
+// Collects the shards' answers to one request, and decides when it can be answered. Pure.
+
+struct ShardTally {
+    private var outcomes: [ShardOutcome?]
+    /// So many shards must answer.
+    private let needed: Int
+    private var failed = 0
+    private var bytes = 0
+    private(set) var answered = 0
+
+    /// - Parameter minSuccess: from 0 to 1. At least one shard must answer.
+    init(shards: Int, minSuccess: Double) {
+        outcomes = Array(repeating: nil, count: shards)
+        // The product may be a little too large: 0.28 × 25 is above 7.
+        needed = max(1, Int((minSuccess * Double(shards) - 1e-9).rounded(.up)))
+    }
+
+    var total: Int { outcomes.count }
+    var isEnough: Bool { answered >= needed }
+    var isTooLarge: Bool { bytes > StandingLimits.answerBytes }
+    /// Further answers would change nothing.
+    var isDecided: Bool { answered + failed == total || total - failed < needed || isTooLarge }
+
+    /// A shard's first outcome counts.
+    mutating func record(_ outcome: ShardOutcome, of shard: Int) {
+        guard outcomes[shard] == nil else { return }
+        outcomes[shard] = outcome
+        switch outcome {
+        case .answered(let answer): (answered, bytes) = (answered + 1, bytes + answer.count)
+        case .failed: failed += 1
+        }
+    }
+
+    /// The answers in the order of their shards.
+    var joined: [UInt8] {
+        var all: [UInt8] = []
+        all.reserveCapacity(bytes)
+        for case .answered(let answer)? in outcomes { all += answer }
+        return all
+    }
+
+    /// The headers that tell a client how complete its answer is.
+    var headers: [(name: String, value: String)] {
+        let counts = [(name: StandingHeader.shards, value: "\(total)"), (StandingHeader.answered, "\(answered)")]
+        guard answered < total else { return counts }
+        let missing: [Int] = outcomes.indices.filter { if case .answered? = outcomes[$0] { false } else { true } }
+        return counts + [(StandingHeader.missing, ShardTally.ranges(missing))]
+    }
+
+    /// Why too few shards have answered, a line for each reason.
+    /// - Parameter silence: the reason for shards without an outcome; nil if they were not waited for.
+    func refusal(silence: String?) -> String {
+        var shardsByReason: [String: [Int]] = [:]
+        for (shard, outcome) in outcomes.enumerated() {
+            if case .failed(let reason)? = outcome { shardsByReason[reason, default: []].append(shard) }
+            if outcome == nil, let silence { shardsByReason[silence, default: []].append(shard) }
+        }
+        let groups = shardsByReason.sorted { $0.value[0] < $1.value[0] }
+        let lost: Int = groups.reduce(0) { $0 + $1.value.count }
+        return "\(lost) of \(total) shards did not answer, and \(needed) must\n"
+            + groups.prefix(20).map { "shard\($1.count == 1 ? "" : "s") \(ShardTally.ranges($1)): \($0)\n" }.joined()
+    }
+
+    /// Such as `0-15,20`. Many servers and proxies refuse long headers, so the list is cut.
+    private static func ranges(_ shards: [Int]) -> String {
+        var runs: [(first: Int, last: Int)] = []
+        for shard in shards {
+            if runs.last?.last == shard - 1 { runs[runs.count - 1].last = shard } else { runs.append((shard, shard)) }
+        }
+        let shown: [String] = runs.prefix(200).map { $0 == $1 ? "\($0)" : "\($0)-\($1)" }
+        return (shown + (runs.count > shown.count ? ["..."] : [])).joined(separator: ",")
+    }
+}
+
+public enum StandingHeader {
+    public static let shards = "Coterie-Shards"
+    public static let answered = "Coterie-Answered"
+    /// Present exactly if the answer is partial.
+    public static let missing = "Coterie-Missing"
+}

@@ -1,0 +1,169 @@
+// A leaf pod of a standing service. It runs its range of the shards, gives each request of a root to all of them, and returns
+// their answers in one frame.
+import Client
+import EventLoop
+import Model
+import PatternKit
+import Transport
+import Wire
+
+public struct StandingLeafOptions: Sendable {
+    public var layout: StandingLayout
+    /// The number of this leaf, from 0.
+    public var index: Int
+    public var command: String
+    public var listen: SocketAddress
+    /// Listens there while all shards serve.
+    public var ready: SocketAddress?
+    public var setup: String?
+    public var warmup: String?
+    public var usesFrames = false
+    public var shardTimeout = TimeSpan.seconds(60)
+    /// A directory with files for the working directories.
+    public var files: String?
+
+    public init(layout: StandingLayout, index: Int, command: String, listen: SocketAddress) {
+        (self.layout, self.index, self.command, self.listen) = (layout, index, command, listen)
+    }
+}
+
+public final class StandingLeaf: SuppliedContainer {
+    /// A command that cannot run ends within this time, so it never makes the pod ready.
+    static let settling = TimeSpan.milliseconds(250)
+    static let rootSilence = TimeSpan.seconds(30)
+    static let rootLimit = 2_048
+
+    public var onExit: ((Int32) -> Void)?
+
+    private let loop: EventLoop
+    private let options: StandingLeafOptions
+    private let report: Report
+    private let (readiness, sweeper): (LoopTimer, LoopTimer)
+    private var scratch: String?
+    private var shards: [StandingShard] = []
+    private var (listener, readyListener): (Listener?, Listener?)
+    private var roots: [ObjectIdentifier: (link: FrameLink, heard: MonotonicTime)] = [:]
+
+    public init(loop: EventLoop, options: StandingLeafOptions, report: @escaping Report = reportToStandardError) {
+        (self.loop, self.options, self.report) = (loop, options, report)
+        (readiness, sweeper) = (LoopTimer(loop: loop), LoopTimer(loop: loop))
+    }
+
+    public func start() throws(CoterieError) {
+        guard (0..<options.layout.leaves).contains(options.index) else {
+            throw CoterieError(
+                .badInput,
+                "leaf \(options.index) has no shards, because the service has \(options.layout.leaves) leaves",
+                hint: "change parallel in the manifest instead of scaling the StatefulSet")
+        }
+        let scratch: String = try makeScratch(in: environmentVariable("TMPDIR") ?? "/tmp")
+        self.scratch = scratch
+        for number in options.layout.shards(ofLeaf: options.index) {
+            let directory: String = try makeStandingDirectory(in: scratch, linking: options.files)
+            shards.append(StandingShard(number, loop: loop, options: options, directory: directory, report: report))
+        }
+        listener = try openListener(loop: loop, at: options.listen, environment: .current)
+        listener?.onConnection = { [weak self] in self?.accept($0) }
+        for shard in shards {
+            shard.onChange = { [weak self] in self?.updateReadiness() }
+            shard.start()
+        }
+        sweeper.start(every: StandingLeaf.rootSilence / 3) { [weak self] in
+            guard let self else { return }
+            for root in roots.values where loop.now - root.heard > StandingLeaf.rootSilence { drop(root.link) }
+        }
+    }
+
+    public func stop(_ done: @escaping () -> Void) {
+        for timer in [readiness, sweeper] { timer.close() }
+        for listener in [listener, readyListener] { listener?.close() }
+        for root in roots.values { drop(root.link) }
+        for shard in shards { shard.stop() }
+        if let scratch { removeScratch(scratch) }
+        onExit?(0)
+        done()
+    }
+
+    private func updateReadiness() {
+        guard let address = options.ready, shards.allSatisfy({ $0.obstacle == nil }) else {
+            readiness.stop()
+            readyListener?.close()
+            readyListener = nil
+            return
+        }
+        readiness.start(after: StandingLeaf.settling) { [weak self] in
+            guard let self else { return }
+            do throws(CoterieError) {
+                readyListener = try openListener(loop: loop, at: address, environment: .current)
+                readyListener?.onConnection = { $0.close() }
+            } catch { report("\(error)") }
+        }
+    }
+
+    private func accept(_ stream: ByteStream) {
+        guard roots.count < StandingLeaf.rootLimit else { return stream.close() }
+        let link = FrameLink(
+            SecureStream(loop: loop, stream: stream, tls: nil), frameLimit: StandingLimits.requestBytes + 64)
+        roots[ObjectIdentifier(link)] = (link, loop.now)
+        link.onFrame = { [weak self, weak link] frame in if let link { self?.received(frame, from: link) } }
+        link.onClose = { [weak self, weak link] _ in if let link { self?.drop(link) } }
+        link.start()
+        link.send(.welcome(total: options.layout.shards, shards: options.layout.shards(ofLeaf: options.index)))
+    }
+
+    private func drop(_ link: FrameLink) {
+        link.close()
+        roots[ObjectIdentifier(link)] = nil
+    }
+
+    private func received(_ frame: Frame, from link: FrameLink) {
+        roots[ObjectIdentifier(link)]?.heard = loop.now
+        switch try? StandingMessage(frame) {
+        case .ping?: link.send(.ping)
+        case .request(let id, let time, let body)?:
+            let batch = AnswerBatch(id, shards: shards.count, time: time, link: link, loop: loop)
+            let deadline: MonotonicTime = loop.now + time
+            for shard in shards {
+                let number: Int = shard.number
+                shard.submit(
+                    StandingShard.Request(body: body, deadline: deadline) {
+                        batch.add(ShardAnswer(shard: number, outcome: $0))
+                    })
+            }
+        case .welcome?, .answers?, nil: drop(link)
+        }
+    }
+}
+
+/// Holds the answers to one request until the last one has come, but so briefly that a slow shard does not delay the others.
+private final class AnswerBatch {
+    private let id: UInt32
+    private let linger: TimeSpan
+    private let timer: LoopTimer
+    private weak var link: FrameLink?
+    private var missing: Int
+    private var answers: [ShardAnswer] = []
+    private var bytes = 0
+
+    init(_ id: UInt32, shards: Int, time: TimeSpan, link: FrameLink, loop: EventLoop) {
+        (self.id, self.link, missing) = (id, link, shards)
+        (linger, timer) = (min(time / 10, .milliseconds(5)), LoopTimer(loop: loop))
+    }
+
+    func add(_ answer: ShardAnswer) {
+        answers.append(answer)
+        missing -= 1
+        switch answer.outcome {
+        case .answered(let body): bytes += body.count
+        case .failed(let reason): bytes += reason.utf8.count
+        }
+        if missing == 0 || bytes >= 1 << 20 { return flush() }
+        if answers.count == 1 { timer.start(after: linger) { self.flush() } }
+    }
+
+    private func flush() {
+        timer.stop()
+        link?.send(.answers(id, answers))
+        (answers, bytes) = ([], 0)
+    }
+}

@@ -1,0 +1,133 @@
+// The lasting connection from a root of a standing service to one leaf.
+import EventLoop
+import Model
+import PatternKit
+import Transport
+import Wire
+
+final class StandingLink {
+    private struct Held {
+        var id: UInt32
+        var body: [UInt8]
+        var since: MonotonicTime
+        var deadline: MonotonicTime
+    }
+
+    static let beat = TimeSpan.milliseconds(500)
+    /// After so many beats without a word, the leaf counts as lost. Beats, because a root that was paused has not listened.
+    static let silentBeats = 6
+    /// While attempts to connect end this quickly, a request waits for a new one, since the leaf may be back by now.
+    static let quickAttempt = TimeSpan.milliseconds(100)
+    static let backlogBytes = 64 << 20
+
+    let shards: Range<Int>
+    var onAnswers: ((UInt32, [ShardAnswer]) -> Void)?
+    /// No more answers will come for this request or, with nil, for any that has been sent. May be called within ``send``.
+    var onLost: ((UInt32?, _ reason: String) -> Void)?
+
+    private let loop: EventLoop
+    private let endpoint: Endpoint
+    private let total: Int
+    private let report: Report
+    private let (pulse, redial): (LoopTimer, LoopTimer)
+    private var attempt: ConnectAttempt?
+    private var link: FrameLink?
+    private var isUp = false
+    private var dialledAt = MonotonicTime.zero
+    private var silence = 0
+    private var failure: (reason: String, wasQuick: Bool)?
+    private var held: [Held] = []
+
+    init(loop: EventLoop, to endpoint: Endpoint, shards: Range<Int>, of total: Int, report: @escaping Report) {
+        (self.loop, self.endpoint, self.shards, self.total, self.report) = (loop, endpoint, shards, total, report)
+        (pulse, redial) = (LoopTimer(loop: loop), LoopTimer(loop: loop))
+    }
+
+    private var isIdle: Bool { attempt == nil && link == nil }
+
+    func start() {
+        dial()
+        pulse.start(every: StandingLink.beat) { [weak self] in
+            guard let self else { return }
+            guard !isIdle else { return dial() }
+            silence += 1
+            if silence > StandingLink.silentBeats { fail("it does not respond") } else if isUp { link?.send(.ping) }
+        }
+    }
+
+    func close() {
+        for timer in [pulse, redial] { timer.close() }
+        attempt?.cancel()
+        link?.close()
+    }
+
+    func send(_ id: UInt32, _ body: [UInt8], deadline: MonotonicTime) {
+        if isUp, let link {
+            if link.stream.queuedBytes > StandingLink.backlogBytes {
+                onLost?(id, "the leaf \(endpoint.host) does not read its requests fast enough")
+            } else {
+                link.send(.request(id, time: deadline - loop.now, body))
+            }
+        } else if let failure, !failure.wasQuick {
+            onLost?(id, failure.reason)
+        } else {
+            held.append(Held(id: id, body: body, since: loop.now, deadline: deadline))
+            if isIdle { dialSoon() }
+        }
+    }
+
+    private func dialSoon() { redial.start(at: dialledAt + .milliseconds(10)) { [weak self] in self?.dial() } }
+
+    private func dial() {
+        redial.stop()
+        (dialledAt, silence) = (loop.now, 0)
+        attempt = ConnectAttempt(loop: loop, to: endpoint, timeout: .seconds(2)) { [weak self] result in
+            switch result {
+            case .success(let stream): self?.connected(stream)
+            case .failure(let error): self?.fail(error.message)
+            }
+        }
+    }
+
+    private func connected(_ stream: ByteStream) {
+        let link = FrameLink(SecureStream(loop: loop, stream: stream, tls: nil))
+        (self.link, attempt) = (link, nil)
+        link.onFrame = { [weak self] in self?.received($0) }
+        link.onClose = { [weak self] in self?.fail($0?.message ?? "it closed the connection") }
+        link.start()
+    }
+
+    private func received(_ frame: Frame) {
+        silence = 0
+        switch try? StandingMessage(frame) {
+        case .ping?: break
+        case .answers(let id, let answers)? where isUp && answers.allSatisfy({ shards.contains($0.shard) }):
+            onAnswers?(id, answers)
+        case .welcome(let itsTotal, let itsShards)?:
+            guard itsTotal == total, itsShards == shards else {
+                return fail("it has other shards, as during a change of index or parallel")
+            }
+            if failure != nil { report("the leaf \(endpoint.host) is connected") }
+            let requests: [Held] = held
+            (isUp, failure, held) = (true, nil, [])
+            for request in requests { send(request.id, request.body, deadline: request.deadline) }
+        case .answers?, .request?, nil: fail("it sent a malformed message")
+        }
+    }
+
+    private func fail(_ why: String) {
+        let reason = "the leaf \(endpoint.host) is unavailable: \(why)"
+        if failure == nil { report(reason) }
+        attempt?.cancel()
+        link?.close()
+        let wasUp: Bool = isUp
+        let wasQuick: Bool =
+            wasUp ? silence <= StandingLink.silentBeats : loop.now - dialledAt < StandingLink.quickAttempt
+        let lost: [Held] = held.filter { !wasQuick || $0.since <= dialledAt }
+        held.removeFirst(lost.count)
+        (attempt, link, isUp, failure) = (nil, nil, false, (reason, wasQuick))
+        if !held.isEmpty { dialSoon() }
+        if wasUp { onLost?(nil, reason) }
+        for request in lost { onLost?(request.id, reason) }
+    }
+}

@@ -1,0 +1,156 @@
+// A root of a standing service: an HTTP server that sends each request to all leaves, and merges what has come by the deadline.
+// It keeps nothing between requests and never asks the cluster, so there can be any number of roots.
+import Client
+import EventLoop
+import Model
+import PatternKit
+import Transport
+import Wire
+
+public struct StandingRootOptions: Sendable {
+    public static let defaultDeadline = TimeSpan.seconds(10)
+
+    public var layout: StandingLayout
+    /// HOST:PORT of each leaf, with `%` for its number.
+    public var leafAddress: String
+    public var listen: SocketAddress
+    public var merge: String?
+    public var deadline = StandingRootOptions.defaultDeadline
+    public var minSuccess = 1.0
+    /// A directory with files for the merge.
+    public var files: String?
+
+    public init(layout: StandingLayout, leafAddress: String, listen: SocketAddress) {
+        (self.layout, self.leafAddress, self.listen) = (layout, leafAddress, listen)
+    }
+}
+
+public final class StandingRoot: SuppliedContainer {
+    private final class Open {
+        let exchange: HTTPExchange
+        let body: [UInt8]
+        let timer: LoopTimer
+        var tally: ShardTally
+
+        init(_ exchange: HTTPExchange, body: [UInt8], timer: LoopTimer, tally: ShardTally) {
+            (self.exchange, self.body, self.timer, self.tally) = (exchange, body, timer, tally)
+        }
+    }
+
+    public var onExit: ((Int32) -> Void)?
+
+    private let loop: EventLoop
+    private let options: StandingRootOptions
+    private let report: Report
+    private var server: HTTPServer?
+    private var links: [StandingLink] = []
+    private var directory: String?
+    /// The requests that wait for shards, and the number of those that wait for their merge.
+    private var open: [UInt32: Open] = [:]
+    private var merging = 0
+    private var lastID: UInt32 = 0
+
+    public init(loop: EventLoop, options: StandingRootOptions, report: @escaping Report = reportToStandardError) {
+        (self.loop, self.options, self.report) = (loop, options, report)
+    }
+
+    public func start() throws(CoterieError) {
+        let parts: [Substring] = options.leafAddress.split(separator: "%", omittingEmptySubsequences: false)
+        for leaf in 0..<options.layout.leaves {
+            guard let endpoint = Endpoint(text: parts.joined(separator: "\(leaf)")) else {
+                throw CoterieError(
+                    .badInput, "\(options.leafAddress) is not HOST:PORT", hint: "% stands for the number of a leaf")
+            }
+            let shards: Range<Int> = options.layout.shards(ofLeaf: leaf)
+            let link = StandingLink(loop: loop, to: endpoint, shards: shards, of: options.layout.shards, report: report)
+            link.onAnswers = { [weak self] in self?.record($1, for: $0) }
+            link.onLost = { [weak self] id, reason in
+                guard let self else { return }
+                let failures: [ShardAnswer] = shards.map { ShardAnswer(shard: $0, outcome: .failed(reason)) }
+                for id in id.map({ [$0] }) ?? Array(open.keys) { record(failures, for: id) }
+            }
+            links.append(link)
+        }
+        if options.merge != nil {
+            directory = try makeStandingDirectory(in: environmentVariable("TMPDIR") ?? "/tmp", linking: options.files)
+        }
+        var limits = HTTPServer.Limits()
+        (limits.connections, limits.bodyBytes) = (1_024, StandingLimits.requestBytes)
+        let listener: Listener = try openListener(loop: loop, at: options.listen, environment: .current)
+        server = HTTPServer(loop: loop, listener: listener, limits: limits) { [weak self] in self?.serve($0) }
+        for link in links { link.start() }
+    }
+
+    /// Finishes the requests that have begun. Each has a deadline, and the Service sends no new connections.
+    public func stop(_ done: @escaping () -> Void) {
+        let limit: MonotonicTime = loop.now + options.deadline + GatherRoot.mergeGrace
+        loop.spawn { [self] in
+            repeat { await loop.sleep(.milliseconds(10)) } while (!open.isEmpty || merging > 0) && loop.now < limit
+            server?.close()
+            for link in links { link.close() }
+            if let directory { removeScratch(directory) }
+            onExit?(0)
+            done()
+        }
+    }
+
+    private func serve(_ exchange: HTTPExchange) {
+        let request: HTTPRequest = exchange.request
+        guard request.path == "/" else { return exchange.answer(.text("requests go to /\n", status: 404)) }
+        guard ["GET", "HEAD", "POST"].contains(request.method) else {
+            var response = HTTPResponse.text("use GET or POST\n", status: 405)
+            response.headers = [("Allow", "GET, HEAD, POST")]
+            return exchange.answer(response)
+        }
+        let query: StandingQuery
+        do { query = try StandingQuery(request) } catch { return exchange.answer(.text("\(error)\n", status: 400)) }
+        lastID &+= 1
+        let (id, time) = (lastID, query.deadline ?? options.deadline)
+        let deadline: MonotonicTime = loop.now + time
+        let tally = ShardTally(shards: options.layout.shards, minSuccess: query.minSuccess ?? options.minSuccess)
+        let entry = Open(exchange, body: query.body, timer: LoopTimer(loop: loop), tally: tally)
+        open[id] = entry
+        entry.timer.start(at: deadline) { [weak self] in self?.conclude(id, silence: "no answer within \(time)") }
+        for link in links where open[id] != nil { link.send(id, query.body, deadline: deadline) }
+    }
+
+    private func record(_ answers: [ShardAnswer], for id: UInt32) {
+        guard let entry = open[id] else { return }
+        for answer in answers { entry.tally.record(answer.outcome, of: answer.shard) }
+        if entry.tally.isDecided { conclude(id, silence: nil) }
+    }
+
+    /// - Parameter silence: set if the deadline has passed.
+    private func conclude(_ id: UInt32, silence: String?) {
+        guard let entry = open.removeValue(forKey: id) else { return }
+        entry.timer.close()
+        let tally: ShardTally = entry.tally
+        func answer(_ body: [UInt8], status: Int = 200) {
+            var response = HTTPResponse(status: status, type: "text/plain; charset=utf-8", body: body)
+            response.headers = tally.headers
+            entry.exchange.answer(response)
+        }
+        guard !tally.isTooLarge else {
+            return answer(
+                Array("the shards' answers exceed \(StandingLimits.answerBytes >> 20) MiB\n".utf8), status: 500)
+        }
+        guard tally.isEnough else {
+            return answer(Array(tally.refusal(silence: silence).utf8), status: silence == nil ? 503 : 504)
+        }
+        guard let command = options.merge else { return answer(tally.joined) }
+        var variables: [String: String] = ["COTERIE_SHARDS": "\(tally.total)", "COTERIE_ANSWERED": "\(tally.answered)"]
+        if entry.body.count <= 64 << 10, !entry.body.contains(0) {
+            variables["COTERIE_REQUEST"] = String(validating: entry.body, as: UTF8.self)
+        }
+        merging += 1
+        StandingMerge.run(command, input: tally.joined, variables: variables, in: directory, loop: loop) { [self] in
+            merging -= 1
+            switch $0 {
+            case .success(let output): answer(output)
+            case .failure(let error):
+                report("\(error)")
+                answer(Array("\(error)\n".utf8), status: error.code == .deadline ? 504 : 500)
+            }
+        }
+    }
+}

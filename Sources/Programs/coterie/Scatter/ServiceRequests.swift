@@ -1,0 +1,163 @@
+// `coterie scatter --to`: sends the input to a standing service, as HTTP requests on one connection, and prints the answers.
+import API
+import Client
+import EventLoop
+import JobFiles
+import Model
+import Manifests
+import Protocol
+import ScatterGather
+import Wire
+
+struct ServiceRequests: Sendable {
+    private static let ownFlags = ["--to", "--input", "--lines", "--deadline", "--min-success"]
+
+    private let name: String
+    private let source: InputSource
+    private let linesPerRequest: Int?
+    private let deadline: TimeSpan?
+    private let target: String
+
+    init(to name: String, _ command: ScatterCommand) throws(CoterieError) {
+        let given: [String] = Invocation.options.rest.filter { $0.hasPrefix("-") && $0 != "-" }
+        if let other = given.first(where: { !ServiceRequests.ownFlags.contains(String($0.prefix { $0 != "=" })) }) {
+            throw CoterieError(
+                .badInput, "--to does not go with \(other)",
+                hint: "it takes " + ServiceRequests.ownFlags.dropFirst().joined(separator: ", "))
+        }
+        (self.name, linesPerRequest, deadline) = (name, command.flags.lines, command.flags.deadline)
+        let parameters: [String?] = [
+            deadline.map { "deadline=\(percentEncoded($0.description))" },
+            command.flags.minSuccess.map { "min-success=\($0)" },
+        ]
+        target = "/?" + parameters.compactMap { $0 }.joined(separator: "&")
+        if let path = command.source.input, path != "-" {
+            source = try InputSource(path: path, decompress: false)
+        } else {
+            source = InputSource(descriptor: 0, name: "standard input", decompress: false)
+        }
+    }
+
+    func run() throws {
+        try Invocation.withClientAndLoop { client, loop in
+            var connection: RootConnection = try await connect(client, loop)
+            var pending: ArraySlice<UInt8> = []
+            var number = 0
+            while let request = try await nextRequest(&pending, loop) {
+                number += 1
+                // A root closes a connection that is idle for long.
+                if connection.isClosed { connection = try await connect(client, loop) }
+                let patience: TimeSpan = (deadline ?? .zero) + Invocation.options.timeout
+                let answer: HTTPAnswer = try await connection.post(request, to: target, host: name, within: patience)
+                try show(answer, of: linesPerRequest == nil ? name : "\(name), request \(number)")
+                if linesPerRequest == nil { break }
+            }
+        }
+    }
+
+    private func connect(_ client: ClusterClient, _ loop: EventLoop) async throws(CoterieError) -> RootConnection {
+        guard let roots = try await ClusterAPI(client, loop).standingRoots(name) else {
+            throw CoterieError(
+                .notFound, "there is no standing service \(name)", hint: "apply a ScatterGather with the field service")
+        }
+        var failure = CoterieError(.unavailable, "the service \(name) has no ready root", hint: "see: coterie get pods")
+        for root in roots.shuffled() {
+            var outcome: Result<RawStream, CoterieError> = .failure(failure)
+            await withCheckedContinuation { continuation in
+                client.dial("\(root)/\(PodService.port(StandingService.rootPort).name)", timeout: .seconds(5)) {
+                    outcome = $0
+                    continuation.resume()
+                }
+            }
+            do { return RootConnection(try outcome.get(), loop: loop) } catch { failure = error }
+        }
+        throw failure
+    }
+
+    /// Nil at the end of the input. Without `--lines`, all of the input, also if it is empty.
+    private func nextRequest(_ pending: inout ArraySlice<UInt8>, _ loop: EventLoop) async throws(CoterieError)
+        -> [UInt8]?
+    {
+        var (request, lines): ([UInt8], Int) = ([], 0)
+        while lines != linesPerRequest {
+            if pending.isEmpty {
+                pending = try await loop.blocking { [source] in Result { () throws(CoterieError) in try source.read() }
+                }
+                .get()[...]
+            }
+            guard !pending.isEmpty else { return request.isEmpty && linesPerRequest != nil ? nil : request }
+            let end: Int = pending.firstIndex(of: 10).map { $0 + 1 } ?? pending.endIndex
+            if pending[end - 1] == 10 { lines += 1 }
+            request += pending[..<end]
+            pending = pending[end...]
+            guard request.count <= StandingLimits.requestBytes else {
+                throw CoterieError(
+                    .tooLarge, "a request to a service has at most \(StandingLimits.requestBytes >> 20) MiB",
+                    hint: "send several with --lines")
+            }
+        }
+        return request
+    }
+
+    private func show(_ answer: HTTPAnswer, of what: String) throws(CoterieError) {
+        guard answer.status == 200 else {
+            let code: CoterieError.Code = answer.status == 504 ? .deadline : answer.status == 400 ? .badInput : .failed
+            let lines: [Substring] = String(decoding: answer.body, as: UTF8.self).split(separator: "\n")
+            throw CoterieError(code, "\(what): " + lines.joined(separator: "; "))
+        }
+        writeOut(answer.body)
+        guard let missing = answer[StandingHeader.missing] else { return }
+        let share = "\(answer[StandingHeader.answered] ?? "") of \(answer[StandingHeader.shards] ?? "")"
+        writeError("coterie: \(what): partial answer from \(share) shards; missing: \(missing)")
+    }
+}
+
+private struct HTTPAnswer {
+    var status: Int
+    var headers: [(name: String, value: String)]
+    var body: [UInt8]
+
+    subscript(header: String) -> String? { headers.first { $0.name == header.lowercased() }?.value }
+}
+
+private final class RootConnection {
+    private(set) var isClosed = false
+
+    private let stream: RawStream
+    private let loop: EventLoop
+    private let hasChanged = LoopCondition()
+    private var parser = HTTPResponseParser(bodyLimit: StandingLimits.answerBytes)
+    private var status: Int?
+
+    init(_ stream: RawStream, loop: EventLoop) {
+        (self.stream, self.loop) = (stream, loop)
+        stream.start(
+            onBytes: { [weak self] in self?.received($0) }, onEnd: { [weak self] in self?.close() },
+            onClose: { [weak self] _ in self?.close() })
+    }
+
+    func post(_ body: [UInt8], to target: String, host: String, within patience: TimeSpan) async throws(CoterieError)
+        -> HTTPAnswer
+    {
+        status = nil
+        stream.write(
+            Array("POST \(target) HTTP/1.1\r\nHost: \(host)\r\nContent-Length: \(body.count)\r\n\r\n".utf8) + body)
+        let limit: MonotonicTime = loop.now + patience
+        while status == nil, !isClosed, loop.now < limit { await hasChanged.wait(atMost: limit - loop.now, on: loop) }
+        if let status { return HTTPAnswer(status: status, headers: parser.headers, body: parser.body) }
+        throw isClosed
+            ? CoterieError(.outcomeUnknown, "the connection to the service \(host) ended before its answer")
+            : CoterieError(.deadline, "the service \(host) did not answer within \(patience)", hint: "raise --timeout")
+    }
+
+    private func received(_ bytes: ArraySlice<UInt8>) {
+        do { status = try parser.feed(bytes) ?? status } catch { close() }
+        if status != nil { hasChanged.signal() }
+    }
+
+    private func close() {
+        isClosed = true
+        stream.close()
+        hasChanged.signal()
+    }
+}
