@@ -21,6 +21,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Self
 
+import bench_jobs_standing
 from release_cluster import REPOSITORY, Client, Failure, Node, program_directory, run_isolated, until, workspace
 
 SLOTS = 4
@@ -187,6 +188,13 @@ class Bench:
                 self.note(f"{name} {part} MiB", memory.mebibytes)
             self.seconds("rm -r long in out")
 
+    def standing(self) -> None:
+        for name, value in bench_jobs_standing.ours(self.client, SLOTS, self.size.ray_calls // 3):
+            self.note(name, value)
+        if self.uses_ray:
+            for name, value in bench_jobs_standing.ray(RAY_ENVIRONMENT, self.client.environment["PATH"], SLOTS, 10 * self.size.rounds):
+                self.note(name, value)
+
     def memory(self) -> None:
         """The kernel keeps the peak of the memory; descriptors are sampled."""
         root, kibibytes, descriptors = None, 0, 0
@@ -206,7 +214,7 @@ class Bench:
 
 ROWS: dict[str, Callable[[Bench], None]] = {
     "commands": Bench.commands, "one-shot": Bench.one_shot, "bulk": Bench.bulk, "stream": Bench.stream, "memory": Bench.memory,
-    "scaling": Bench.scaling,
+    "scaling": Bench.scaling, "standing": Bench.standing,
 }
 
 
@@ -237,6 +245,11 @@ def table_lines(medians: dict[str, float], size: Size) -> list[Line]:
         Line("stream shards / Ray tasks", "coterie stream shards/s", "ray tasks/s", least=20),
         Line("stream shards / Ray actors", "coterie stream shards/s", "ray actors/s"),
         Line("stream shards / Ray batched", "coterie stream shards/s", "ray batched/s"),
+        Line("standing request, cat, µs", "coterie standing cat µs"),
+        Line("standing request, Python, µs", "coterie standing python µs"),
+        Line("standing cat, µs / Ray sh tasks", "coterie standing cat µs", "ray standing sh tasks µs", most=0.1),
+        *(Line(f"standing Python, µs / Ray {peer}", "coterie standing python µs", f"ray standing {peer} µs")
+          for peer in ("no-op tasks", "actors", "batched")),
         Line(f"root's peak MiB, {size.memory_shards:,} shards", "root MiB", most=100),
         Line(f"root's descriptors, {size.memory_shards:,} shards", "root descriptors", most=200),
     ]
@@ -259,6 +272,8 @@ def print_table(medians: dict[str, float], size: Size) -> None:
         if line.most is not None:
             text = f"{text:70}  at most {line.most}, {'met' if value <= line.most else 'missed'}"
         print(text, file=sys.stderr)
+    if "coterie standing cat µs" in medians:
+        print(f"\n{bench_jobs_standing.EXPLANATION}", file=sys.stderr)
 
 
 def run(options: argparse.Namespace) -> None:
