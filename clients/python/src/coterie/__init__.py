@@ -1,0 +1,31 @@
+"""Runs Python functions and commands on a Coterie cluster, and uses its queues and locks.
+
+with coterie.Executor() as pool:
+    results = list(pool.map(score, rows))
+"""
+
+from ._cluster import Cluster, connect
+from ._errors import CoterieError, JobFailed, LeaseLost, RemoteError, VersionWarning, WorkerCrashed
+from ._executor import Executor
+from ._jobs import Job, ShardResult
+from ._locks import Lock
+from ._queues import Queue, Reservation
+
+__version__ = "0.1.0"
+
+__all__ = [
+    "Cluster",
+    "CoterieError",
+    "Executor",
+    "Job",
+    "JobFailed",
+    "LeaseLost",
+    "Lock",
+    "Queue",
+    "RemoteError",
+    "Reservation",
+    "ShardResult",
+    "VersionWarning",
+    "WorkerCrashed",
+    "connect",
+]

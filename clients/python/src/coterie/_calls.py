@@ -1,0 +1,129 @@
+"""Runs calls in a worker's child process, and turns whatever they do into outcomes."""
+
+from __future__ import annotations
+
+import os
+import pickle
+import sys
+import time
+import traceback
+from collections.abc import Callable, Iterator
+from typing import Any
+
+from ._pickling import dumps
+from ._protocol import INITIALIZER, Batch, Kind, Outcome, Raised, encode
+
+
+def _rebuild(kind: type[BaseException], args: tuple[object, ...], attributes: dict[str, object]) -> BaseException:
+    error = kind.__new__(kind)
+    BaseException.__setattr__(error, "args", args)
+    vars(error).update(attributes)
+    return error
+
+
+class _WithoutConstructor:
+    """Pickles an exception whose constructor does not take its own `args`, which is all that pickle would give it."""
+
+    def __init__(self, error: BaseException) -> None:
+        self.error = error
+
+    def __reduce__(self) -> tuple[object, ...]:
+        return _rebuild, (type(self.error), self.error.args, vars(self.error))
+
+
+def _pickle_exception(error: BaseException) -> bytes | None:
+    for form in (error, _WithoutConstructor(error)):
+        try:
+            data = dumps(form)
+            if str(pickle.loads(data)) == str(error) or form is not error:
+                return data
+        except Exception:
+            continue
+    return None
+
+
+def _describe(error: BaseException) -> bytes:
+    frames = error.__traceback__
+    while frames and frames.tb_frame.f_code.co_filename == __file__:
+        frames = frames.tb_next
+    text = "".join(traceback.format_exception(type(error), error, frames))
+    return encode(
+        Raised(
+            summary="".join(traceback.format_exception_only(type(error), error)).strip(),
+            traceback=f"on {os.environ.get('COTERIE_NODE', 'a node')}:\n{text.rstrip()}",
+            exception=_pickle_exception(error),
+            missing_module=error.name if isinstance(error, ModuleNotFoundError) else None,
+        )
+    )
+
+
+def _globals_of(function: object) -> dict[str, Any]:
+    """Also looks into a `functools.partial`."""
+    found: dict[str, Any] = getattr(getattr(function, "func", function), "__globals__", {})
+    return found
+
+
+class CallRunner:
+    def __init__(self) -> None:
+        """Runs the initializer. If that fails, every call fails with its exception."""
+        #: Each unpickled function of `__main__` has its own globals, so those that the initializer has set are copied.
+        self._main_globals: dict[str, Any] = {}
+        self._module_count = 0
+        self._reported: set[str] = set()
+        self._failure: bytes | None = None
+        try:
+            if os.path.exists(INITIALIZER):
+                self._initialize()
+        except BaseException as error:
+            self._failure = _describe(error)
+
+    def run(self, batch: Batch) -> Iterator[bytes]:
+        """The encoded outcomes of at least one call."""
+        functions: dict[bytes, Callable[..., object]] = {}
+        began = last = time.monotonic()
+        room = batch.room
+        for function, arguments in batch.calls:
+            try:
+                kind, payload = (Kind.RAISED, self._failure) if self._failure else (Kind.VALUE, self._call(function, arguments, functions))
+            except BaseException as error:
+                kind, payload = Kind.RAISED, _describe(error)
+            if len(payload) > room:
+                kind, payload = Kind.TOO_LARGE, b""
+            now = time.monotonic()
+            outcome = Outcome(kind, now - last, payload).encode()
+            yield outcome
+            room, last = room - len(outcome), now
+            # The next result should still fit, so the batch ends long before the reply is full.
+            if now - began > batch.budget or room < batch.room * 7 // 8:
+                return
+
+    def _call(self, function: bytes, arguments: bytes, functions: dict[bytes, Callable[..., object]]) -> bytes:
+        if function not in functions:
+            functions[function] = pickle.loads(function)
+            if (names := _globals_of(functions[function])).get("__name__") == "__main__":
+                names.update(self._main_globals)
+        args, kwargs = pickle.loads(arguments)
+        value = functions[function](*args, **kwargs)
+        try:
+            return dumps(value)
+        except Exception as error:
+            raise pickle.PicklingError(f"cannot pickle the result, of type {type(value).__qualname__}: {error}") from None
+
+    def _initialize(self) -> None:
+        with open(INITIALIZER, "rb") as file:
+            initializer, args = pickle.load(file)
+        names = _globals_of(initializer)
+        before = dict(names)
+        initializer(*args)
+        if names.get("__name__") == "__main__":
+            self._main_globals = {name: value for name, value in names.items() if name not in before or before[name] is not value}
+
+    def new_versions(self) -> dict[str, str]:
+        """The versions of the packages that were imported since the last call."""
+        if len(sys.modules) == self._module_count:
+            return {}
+        self._module_count = len(sys.modules)
+        names = {name for name in list(sys.modules) if "." not in name} - self._reported - sys.stdlib_module_names
+        self._reported |= names
+        versions = {name: getattr(sys.modules.get(name), "__dict__", {}).get("__version__") for name in names}
+        return {name: version for name, version in versions.items() if isinstance(version, str)}

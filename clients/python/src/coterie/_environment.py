@@ -1,0 +1,120 @@
+"""Prepares what a worker needs on a node: this package, the user's modules, an interpreter, and the requirements."""
+
+from __future__ import annotations
+
+import math
+import os
+import shlex
+import site
+import sys
+import sysconfig
+from collections.abc import Iterable, Mapping
+from pathlib import Path
+
+import cloudpickle
+
+from ._archive import StrPath, Tree, project_tree
+from ._modules import OwnModules, code_files
+from ._protocol import DIRECTORY, INITIALIZER
+
+_THREAD_VARIABLES = ("OMP_NUM_THREADS", "OPENBLAS_NUM_THREADS", "MKL_NUM_THREADS", "NUMEXPR_NUM_THREADS", "NUMBA_NUM_THREADS")
+
+_FIND_PYTHON = """\
+for python in {candidates} ''; do
+    if [ -z "$python" ]; then
+        echo "this client runs {version}, and the node has ${{found:-no Python}}." >&2
+        echo "Pickled functions need the same minor version: install it on the nodes, or pass image= or python=." >&2
+        exit 1
+    fi
+    [ -x "$(command -v "$python")" ] || continue
+    version=$("$python" -ISc 'import sys; print("%s %d.%d" % (sys.implementation.name, *sys.version_info[:2]))') || continue
+    [ "$version" != '{version}' ] || break
+    found=$version
+done
+printf %s "$python" >{directory}/python
+"""
+
+# Debian's Python has no pip of its own.
+_INSTALL = """\
+set -- {directory}/pip.whl/pip
+if "$python" -c 'import pip' 2>/dev/null || [ ! -e {directory}/pip.whl ]; then set -- -m pip; fi
+"$python" "$@" install --quiet --no-input --no-cache-dir --no-compile --no-warn-conflicts --disable-pip-version-check \\
+    --target {directory}/site --requirement {directory}/requirements.txt >&2
+"""
+
+
+def _pip_wheel() -> Path | None:
+    """The wheel from which `venv` installs pip."""
+    places = [sysconfig.get_config_var("WHEEL_PKG_DIR"), Path(sysconfig.get_path("stdlib"), "ensurepip/_bundled")]
+    return next((wheel for place in places if place for wheel in Path(place).glob("pip-*.whl")), None)
+
+
+def _requirement_files(requirements: StrPath | Iterable[StrPath]) -> Tree:
+    base = Path()
+    if isinstance(requirements, str | os.PathLike):
+        if not os.path.isfile(requirements):
+            raise ValueError(f"there is no requirements file {requirements}: for packages, pass a list such as ['numpy']")
+        base, requirements = Path(requirements).parent, Path(requirements).read_text(encoding="utf-8-sig").splitlines()
+    tree: Tree = {}
+    lines = []
+    for line in map(str, requirements):
+        if line.endswith((".whl", ".tar.gz")) and "://" not in line and not line.lstrip().startswith("#"):
+            source, line = (base / line).resolve(strict=True), f"./{DIRECTORY}/wheels/{Path(line).name}"
+            tree[line.removeprefix("./")] = source
+        lines.append(line)
+    if not lines:
+        return {}
+    if wheel := _pip_wheel():
+        tree[f"{DIRECTORY}/pip.whl"] = wheel
+    return tree | {f"{DIRECTORY}/requirements.txt": "\n".join(lines).encode()}
+
+
+class Environment:
+    def __init__(
+        self,
+        *,
+        workdir: StrPath | None,
+        files: Iterable[StrPath],
+        requirements: StrPath | Iterable[StrPath],
+        python: str | None,
+        env: Mapping[str, str],
+        cpus: float,
+        initializer: bytes | None,
+    ) -> None:
+        self.modules = OwnModules()
+        self._workdir = None if workdir is None else Path(workdir).resolve()
+        installed = _requirement_files(requirements)
+        self._tree = project_tree(workdir, files) | installed
+        if initializer is not None:
+            self._tree[INITIALIZER] = initializer
+        version = "{}.{}".format(*sys.version_info)
+        # On the client's own machine, or with a shared file system, its interpreter brings its virtual environment along.
+        candidates = [python] if python else [sys.executable or "python", f"python{version}", "python3", "python"]
+        script = _FIND_PYTHON + (_INSTALL if installed else "")
+        self._setup = script.format(candidates=shlex.join(candidates), version=f"{sys.implementation.name} {version}", directory=DIRECTORY)
+        self.variables = {
+            **dict.fromkeys(_THREAD_VARIABLES, str(math.ceil(cpus))),
+            "PYTHONUSERBASE": site.getuserbase(),
+            # A leaf that is busy with a long call must not hold batches that an idle leaf could run.
+            "COTERIE_STREAM_WINDOW": "1",
+            **env,
+        }
+
+    def tree(self) -> Tree:
+        """The files of a job that starts now."""
+        places = self.modules.places | {"coterie": [Path(__file__).parent], "cloudpickle": [Path(cloudpickle.__file__).parent]}
+        tree = dict(self._tree)
+        # A module within the working directory is imported from there, so that it finds its data files.
+        search = set()
+        for name, paths in places.items():
+            for path in paths:
+                tree.update((f"{DIRECTORY}/lib/{place}", file) for place, file in code_files(name, path))
+                if self._workdir and (parent := path.parent.resolve()).is_relative_to(self._workdir):
+                    search.add(parent.relative_to(self._workdir).as_posix())
+        python_path = ":".join(f'"$PWD"/{shlex.quote(place)}' for place in [*sorted(search), f"{DIRECTORY}/lib", f"{DIRECTORY}/site"])
+        tree[f"{DIRECTORY}/setup"] = self._setup.encode()
+        tree[f"{DIRECTORY}/worker"] = (
+            f'export PYTHONPATH={python_path}${{PYTHONPATH:+:$PYTHONPATH}} PATH="$PWD/{DIRECTORY}/site/bin:$PATH"\n'
+            f'IFS= read -r python <{DIRECTORY}/python\nexec "$python" -u -m coterie._worker\n'
+        ).encode()
+        return tree

@@ -1,0 +1,62 @@
+"""The exceptions and warnings of this package."""
+
+from __future__ import annotations
+
+import textwrap
+from typing import Any
+
+
+class CoterieError(Exception):
+    """A request failed. `code` is one of the command line's error codes, such as `notFound` or `noCluster`."""
+
+    __module__ = "coterie"
+
+    def __init__(self, code: str, message: str, hint: str | None = None) -> None:
+        super().__init__(code, message, hint)
+        self.code, self.message, self.hint = code, message, hint
+
+    def __str__(self) -> str:
+        return f"{self.message} ({self.hint})" if self.hint else self.message
+
+
+class JobFailed(CoterieError):
+    """A job failed or was cancelled. `status` is its document."""
+
+    __module__ = "coterie"
+
+    def __init__(self, status: dict[str, Any]) -> None:
+        lines = [f"job {status['id']} {'was cancelled' if status['state'] == 'cancelled' else 'failed'}"]
+        for failure in status["failures"][:3]:
+            shard = "" if failure["shard"] is None else f"shard {failure['shard']}: "
+            node = f" (on {failure['node']})" if failure["node"] else ""
+            lines += [f"{shard}{failure['error']}{node}", textwrap.indent((failure.get("stderr") or "").rstrip(), "    ")]
+        super().__init__("failed", "\n".join(filter(None, lines)))
+        self.args, self.status = (status,), status
+
+
+class LeaseLost(CoterieError):
+    """A lock or a reservation ended before its holder was done, so somebody else may have it."""
+
+    __module__ = "coterie"
+
+
+class WorkerCrashed(Exception):
+    """A call ended its process, for example with `os._exit` or a segmentation fault."""
+
+    __module__ = "coterie"
+
+
+class RemoteError(Exception):
+    """Stands for an exception of a call that cannot be pickled on the node, or unpickled here."""
+
+    __module__ = "coterie"
+
+
+class RemoteTraceback(Exception):
+    """The `__cause__` of an exception that a call raised. Its text is the traceback on the node."""
+
+    __module__ = "coterie"
+
+
+class VersionWarning(UserWarning):
+    """A node has another version of a package than this process."""

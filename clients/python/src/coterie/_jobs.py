@@ -1,0 +1,214 @@
+"""Scatter jobs: creating one, and reading its results."""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import io
+import json
+import secrets
+import tarfile
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+from typing import Any
+
+from ._archive import Tree, pack
+from ._errors import CoterieError, JobFailed
+from ._protocol import FRAME
+from ._transport import Transport, error_from, milliseconds, segment, waits
+
+#: A larger archive is offered by its digest before it is sent.
+_OFFERED_BYTES = 1 << 20
+
+
+@dataclass(frozen=True)
+class ShardResult:
+    shard: int
+    ok: bool
+    node: str
+    exit_code: int | None
+    #: Why the shard failed.
+    error: str
+    output: bytes = field(repr=False)
+    stderr: str = field(repr=False)
+    _archive: bytes = field(repr=False)
+
+    @property
+    def text(self) -> str:
+        return self.output.decode("utf-8", "surrogateescape")
+
+    @property
+    def files(self) -> dict[str, bytes]:
+        """The regular files that the command wrote into `$COTERIE_OUT`, by relative path."""
+        if not self._archive:
+            return {}
+        with tarfile.open(fileobj=io.BytesIO(self._archive), mode="r:") as archive:
+            return {entry.name: file.read() for entry in archive if entry.isfile() and (file := archive.extractfile(entry))}
+
+
+class _Reader:
+    def __init__(self, chunks: Iterator[bytes]) -> None:
+        self._chunks, self._rest = chunks, memoryview(b"")
+
+    def read(self, size: int) -> bytes:
+        parts = []
+        while size > 0:
+            if not self._rest:
+                self._rest = memoryview(next(self._chunks, b""))
+            if not self._rest:
+                raise CoterieError("unavailable", "the result stream ended early")
+            parts.append(self._rest[:size])
+            self._rest, size = self._rest[size:], size - len(parts[-1])
+        return b"".join(parts)
+
+
+class ResultStream:
+    """Yields results, and None for each heartbeat. It resumes at another node after a failure, and may then repeat results."""
+
+    def __init__(self, transport: Transport, path: str, only_mine: bool) -> None:
+        self._transport, self._path = transport, path
+        self._query: dict[str, str | int] = {"mine": 1} if only_mine else {}
+        self.position = 0
+        self.run: int | None = None
+        #: The job's document once it has ended, and how many of its results had been removed.
+        self.end: dict[str, Any] = {}
+        self.removed = 0
+
+    def __iter__(self) -> Iterator[ShardResult | None]:
+        return self._transport.stream(f"{self._path}/results", lambda: self._query | {"from": self.position}, self._parse)
+
+    def _parse(self, chunks: Iterator[bytes]) -> Iterator[ShardResult | None]:
+        reader = _Reader(chunks)
+        while True:
+            (size,) = FRAME.unpack(reader.read(FRAME.size))
+            if not size:
+                yield None
+                continue
+            head = json.loads(reader.read(size))
+            if "end" in head:
+                self.end, self.removed = head["end"], head["removed"]
+                return
+            if "shard" not in head:
+                raise error_from(head)
+            if self.run not in (None, head["run"]):
+                raise CoterieError("conflict", "the job was retried while its results were read", "read them again")
+            stderr, output, files = (reader.read(head[key]) for key in ("stderrBytes", "outputBytes", "filesBytes"))
+            self.position, self.run = head["position"], head["run"]
+            is_done, text = head["state"] == "done", stderr.decode("utf-8", "replace")
+            yield ShardResult(head["shard"], is_done, head["node"], head["exitCode"], head["error"] or "", output, text, files)
+
+
+class Job:
+    """A job in the cluster. It needs no client to run; `Cluster.job(id)` finds it again."""
+
+    def __init__(self, transport: Transport, id: str) -> None:
+        self.id = id
+        self._transport, self._path = transport, job_path(id)
+
+    def __repr__(self) -> str:
+        return f"<coterie.Job {self.id}>"
+
+    def status(self) -> dict[str, Any]:
+        """The document of `coterie gather show --json`."""
+        return self._status(0)
+
+    def _status(self, wait: float) -> dict[str, Any]:
+        query = {"timeoutMilliseconds": milliseconds(wait)}
+        status: dict[str, Any] = self._transport.call("GET", f"{self._path}/wait", query=query, wait=wait)
+        return status
+
+    def wait(self, timeout: float | None = None) -> dict[str, Any]:
+        """The job's document once it has ended, in whatever state. Raises `TimeoutError` if it still runs."""
+        for seconds in waits(timeout):
+            if (status := self._status(seconds))["state"] != "running":
+                return status
+        raise TimeoutError(f"job {self.id} still runs after {timeout} s")
+
+    def result(self, timeout: float | None = None) -> str:
+        """Waits for the output of the merge, or of all shards. Raises `JobFailed` if the job did not succeed."""
+        return self.result_bytes(timeout).decode("utf-8", "surrogateescape")
+
+    def result_bytes(self, timeout: float | None = None) -> bytes:
+        if (status := self.wait(timeout))["state"] not in ("succeeded", "partial"):
+            raise JobFailed(status)
+        return self._transport.download(f"{self._path}/output")
+
+    def results(self) -> Iterator[ShardResult]:
+        """Each shard's result as soon as it is stored, failed ones included. Raises `JobFailed` at the end if the job did not succeed."""
+        stream, seen = ResultStream(self._transport, self._path, only_mine=False), set()
+        for result in stream:
+            if result and result.shard not in seen:
+                seen.add(result.shard)
+                yield result
+        if stream.end["state"] not in ("succeeded", "partial"):
+            raise JobFailed(stream.end)
+        if stream.removed:
+            raise CoterieError("notFound", f"{stream.removed} results of job {self.id} were delivered before, and have been removed")
+
+    def cancel(self) -> None:
+        self._transport.call("POST", f"{self._path}/cancel", once=True)
+
+    def retry(self, command: str | None = None) -> None:
+        """Runs the shards that have no result again, optionally with a corrected command."""
+        self._transport.call("POST", f"{self._path}/retry", {"leaf": command} if command else {}, once=True)
+
+    def delete(self) -> None:
+        """Removes a job that has ended, with its results."""
+        self._transport.call("DELETE", self._path, once=True)
+
+
+def job_path(id: str) -> str:
+    return f"/v1/gathers/{segment(id)}"
+
+
+def discard(job: Job) -> None:
+    """Stops and removes a job. If the cluster cannot be reached, it cancels an open job itself, and removes it later."""
+    for step in (job.cancel, job.delete):
+        try:
+            step()
+        except CoterieError as error:
+            if error.code != "conflict":
+                return
+
+
+@contextlib.contextmanager
+def opening(transport: Transport, options: Mapping[str, object], tree: Tree) -> Iterator[Job]:
+    """Creates a job and ships its files. The caller sends its input; if that fails, the job is discarded."""
+    with pack(tree) as archive:
+        body = {"name": f"python-{secrets.token_hex(6)}"} | {key: value for key, value in options.items() if value is not None}
+        job = Job(transport, transport.call("POST", "/v1/gathers", body | {"open": True}, once=True)["id"])
+        try:
+            if tree:
+                archive.seek(0)
+                digest = hashlib.sha256()
+                while chunk := archive.read(1 << 20):
+                    digest.update(chunk)
+                path, query = f"{job_path(job.id)}/files", {"sha256": digest.hexdigest()}
+                if archive.tell() < _OFFERED_BYTES or not _is_stored(transport, path, query):
+                    transport.call("PUT", path, archive, query=query)
+            yield job
+        except BaseException:
+            discard(job)
+            raise
+
+
+def _is_stored(transport: Transport, path: str, query: Mapping[str, str]) -> bool:
+    try:
+        transport.call("PUT", path, query=query)
+    except CoterieError as error:
+        if error.code != "notFound":
+            raise
+        return False
+    return True
+
+
+def duration(seconds: float | None) -> str | None:
+    return None if seconds is None else f"{milliseconds(seconds)}ms"
+
+
+def placement(
+    image: str | None, on: Mapping[str, str] | None, cpus: float | None, memory: int | None, parallel: int | None
+) -> dict[str, object]:
+    """The options of a job that say where its leaves run."""
+    cpu_milli = None if cpus is None else round(cpus * 1000)
+    return {"image": image, "nodeSelector": dict(on) if on else None, "cpuMilli": cpu_milli, "memoryBytes": memory, "parallel": parallel}

@@ -1,0 +1,230 @@
+"""One scatter job of an executor, with a thread that sends its batches and a thread that reads their replies."""
+
+from __future__ import annotations
+
+import contextlib
+import threading
+import time
+from collections.abc import Callable, Mapping
+from typing import Protocol
+
+from ._archive import Tree, log
+from ._batching import Call
+from ._errors import CoterieError, JobFailed
+from ._jobs import Job, ResultStream, ShardResult, discard, job_path, opening
+from ._protocol import DIRECTORY, FRAME, STREAM_BYTES
+from ._transport import Transport
+
+#: An executor moves on to a new job at the limit of shards, or before the job's record, which grows with each request, gets large.
+MAX_SHARDS = 1_000_000
+_MAX_REQUESTS = 20_000
+RESULT_THREAD = "coterie-results"
+_KEEPALIVE_SECONDS = 10.0
+_UPKEEP_SECONDS = 1.5
+#: How long a job may wait for nodes before the reason is logged.
+_QUIET_SECONDS = 5.0
+
+
+class Owner(Protocol):
+    """A lane calls these without holding the lock."""
+
+    def _on_result(self, calls: list[Call], result: ShardResult, is_single: bool) -> None: ...
+
+    def _dispatch(self) -> None: ...
+
+    def _on_workers(self, count: int) -> None: ...
+
+    def _on_unanswered(self, calls: list[Call], error: BaseException | None, is_single: bool) -> None:
+        """Without an error, the calls can be sent again."""
+
+    def _on_end(self, lane: Lane) -> None: ...
+
+
+class Lane:
+    """The caller holds `lock`, which the lane shares with its executor, for every method and attribute without an underscore.
+
+    A lane with `is_single` runs one batch that is too large for a stream leaf: it is shipped as a file, to an ordinary leaf.
+    """
+
+    def __init__(
+        self,
+        owner: Owner,
+        lock: threading.RLock,
+        transport: Transport,
+        options: Mapping[str, object],
+        tree: Callable[[], Tree],
+        idle_timeout: float,
+        is_single: bool,
+    ) -> None:
+        self._owner, self._transport, self._options, self._tree = owner, transport, options, tree
+        self._idle_timeout, self.is_single = idle_timeout, is_single
+        self._changed = threading.Condition(lock)
+        self._outbox: list[bytes] = []
+        self._count = self._requests = 0
+        self._last_used = time.monotonic()
+        self._is_stopped = False
+        self._error: BaseException | None = None
+        self._job: Job | None = None
+        self._waiting_since: float | None = None
+        self._logged: list[str] = []
+        self._is_delivering = False
+        self.is_open = True
+        self.unanswered: dict[int, list[Call]] = {}
+        self._has_opened = threading.Event()
+        # Both start now, because none can start while the interpreter exits and waits for the last calls.
+        threading.Thread(target=self._read, name=RESULT_THREAD, daemon=True).start()
+        threading.Thread(target=self._run, name="coterie-batches", daemon=True).start()
+
+    @property
+    def is_busy(self) -> bool:
+        return bool(self.unanswered) or self._is_delivering
+
+    def send(self, calls: list[Call], batch: bytes) -> None:
+        assert self.is_open
+        self.unanswered[self._count] = calls
+        self._outbox.append(FRAME.pack(len(batch)) + batch)
+        self._count += 1
+        self.is_open = not self.is_single and self._count < MAX_SHARDS
+        self._changed.notify()
+
+    def close(self) -> None:
+        """Ends the job once its batches are answered."""
+        self.is_open = False
+        self._changed.notify()
+
+    def stop(self, error: BaseException | None) -> None:
+        """Ends the job now. The first reason counts."""
+        with self._changed:
+            if not self._is_stopped:
+                self._is_stopped, self._error = True, error
+                self.close()
+
+    def _run(self) -> None:
+        try:
+            self._send_batches()
+        except BaseException as error:
+            self.stop(error)
+        self.stop(None)
+        self._has_opened.set()
+        with self._changed:
+            self._changed.wait_for(lambda: not self._is_delivering)
+            unanswered = [call for calls in self.unanswered.values() for call in calls]
+            self.unanswered = {}
+        try:
+            self._owner._on_unanswered(unanswered, self._error, self.is_single)
+            if self._job and not (isinstance(self._error, CoterieError) and self._error.code == "noCluster"):
+                discard(self._job)
+        finally:
+            self._owner._on_end(self)
+
+    def _send_batches(self) -> None:
+        options = {**self._options, "setup": f"sh {DIRECTORY}/setup", "leaf": f"exec sh {DIRECTORY}/worker", "keep": "1h"}
+        tree = self._tree()
+        if self.is_single:
+            with self._changed:
+                tree[f"{DIRECTORY}/batch"] = self._outbox.pop()
+            options |= {"leaf": f"{options['leaf']} <{DIRECTORY}/batch", "index": 1}
+        else:
+            options |= {"streamLeaf": True, "frames": True, "unordered": True}
+        with opening(self._transport, options, tree) as job:
+            if self.is_single:
+                self._transport.call("PUT", f"{job_path(job.id)}/input")
+        del tree
+        self._job, path, sent = job, job_path(job.id), 0
+        self._has_opened.set()
+        has_ended = self.is_single
+        while (frames := self._next_frames()) is not None:
+            if has_ended:
+                continue
+            try:
+                if frames:
+                    self._transport.call("POST", f"{path}/shards", b"".join(frames), query={"first": sent})
+                    if not sent:
+                        self._check_status(job)
+                    sent += len(frames)
+                else:
+                    self._transport.call("POST", f"{path}/keepalive")
+            except CoterieError as error:
+                if error.code != "conflict" or job.status()["state"] == "running":
+                    raise
+                has_ended = True  # The other thread reads the last results, and learns the reason.
+
+    def _next_frames(self) -> list[bytes] | None:
+        """Empty if a keepalive is due, and None at the end."""
+
+        def is_finished() -> bool:
+            return self._is_stopped or not self.is_open and not self.is_busy
+
+        with self._changed:
+            self._changed.wait_for(lambda: self._outbox or is_finished(), min(_KEEPALIVE_SECONDS, self._idle_timeout))
+            if not self.is_busy and time.monotonic() - self._last_used >= self._idle_timeout:
+                self.is_open = False
+            if is_finished():
+                return None
+            count, size = 0, 0
+            while count < len(self._outbox) and (not count or size + len(self._outbox[count]) <= STREAM_BYTES):
+                count, size = count + 1, size + len(self._outbox[count])
+            frames, self._outbox = self._outbox[:count], self._outbox[count:]
+            self._requests += bool(frames)
+            self.is_open = self.is_open and self._requests < _MAX_REQUESTS
+            return frames
+
+    def _read(self) -> None:
+        self._has_opened.wait()
+        if self._job:
+            self._read_results(self._job)
+
+    def _read_results(self, job: Job) -> None:
+        # The results are unpickled, so they must not be those of somebody else's job with the same name.
+        stream = ResultStream(self._transport, job_path(job.id), only_mine=True)
+        acknowledged, upkeep = 0, 0.0
+        try:
+            for result in stream:
+                if result:
+                    if not upkeep:
+                        self._check_status(job)  # Whoever gets a result can rely on the number of workers.
+                    self._deliver(result)
+                if self._is_stopped:
+                    return
+                if time.monotonic() > upkeep and (self.unanswered or stream.position > acknowledged):
+                    self._check_status(job)
+                    # The next attempt, or the end of the job, frees the space too.
+                    with contextlib.suppress(CoterieError):
+                        if stream.position > acknowledged:
+                            body = {"position": stream.position, "run": stream.run}
+                            self._transport.call("POST", f"{job_path(job.id)}/acknowledge", body, timeout=0)
+                            acknowledged = stream.position
+                    upkeep = time.monotonic() + _UPKEEP_SECONDS
+            # A job is abandoned while this process is suspended or cut off.
+            was_abandoned = any("client was gone" in failure["error"] for failure in stream.end["failures"])
+            self.stop(None if was_abandoned else JobFailed(stream.end))
+        except BaseException as error:
+            self.stop(error)
+
+    def _deliver(self, result: ShardResult) -> None:
+        with self._changed:
+            calls = self.unanswered.pop(result.shard, None)
+            if calls is None:
+                return
+            self._is_delivering = True
+        try:
+            self._owner._on_result(calls, result, self.is_single)
+        except BaseException as error:
+            with self._changed:
+                self.unanswered[result.shard] = calls
+                self.stop(error)
+        with self._changed:
+            self._is_delivering, self._last_used = False, time.monotonic()
+            if not self.is_open:
+                self._changed.notify()
+        self._owner._dispatch()
+
+    def _check_status(self, job: Job) -> None:
+        status = job.status()
+        if not self.is_single:
+            self._owner._on_workers(status["parallel"])
+        reasons = status.get("waiting") or []
+        self._waiting_since = (self._waiting_since or time.monotonic()) if reasons else None
+        if self._waiting_since and time.monotonic() - self._waiting_since > _QUIET_SECONDS and reasons != self._logged:
+            self._logged = reasons
+            log.warning("coterie: job %s waits: %s", job.id, "; ".join(reasons))

@@ -1,0 +1,223 @@
+"""Sends requests to whichever node answers. Every request is safe to repeat, by its nature or by its idempotency key."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import secrets
+import ssl
+import threading
+import time
+from collections.abc import Callable, Iterator, Mapping
+from typing import IO, TYPE_CHECKING, Any, TypeVar
+from urllib.parse import quote
+
+from ._discovery import Endpoint, host_of, is_safe_url
+from ._errors import CoterieError
+
+# A worker imports this package if the user's modules do, and has no httpx.
+if TYPE_CHECKING:
+    import httpx
+
+T = TypeVar("T")
+
+#: A node that is silent for this long, beyond the time that a request asks it to wait, is given up for the next one.
+_SILENCE_SECONDS = 10.0
+_CONNECT_SECONDS = 3.0
+_STORED_BYTES_PER_SECOND = 5e6
+_MEMBERS_SECONDS = 60.0
+_RETRIED_CODES = {"noCluster", "noLeader", "unavailable", "busy", "deadline", "outcomeUnknown"}
+
+
+def segment(name: str) -> str:
+    """A name as one segment of a path."""
+    if name in ("", ".", ".."):
+        raise ValueError(f"{name!r} is not a valid name")
+    return quote(name, safe="")
+
+
+def milliseconds(seconds: float) -> int:
+    return max(0, round(seconds * 1000))
+
+
+def waits(timeout: float | None) -> Iterator[float]:
+    """Splits a wait into those of single requests, so that a frozen node is noticed."""
+    deadline = time.monotonic() + (float("inf") if timeout is None else timeout)
+    while True:
+        yield min(20.0, max(0.0, deadline - time.monotonic()))
+        if time.monotonic() >= deadline:
+            return
+
+
+def error_from(document: Any) -> CoterieError:
+    return CoterieError(document["error"]["code"], document["error"]["message"], document["error"].get("hint"))
+
+
+class _Keys(threading.local):
+    """Numbered keys let the cluster forget the answers to a thread's earlier requests."""
+
+    process, client, count = 0, "", 0
+
+    def next(self) -> str:
+        if self.process != os.getpid():
+            self.process, self.client = os.getpid(), secrets.token_hex(12)
+        self.count += 1
+        return f"{self.client}/{self.count}"
+
+
+def _tls(endpoint: Endpoint) -> ssl.SSLContext:
+    if not any(url.startswith("https:") for url in endpoint.urls):
+        # Trusts nobody, and saves loading the system's certificates.
+        return ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    try:
+        context = ssl.create_default_context(cafile=endpoint.ca)
+    except OSError as error:
+        raise CoterieError("badInput", f"cannot load the certificate authority {endpoint.ca}: {error}") from None
+    context.check_hostname = not endpoint.is_cluster_ca
+    return context
+
+
+def _chunks(file: IO[bytes]) -> Iterator[bytes]:
+    file.seek(0)
+    while chunk := file.read(1 << 20):
+        yield chunk
+
+
+class Transport:
+    """Thread-safe."""
+
+    def __init__(self, endpoint: Endpoint, timeout: float) -> None:
+        import httpx
+
+        self.timeout = timeout
+        self.url = endpoint.urls[0]
+        self._endpoint, self._urls, self._keys = endpoint, list(endpoint.urls), _Keys()
+        self._members_due = 0.0
+        # Proxies of the environment are ignored, because they would see the token of a plain HTTP request.
+        self._client = httpx.Client(
+            headers={"Authorization": f"Bearer {endpoint.token}"},
+            verify=_tls(endpoint),
+            trust_env=False,
+            limits=httpx.Limits(max_connections=None, keepalive_expiry=30),
+        )
+
+    def close(self) -> None:
+        self._client.close()
+
+    def learn_members(self) -> None:
+        """Asks each known node at most once."""
+        self._members_due = time.monotonic() + _MEMBERS_SECONDS
+        members = self.call("GET", "/v1/members", timeout=0)["members"]
+        scheme = self.url.partition(":")[0]
+        found = [
+            f"{scheme}://{host_of(member['address'])}:{member['httpPort']}"
+            for member in members
+            if member.get("httpPort") and member["state"] == "alive"
+        ]
+        self._urls = list(dict.fromkeys([*self._endpoint.urls, self.url, *filter(is_safe_url, found)]))
+
+    def call(
+        self,
+        method: str,
+        path: str,
+        body: Mapping[str, object] | bytes | IO[bytes] = b"",
+        *,
+        query: Mapping[str, str | int] | None = None,
+        once: bool = False,
+        wait: float = 0,
+        timeout: float | None = None,
+    ) -> Any:
+        """The JSON answer. `once` adds an idempotency key, and `wait` is how long the node may hold the request."""
+        content = json.dumps(body).encode() if isinstance(body, Mapping) else body
+        headers = {"Idempotency-Key": self._keys.next()} if once else {}
+
+        def parse(response: httpx.Response) -> Iterator[Any]:
+            try:
+                yield json.loads(response.read())
+            except ValueError:
+                raise CoterieError("failed", f"{response.url} did not answer with JSON", "is it a Coterie node?") from None
+
+        (answer,) = self._exchange(method, path, lambda: query, content, headers, parse, wait, timeout)
+        return answer
+
+    def download(self, path: str) -> bytes:
+        (data,) = self._exchange("GET", path, lambda: None, b"", {}, lambda response: iter([response.read()]), 0, None)
+        return data
+
+    def stream(
+        self, path: str, query: Callable[[], Mapping[str, str | int]], parse: Callable[[Iterator[bytes]], Iterator[T]]
+    ) -> Iterator[T]:
+        """What `parse` makes of the body. After a failure it starts again, with a new `query` that says where to resume."""
+        return self._exchange("GET", path, query, b"", {}, lambda response: parse(response.iter_bytes()), 0, None)
+
+    def _exchange(
+        self,
+        method: str,
+        path: str,
+        query: Callable[[], Mapping[str, str | int] | None],
+        content: bytes | IO[bytes],
+        headers: dict[str, str],
+        parse: Callable[[httpx.Response], Iterator[T]],
+        wait: float,
+        timeout: float | None,
+    ) -> Iterator[T]:
+        import httpx
+
+        if time.monotonic() > self._members_due:
+            with contextlib.suppress(CoterieError):  # The request itself reports an outage.
+                self.learn_members()
+        size = len(content) if isinstance(content, bytes) else content.seek(0, os.SEEK_END)
+        if not isinstance(content, bytes):
+            headers = headers | {"Content-Length": str(size)}
+        silence = min(_SILENCE_SECONDS, timeout or _SILENCE_SECONDS)
+        limits = httpx.Timeout(silence + wait + size / _STORED_BYTES_PER_SECOND, connect=min(silence, _CONNECT_SECONDS))
+        failures: dict[str, CoterieError] = {}
+        deadline, pause = 0.0, 0.02
+        while True:
+            url = self.url
+            try:
+                body = content if isinstance(content, bytes) else _chunks(content)
+                with self._client.stream(method, url + path, params=query(), content=body, headers=headers, timeout=limits) as response:
+                    if not response.is_success:
+                        raise _error_of(response)
+                    for item in parse(response):
+                        yield item
+                        failures.clear()
+                    return
+            except httpx.TransportError as error:
+                failure = CoterieError("noCluster", f"{url}: {str(error) or type(error).__name__}")
+            except CoterieError as error:
+                if error.code not in _RETRIED_CODES:
+                    raise
+                failure = error
+            if not failures:
+                deadline = time.monotonic() + (self.timeout if timeout is None else timeout)
+            failures[url] = failure
+            urls = self._urls
+            if self.url == url:
+                self.url = urls[(urls.index(url) + 1) % len(urls)] if url in urls else urls[0]
+            if failures.keys() >= set(urls):
+                if time.monotonic() >= deadline:
+                    raise self._outage(list(failures.values()))
+                time.sleep(pause)
+                pause = min(2 * pause, 0.5)
+
+    def _outage(self, failures: list[CoterieError]) -> CoterieError:
+        for failure in failures:
+            if failure.code != "noCluster":
+                return failure
+        reasons = "; ".join(failure.message for failure in failures[:5])
+        hint = "pass the cluster's certificate authority as ca=" if "CERTIFICATE_VERIFY_FAILED" in reasons else None
+        return CoterieError("noCluster", f"no node of {self._endpoint.origin} answers: {reasons}", hint)
+
+
+def _error_of(response: httpx.Response) -> CoterieError:
+    try:
+        return error_from(json.loads(response.read()))
+    except (ValueError, KeyError, TypeError):
+        request = response.request
+        # A node of an older release has only the routes that read, so another node may do better.
+        code = "unavailable" if response.status_code in (405, 502, 503, 504) else "failed"
+        message = f"{request.method} {request.url} got status {response.status_code}: {response.text[:200].strip()}"
+        return CoterieError(code, message, "is it a node of a current Coterie release?")

@@ -1,0 +1,89 @@
+"""Importing this module registers the joblib backend `coterie`, with which scikit-learn runs on the cluster.
+
+    import coterie.joblib
+
+    with joblib.parallel_config(backend="coterie"):
+        search.fit(X, y)
+
+Further keywords of `parallel_config` are options of the `Executor` that each parallel loop starts. With `executor=`, all loops share one.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable
+from concurrent.futures import Future
+from typing import Any
+
+import joblib
+from joblib.parallel import ParallelBackendBase
+
+from ._executor import Executor
+
+#: What `n_jobs=-1` means to code that asks before any worker has started.
+_ASSUMED_WORKERS = 8
+
+
+class CoterieBackend(ParallelBackendBase):  # type: ignore[misc]
+    default_n_jobs = -1
+    supports_retrieve_callback = True
+
+    def __init__(self, executor: Executor | None = None, nesting_level: int | None = None, **options: Any) -> None:
+        super().__init__(nesting_level=nesting_level)
+        if executor is not None and options:
+            raise ValueError(f"pass {', '.join(options)} to the executor, not to the backend")
+        self._executor, self._owns_executor, self._options = executor, executor is None, options
+        self._workers = _ASSUMED_WORKERS
+        #: The parallel loops that use the executor.
+        self._loops = 0
+        self._futures: set[Future[Any]] = set()
+        self._lock = threading.Lock()
+
+    def effective_n_jobs(self, n_jobs: int | None) -> int:
+        if n_jobs == 0:
+            raise ValueError("n_jobs cannot be 0")
+        # With 1, joblib would run the loop in this process.
+        return n_jobs if n_jobs is not None and n_jobs > 0 else max(2, self._workers)
+
+    def configure(self, n_jobs: int | None = -1, parallel: object = None, **_: object) -> int:
+        if self.effective_n_jobs(n_jobs) == 1:
+            return 1
+        with self._lock:
+            if self._executor is None:
+                options: dict[str, Any] = {"max_workers": n_jobs if n_jobs and n_jobs > 0 else None}
+                self._executor = Executor(**options | self._options)
+            self._loops += 1
+        try:
+            self._workers = self._executor.start()
+        except BaseException:
+            self.terminate()
+            raise
+        return self.effective_n_jobs(n_jobs)
+
+    def submit(self, func: Callable[[], object], callback: Callable[[Future[Any]], object] | None = None) -> Future[Any]:
+        if (executor := self._executor) is None:
+            raise RuntimeError("the parallel loop has ended")
+        future = executor.submit(func)
+        self._futures.add(future)
+        future.add_done_callback(self._futures.discard)
+        if callback:
+            future.add_done_callback(callback)
+        return future
+
+    def retrieve_result_callback(self, future: Future[Any]) -> object:
+        return future.result()
+
+    def abort_everything(self, ensure_ready: bool = True) -> None:
+        for future in self._futures.copy():
+            future.cancel()
+
+    def terminate(self) -> None:
+        with self._lock:
+            self._loops = max(0, self._loops - 1)
+            if self._loops or not self._owns_executor or self._executor is None:
+                return
+            executor, self._executor = self._executor, None
+        executor.terminate_workers()
+
+
+joblib.register_parallel_backend("coterie", CoterieBackend)

@@ -1,0 +1,45 @@
+from concurrent.futures import Future
+
+from coterie._batching import MAX_BYTES, Backlog, Call
+
+FUNCTION = b"function"
+
+
+def backlog_of(count: int, seconds: float | None, arguments: bytes = b"") -> tuple[Backlog, list[Call]]:
+    backlog, calls = Backlog(), [Call(Future(), "key", FUNCTION, arguments) for _ in range(count)]
+    backlog.add(calls)
+    if seconds is not None:
+        backlog.observe("key", seconds)
+    return backlog, calls
+
+
+def sizes(backlog: Backlog, workers: int) -> list[int]:
+    return [len(batch) for batch in iter(lambda: backlog.take_batch(workers), [])]
+
+
+def test_unknown_and_slow_calls_go_alone() -> None:
+    assert sizes(backlog_of(50, None)[0], 1) == sizes(backlog_of(50, 1.0)[0], 1) == [1] * 50
+
+
+def test_batches_shrink_towards_the_end() -> None:
+    found = sizes(backlog_of(10_000, 1e-6)[0], 4)
+    assert (found[0], found[-8:], sum(found)) == (1250, [1] * 8, 10_000)
+    assert found == sorted(found, reverse=True)
+
+
+def test_one_slow_batch_ends_batching_at_once() -> None:
+    backlog, _ = backlog_of(50, 1e-6)
+    backlog.observe("key", 0.5)
+    assert sizes(backlog, 1) == [1] * 50
+
+
+def test_large_arguments_limit_a_batch() -> None:
+    assert max(sizes(backlog_of(50, 1e-6, bytes(MAX_BYTES // 3))[0], 1)) == 3
+
+
+def test_cancelled_calls_are_dropped_and_sent_ones_run() -> None:
+    backlog, calls = backlog_of(10, 1e-6)
+    for call in calls[::2]:
+        call.future.cancel()
+    assert [call for batch in iter(lambda: backlog.take_batch(1), []) for call in batch] == calls[1::2]
+    assert not any(call.future.cancel() for call in calls[1::2])

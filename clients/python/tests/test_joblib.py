@@ -1,0 +1,68 @@
+import os
+import shutil
+import sysconfig
+import tempfile
+from collections.abc import Iterator
+from typing import Any
+
+import joblib
+import pytest
+from clusters import local_cluster
+from sklearn.datasets import load_digits
+from sklearn.model_selection import GridSearchCV
+from sklearn.svm import SVC
+
+import coterie
+import coterie.joblib
+
+
+@pytest.fixture
+def installed() -> Iterator[dict[str, str]]:
+    """Stands for scikit-learn on the nodes. Root's pods cannot read its home, and an installation for each worker is slow."""
+
+    def link_or_copy(source: str, target: str) -> None:
+        try:
+            os.link(source, target)
+        except OSError:
+            shutil.copy2(source, target)
+
+    if os.geteuid() != 0:
+        yield {}  # An ordinary user's workers find this virtual environment by themselves.
+        return
+    # A pod has its own /tmp and /var/tmp.
+    with tempfile.TemporaryDirectory(prefix="coterie-", dir="/opt") as directory:
+        unused = shutil.ignore_patterns("tests", "pip", "setuptools", "pygments", "_pytest")
+        shutil.copytree(sysconfig.get_path("platlib"), directory, ignore=unused, copy_function=link_or_copy, dirs_exist_ok=True)
+        yield {"PYTHONPATH": directory}
+
+
+def test_grid_search_survives_the_loss_of_the_clients_node(installed: dict[str, str], monkeypatch: pytest.MonkeyPatch) -> None:
+    def score(model: Any, features: Any, labels: Any) -> dict[str, float]:
+        return {"accuracy": model.score(features, labels), "remote": float("COTERIE_NODE" in os.environ)}
+
+    def search() -> Any:
+        grid = {"C": [0.1, 1, 10], "gamma": [1e-4, 1e-3, 1e-2]}
+        features, labels = load_digits(return_X_y=True)
+        return GridSearchCV(SVC(), grid, scoring=score, refit="accuracy", cv=3, error_score="raise").fit(features[:300], labels[:300])
+
+    expected = search()
+    with local_cluster() as local, local.connect() as cluster:
+        retrieve, urls = coterie.joblib.CoterieBackend.retrieve_result_callback, []
+
+        def kill_after_three_fits(backend: Any, future: Any) -> object:
+            urls.append(cluster.url)
+            if len(urls) == 3:
+                local.kill_node(cluster.url)
+            return retrieve(backend, future)
+
+        monkeypatch.setattr(coterie.joblib.CoterieBackend, "retrieve_result_callback", kill_after_three_fits)
+        with joblib.parallel_config(backend="coterie", cluster=cluster, env=installed):
+            found = search()
+        assert len(urls) == 27 and urls[-1] != urls[2]
+        with coterie.Executor(1, cluster=cluster, env=installed) as pool, joblib.parallel_config(backend="coterie", executor=pool):
+            with pytest.raises(ZeroDivisionError):
+                joblib.Parallel()([joblib.delayed(divmod)(1, 0)])
+            assert joblib.Parallel()(joblib.delayed(divmod)(7, number) for number in (2, 3)) == [(3, 1), (2, 1)]
+    for split in range(3):
+        assert list(found.cv_results_[f"split{split}_test_accuracy"]) == list(expected.cv_results_[f"split{split}_test_accuracy"])
+    assert (found.best_params_, set(found.cv_results_["mean_test_remote"])) == (expected.best_params_, {1.0})

@@ -1,0 +1,55 @@
+import random
+from pathlib import Path
+
+import pytest
+from clusters import TIMEOUT, LocalCluster
+
+import coterie
+
+
+def test_another_process_fetches_the_result(cluster: coterie.Cluster, local: LocalCluster, tmp_path: Path) -> None:
+    (tmp_path / "train.py").write_text("import os; print('rate', os.environ['RATE'])")
+    job = cluster.submit("python3 train.py", workdir=tmp_path, env={"RATE": "0,1 µ"})
+    assert local.script(tmp_path, f"import coterie; print(coterie.connect().job({job.id!r}).result(), end='')") == "rate 0,1 µ\n"
+    assert local.run("gather", "result", job.id) == "rate 0,1 µ\n"
+    job.delete()
+    with pytest.raises(coterie.CoterieError) as caught:
+        cluster.job(job.id)
+    assert caught.value.code == "notFound"
+
+
+def test_binary_input_and_large_files(cluster: coterie.Cluster, tmp_path: Path) -> None:
+    """The second job uses the archive of the first."""
+    data = random.Random(1).randbytes(2 << 20)
+    (tmp_path / "data").write_bytes(data)
+    for _ in range(2):
+        job = cluster.submit("cat - data", input=tmp_path / "data", files=[tmp_path / "data"])
+        assert bool(job.result_bytes(TIMEOUT) == 2 * data)
+
+
+def test_lines_and_merge(cluster: coterie.Cluster) -> None:
+    assert cluster.submit("wc -l", input="x\n" * 25, lines=10, merge="xargs").result(TIMEOUT) == "10 10 5\n"
+
+
+def test_failed_shards_are_reported_and_retried(cluster: coterie.Cluster) -> None:
+    command = '[ "$1" != bad ] || { echo "no table" >&2; exit 65; }; echo "$1" | tee "$COTERIE_OUT/copy"'
+    job = cluster.submit(command, args=["two\nlines", "bad", "$(id)"])
+    results: list[coterie.ShardResult] = []
+    with pytest.raises(coterie.JobFailed, match=r"shard 1: exit code 65 \(on node\d\)\n    no table"):
+        results.extend(job.results())
+    assert [(result.ok, result.text, result.stderr, result.files) for result in results] == [
+        (True, "two\nlines\n", "", {"copy": b"two\nlines\n"}),
+        (False, "", "no table\n", {}),
+        (True, "$(id)\n", "", {"copy": b"$(id)\n"}),
+    ]
+    job.retry("echo repaired")
+    assert job.result(TIMEOUT) == "two\nlines\nrepaired\n$(id)\n"
+
+
+def test_timeout_and_cancel(cluster: coterie.Cluster) -> None:
+    job = cluster.submit("sleep 3600")
+    with pytest.raises(TimeoutError):
+        job.result(0.05)
+    job.cancel()
+    with pytest.raises(coterie.JobFailed, match="was cancelled"):
+        job.result(TIMEOUT)

@@ -1,0 +1,68 @@
+"""The worker alone, so that the tests choose which calls share a batch."""
+
+import ctypes
+import os
+import pickle
+import subprocess
+import sys
+import time
+from collections.abc import Callable
+from pathlib import Path
+
+import cloudpickle
+from clusters import CLIENT, TIMEOUT
+
+from coterie._protocol import FRAME, INITIALIZER, PRINTED_BYTES, Batch, Kind, Reply, decode_outcomes, encode
+
+
+def batch(*functions: Callable[[], object], budget: float = TIMEOUT, call_timeout: float | None = None, room: int = 1 << 20) -> Batch:
+    return Batch([(cloudpickle.dumps(function), pickle.dumps(((), {}))) for function in functions], budget, call_timeout, room)
+
+
+def run(directory: Path, *batches: Batch) -> list[Reply]:
+    frames = b"".join(FRAME.pack(len(data)) + data for data in map(encode, batches))
+    command, environment = [sys.executable, "-u", "-m", "coterie._worker"], {"PYTHONPATH": str(CLIENT / "src")}
+    output, replies = subprocess.check_output(command, input=frames, cwd=directory, env=environment, timeout=TIMEOUT), []
+    while output:
+        end = FRAME.size + FRAME.unpack_from(output)[0]
+        replies.append(pickle.loads(output[FRAME.size : end]))
+        output = output[end:]
+    return replies
+
+
+def values(reply: Reply) -> list[object]:
+    return [pickle.loads(item.payload) if item.kind == Kind.VALUE else Kind(item.kind).name for item in decode_outcomes(reply.outcomes)]
+
+
+def test_a_crash_costs_only_its_own_call(tmp_path: Path) -> None:
+    replies = run(tmp_path, batch(lambda: 1, lambda: os._exit(0), lambda: 3), batch(lambda: ctypes.string_at(0)), batch(lambda: 4))
+    assert list(map(values, replies)) == [[1, "CRASHED"], ["CRASHED"], [4]]
+    assert b"Segmentation fault" in replies[1].stderr
+
+
+def test_a_batch_ends_when_its_time_is_used(tmp_path: Path) -> None:
+    assert values(run(tmp_path, batch(lambda: 1, lambda: 2, budget=-1))[0]) == [1]
+
+
+def test_a_call_that_runs_too_long_is_killed(tmp_path: Path) -> None:
+    replies = run(tmp_path, batch(lambda: time.sleep(3600), lambda: 2, call_timeout=0.1), batch(lambda: 3))
+    assert list(map(values, replies)) == [["TIMED_OUT"], [3]]
+
+
+def test_a_failed_initializer_fails_every_call(tmp_path: Path) -> None:
+    (tmp_path / INITIALIZER).parent.mkdir()
+    for initializer, kind in (((int, ["text"]), "RAISED"), ((os._exit, [1]), "CRASHED")):
+        (tmp_path / INITIALIZER).write_bytes(pickle.dumps(initializer))
+        assert list(map(values, run(tmp_path, batch(int), batch(int)))) == [[kind], [kind]]
+
+
+def test_a_reply_never_exceeds_its_room(tmp_path: Path) -> None:
+    replies = run(tmp_path, batch(lambda: bytes(2000), lambda: "x" * 500, lambda: 3, room=1000))
+    assert values(replies[0]) == ["TOO_LARGE", "x" * 500]
+
+
+def test_calls_cannot_disturb_the_frames(tmp_path: Path) -> None:
+    calls = batch(lambda: sys.stdin.read(), lambda: os.system("echo shell"), lambda: os.write(2, bytes(PRINTED_BYTES + 5)))
+    first, second = run(tmp_path, calls, batch(lambda: print("later")))
+    assert (values(first), first.stdout, second.stdout, second.stderr) == (["", 0, PRINTED_BYTES + 5], b"shell\n", b"later\n", b"")
+    assert first.stderr.startswith(b"[5 bytes of output omitted]\n")
