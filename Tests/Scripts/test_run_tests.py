@@ -20,6 +20,11 @@ done
 echo 'Test run with 1 test in 1 suite passed'
 exit $CODE
 """
+PYTEST = """#!/bin/sh
+echo '<testsuites><testsuite><testcase name="a"/><testcase name="b"><skipped/></testcase>
+<testcase name="c"><failure/></testcase><testcase name="d"><error/></testcase></testsuite></testsuites>' > "$2"
+exit 1
+"""
 PASS, FAIL, SKIP, CRASH = ["testEnded"], ["issueRecorded", "issueRecorded", "testEnded"], ["testSkipped"], ["testStarted"]
 
 
@@ -31,12 +36,13 @@ def run(tests, code=0, strict=False, expected_skips="", arguments=()):
         records += [{"kind": kind, "testID": name, "messages": [], "issue": {"isKnown": False}} for kind in events]
     with tempfile.TemporaryDirectory() as directory:
         root = Path(directory)
-        for name in ("Tests", ".build"):
+        for name in ("Tests", ".build", "scripts"):
             (root / name).mkdir()
         (root / "Tests/expected-skips.txt").write_text(expected_skips)
         (root / "events").write_text("".join(json.dumps({"payload": record}) + "\n" for record in records))
-        (root / "program").write_text(PROGRAM)
-        (root / "program").chmod(0o755)
+        for name, text in (("program", PROGRAM), ("scripts/test-python", PYTEST)):
+            (root / name).write_text(text)
+            (root / name).chmod(0o755)
         done = subprocess.run([sys.executable, RUNNER, "./program", *arguments], cwd=root, stdout=subprocess.PIPE, text=True,
                               env=dict(os.environ, CODE=str(code), COTERIE_TEST_STRICT=str(int(strict))))
     return done.returncode, done.stdout.splitlines()[-1]
@@ -57,6 +63,9 @@ class Summary(unittest.TestCase):
 
     def test_a_failure_after_the_last_test_counts(self):
         self.assertEqual(run([PASS], code=23), (1, "1 passed, 1 failed, 0 skipped"))
+
+    def test_the_python_clients_tests_count_too(self):
+        self.assertEqual(run([PASS], arguments=["--python"]), (1, "2 passed, 2 failed, 1 skipped"))
 
     def test_a_filter_must_match(self):
         self.assertEqual(run([], arguments=["--filter", "typo"]), (1, "0 passed, 1 failed, 0 skipped"))

@@ -13,14 +13,17 @@ import sys
 import tempfile
 import time
 from collections import Counter
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from pathlib import Path
+from xml.etree import ElementTree
 
 from swift_testing import Outcome, outcomes
 from tally import Tally
 
 OWN_NETWORK = ["unshare", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh"]
 INTEGRATION = "IntegrationTests."
+PYTHON = "Python client"
 LOG = Path(".build/test.log")
 EXPECTED_SKIPS = Path("Tests/expected-skips.txt")
 QUICK = Path("Tests/quick.txt")
@@ -64,16 +67,32 @@ def reject_unexpected_skip(outcome: Outcome) -> Outcome:
     return Outcome(outcome.name, "failed", f"unexpected skip (provide what it needs, or list it in {EXPECTED_SKIPS}): {outcome.reason}")
 
 
+def pytest_outcomes(lines: Iterable[str]) -> list[Outcome]:
+    """Reads a JUnit report, which is empty if pytest did not finish."""
+    found = []
+    for case in ElementTree.fromstring("".join(lines) or "<none/>").iter("testcase"):
+        name = f"{case.get('classname')}.{case.get('name')}"
+        reasons = {child.tag: child.get("message", "") for child in case}
+        if reasons.keys() & {"failure", "error"}:
+            found.append(Outcome(name, "failed", reasons.get("failure") or reasons.get("error", "")))
+        else:
+            found.append(Outcome(name, "skipped", reasons["skipped"]) if "skipped" in reasons else Outcome(name, "passed"))
+    return found
+
+
 def run(group: str, command: list[str], shows_output: bool) -> Report:
     # Files, because the end of a pipe would not come as long as a process lives that a failed test has left.
     with tempfile.TemporaryFile("w+", errors="replace") as file, tempfile.NamedTemporaryFile("r", errors="replace") as events:
         # Within a process, one test after another: many of them run programs and measure deadlines.
-        process = subprocess.Popen([*command, "--no-parallel", "--event-stream-version", "0", "--event-stream-output-path", events.name],
-                                   stdout=None if shows_output else file, stderr=subprocess.STDOUT)
+        flags = ["--no-parallel", "--event-stream-version", "0", "--event-stream-output-path"]
+        read: Callable[[Iterable[str]], list[Outcome]] = outcomes
+        if group == PYTHON:
+            flags, read = ["--junit-xml"], pytest_outcomes
+        process = subprocess.Popen([*command, *flags, events.name], stdout=None if shows_output else file, stderr=subprocess.STDOUT)
         _, status, usage = os.wait4(process.pid, 0)
         file.seek(0)
         output = f"== {group} ({usage.ru_utime + usage.ru_stime:.0f} s of processor time)\n{file.read()}"
-        report = Report(group, outcomes(events), output)
+        report = Report(group, read(events), output)
     if not report.outcomes:
         report.outcomes.append(Outcome(group, "failed", "no test ran"))
     elif status != 0 and not report.tally.failed:
@@ -121,14 +140,17 @@ def run_selection(options: argparse.Namespace) -> list[Report]:
     if options.quick:
         return run_groups({group: program + words for group, words in quick_groups().items()}, processors)
     is_isolated = subprocess.run([*OWN_NETWORK, "true"], capture_output=True, timeout=60, check=False).returncode == 0
-    command = OWN_NETWORK + program if is_isolated else program
-    return run_groups({group: command + words for group, words in all_groups(program).items()}, 2 * processors if is_isolated else 1)
+    commands = {PYTHON: ["env", f"COTERIE_BINARIES={Path(options.program).parent}", "scripts/test-python"]} if options.python else {}
+    commands |= {group: program + words for group, words in all_groups(program).items()}
+    prefix = OWN_NETWORK if is_isolated else []
+    return run_groups({group: prefix + command for group, command in commands.items()}, 2 * processors if is_isolated else 1)
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="scripts/test")
     parser.add_argument("program")
     parser.add_argument("--quick", action="store_true")
+    parser.add_argument("--python", action="store_true")
     parser.add_argument("--filter", action="append", default=[])
     parser.add_argument("--skip", action="append", default=[])
     options = parser.parse_args()
