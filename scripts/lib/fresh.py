@@ -18,7 +18,7 @@ import traceback
 import acceptance
 import dockerfile
 import pages
-from fresh_system import (ROOT, Failure, System, check_machine, clone, debian, new_layer, note, remove,
+from fresh_system import (ROOT, Failure, System, certificate_binds, check_machine, clone, debian, new_layer, note, remove,
                           remove_what_others_left, swift_binds, swift_system, with_packages)
 from tally import Tally
 
@@ -235,7 +235,7 @@ def run_pages(work, results, names, files, binaries):
             wanted = [block for block in blocks if block.place not in (None, "clone", "plain" if binaries else None)]
             if wanted:
                 begun, before = time.monotonic(), len(results.bad)
-                run_page(results, wanted, layers, own, source, work, swift_binds() if binaries else [])
+                run_page(results, wanted, layers, own, source, work, swift_binds() if binaries else certificate_binds())
                 note(f"   {name}: {sum(len(block.commands) for block in wanted)} commands, {len(results.bad) - before} wrong, "
                      f"{time.monotonic() - begun:.0f} s")
 

@@ -203,10 +203,13 @@ def swift_system(layers=None):
     return with_packages(layers or debian(), "swift", SWIFT_PACKAGES)
 
 
+def certificate_binds():
+    """This machine's certificate authorities, so that pip can reach PyPI through the same proxy or mirror."""
+    return [("ro", "/etc/ssl/certs", CERTIFICATES)] if os.path.exists("/etc/ssl/certs/ca-certificates.crt") else []
+
+
 def swift_binds():
-    binds = [("ro", toolchain(), SWIFT)]
-    if os.path.exists("/etc/ssl/certs/ca-certificates.crt"):
-        binds.append(("ro", "/etc/ssl/certs", CERTIFICATES))
+    binds = [("ro", toolchain(), SWIFT), *certificate_binds()]
     for directory in sorted({directory for directory, _ in git_mirrors() if os.path.isdir(directory)}):
         binds.append(("ro", directory, directory.rstrip("/")))
     return binds
