@@ -80,7 +80,16 @@ let patterns = inFolder(
             dependencies: [
                 "Model", "Wire", "Security", "EventLoop", "Transport", "Leases", "Queues", "Protocol", "Client",
             ]),
-        .target(name: "Sidecar", dependencies: ["Model", "Wire", "EventLoop", "Transport", "Client", "PatternKit"]),
+        .target(
+            name: "CentralLogs",
+            dependencies: [
+                "Model", "Wire", "Security", "EventLoop", "Transport", "Content", "Protocol", "Client", "Manifests",
+            ]),
+        .target(
+            name: "Sidecar",
+            dependencies: [
+                "Model", "Wire", "EventLoop", "Transport", "Client", "PatternKit", "CentralLogs",
+            ]),
         .target(
             name: "Ambassador",
             dependencies: ["Model", "Wire", "Security", "EventLoop", "Transport", "Protocol", "Client", "PatternKit"]),
@@ -134,7 +143,7 @@ let programs = inFolder(
             dependencies: [
                 "CPlatform", "Model", "Wire", "Security", "EventLoop", "Transport", "Credentials", "Queues",
                 "Scheduling", "Membership", "Consensus", "Journal", "Protocol", "NodeCore", "Client", "Images", "Pods",
-                "Content", "ScatterJobs", "PatternKit", "ScatterCore",
+                "Content", "ScatterJobs", "PatternKit", "ScatterCore", "CentralLogs", "Sidecar",
             ]),
         .executableTarget(
             name: "coterie",
@@ -142,7 +151,7 @@ let programs = inFolder(
                 "CPlatform", "Model", "Wire", "Security", "EventLoop", "Transport", "Credentials", "Leases", "Queues",
                 "Scheduling", "Consensus", "Journal", "Protocol", "NodeCore", "Client", "Manifests", "Images", "Pods",
                 "JobFiles", "API", "PatternKit", "Sidecar", "Ambassador", "Adapter", "LeaderElection", "WorkQueue",
-                "ScatterGather", "Node", "Content", "ScatterJobs", "ScatterClient", "ScatterCore",
+                "ScatterGather", "Node", "Content", "ScatterJobs", "ScatterClient", "ScatterCore", "CentralLogs",
                 .product(name: "ArgumentParser", package: "swift-argument-parser"),
             ]),
         .target(name: "CConsolePage", exclude: ["Page"]),
@@ -234,6 +243,7 @@ let tests = [
                     "ScatterGather", "ScatterClient", "ScatterJobs",
                 ]),
             .testTarget(name: "ScatterCoreTests", dependencies: ["Model", "Wire", "ScatterCore", "ScatterJobs"]),
+            .testTarget(name: "CentralLogsTests", dependencies: ["Model", "Wire", "CentralLogs"]),
             .testTarget(name: "JobFilesTests", dependencies: ["Model", "Wire", "ScatterCore", "JobFiles"]),
         ]),
     inFolder(

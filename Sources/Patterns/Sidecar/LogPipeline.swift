@@ -243,7 +243,9 @@ final class LogPipeline {
             }
         }
         if isFinishing && out.count < LogPipeline.batchBytes {
-            for record in source.joiner.finish(container: source.container) { encode(record, into: &out) }
+            for record in source.joiner.finish(container: source.container) {
+                encode(record, at: record.unfinishedOffset, into: &out)
+            }
         }
     }
 
@@ -281,13 +283,14 @@ final class LogPipeline {
                 time: LogRecord.now(), container: source.container, stream: source.isCRI ? "stdout" : "file",
                 message: Array(UnsafeRawBufferPointer(rebasing: bytes[text])))
         }
-        if let record { encode(record, into: &out) }
+        if let record { encode(record, at: offset, into: &out) }
     }
 
-    private func encode(_ record: LogRecord, into out: inout [UInt8]) {
+    private func encode(_ record: LogRecord, at offset: UInt64, into out: inout [UInt8]) {
         switch target.kind {
         case .syslog: record.appendSyslog(pod: pod, to: &out)
         case .lines, .http: record.appendJSON(pod: pod, to: &out)
+        case .cluster: record.appendEntry(offset: offset, to: &out)
         case .otlp: OTLP.append(record, to: &out)
         }
     }

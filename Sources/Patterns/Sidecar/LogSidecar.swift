@@ -2,6 +2,7 @@
 // Directory events only make this faster: a scan every second finds what they miss. Files are identified by device,
 // inode and first bytes, so rotation by renaming neither loses nor repeats lines.
 import PatternKit
+import Client
 import EventLoop
 import Glibc
 import Model
@@ -9,6 +10,7 @@ import Model
 public final class LogSidecar {
     private let loop: EventLoop
     private let options: LogSidecarOptions
+    private let client: ClusterClient?
     private let report: Report
     private var pipelines: [LogPipeline] = []
     private var watchers: [String: DirectoryWatcher] = [:]
@@ -23,7 +25,12 @@ public final class LogSidecar {
     private var stopped = false
     private var problems = LastingProblems()
 
-    public init(loop: EventLoop, options: LogSidecarOptions, report: @escaping Report = reportToStandardError) {
+    /// - Parameter client: needed for the target `coterie:`.
+    public init(
+        loop: EventLoop, options: LogSidecarOptions, client: ClusterClient? = nil,
+        report: @escaping Report = reportToStandardError
+    ) {
+        self.client = client
         self.loop = loop
         self.options = options
         self.report = report
@@ -50,6 +57,13 @@ public final class LogSidecar {
             let sink: any LogSink
             switch target.kind {
             case .syslog, .lines: sink = StreamLogSink(loop: loop, target: target, seed: system.next(), report: report)
+            case .cluster:
+                guard let client, environmentVariable("COTERIE_ADDRESS")?.hasSuffix("/pod.sock") == true else {
+                    throw CoterieError(
+                        .badInput, "--to coterie: works only in a pod that a Coterie node runs",
+                        hint: "elsewhere, such as on Kubernetes, name a log server")
+                }
+                sink = ClusterLogSink(loop: loop, client: client, report: report)
             case .http(let path), .otlp(let path):
                 sink = try HTTPLogSink(
                     loop: loop, target: target, path: path, options: options,

@@ -1,4 +1,5 @@
 // The options of `coterie sidecar logs`.
+import CentralLogs
 import PatternKit
 import Client
 import Model
@@ -15,6 +16,8 @@ public struct LogTarget: Hashable, Sendable, CustomStringConvertible {
         case http(path: String)
         /// OTLP/HTTP, in POST requests to this path.
         case otlp(path: String)
+        /// The cluster's log store, through the pod's socket. The endpoint is not used.
+        case cluster
     }
 
     public var kind: Kind
@@ -24,16 +27,17 @@ public struct LogTarget: Hashable, Sendable, CustomStringConvertible {
     private(set) var authorization: String?
 
     public var isOTLP: Bool { if case .otlp = kind { true } else { false } }
-    var isHTTP: Bool { kind != .syslog && kind != .lines }
+    var isHTTP: Bool { kind != .syslog && kind != .lines && kind != .cluster }
 
     public init(kind: Kind, endpoint: Endpoint) {
         self.kind = kind
         self.endpoint = endpoint
     }
 
-    /// `syslog+tcp://H:P`, `tcp://H:P`, or `[otlp+]http[s]://[USER:PASSWORD@]H[:P][/PATH]`.
+    /// `coterie:`, `syslog+tcp://H:P`, `tcp://H:P`, or `[otlp+]http[s]://[USER:PASSWORD@]H[:P][/PATH]`.
     public init(text: String) throws(CoterieError) {
-        let forms = "syslog+tcp://HOST:PORT, tcp://HOST:PORT, http[s]://HOST:PORT/PATH or otlp+http[s]://HOST:PORT"
+        let forms =
+            "coterie:, syslog+tcp://HOST:PORT, tcp://HOST:PORT, http[s]://HOST:PORT/PATH or otlp+http[s]://HOST:PORT"
         func endpoint(_ text: some StringProtocol) throws(CoterieError) -> Endpoint {
             guard let endpoint = Endpoint(text: text) else {
                 throw CoterieError(.badInput, "\(text) is not a HOST:PORT", hint: "use \(forms)")
@@ -62,31 +66,18 @@ public struct LogTarget: Hashable, Sendable, CustomStringConvertible {
                 kind: isOTLP ? .otlp(path: path) : .http(path: path),
                 endpoint: try endpoint(hasPort ? String(authority) : "\(authority):\(port)"))
             self.usesTLS = usesTLS
-            authorization = at.map { "Basic " + Base64.encode(LogTarget.percentDecoded(Array(rest[..<$0].utf8))) }
-        } else if text.hasPrefix("coterie:") {
-            throw CoterieError(.badInput, "the cluster keeps no logs yet", hint: "use \(forms)")
+            authorization = at.map { "Basic " + Base64.encode(percentDecodedBytes(Array(rest[..<$0].utf8))) }
+        } else if text == "coterie:" {
+            self.init(kind: .cluster, endpoint: Endpoint(.loopback(port: 0)))
         } else {
             throw CoterieError(.badInput, "unknown kind of target", hint: "use \(forms)")
         }
     }
 
-    private static func percentDecoded(_ bytes: [UInt8]) -> [UInt8] {
-        var decoded: [UInt8] = []
-        var rest = bytes[...]
-        while let byte = rest.popFirst() {
-            if byte == 0x25, rest.count >= 2, let value = UInt8(hexadecimal: rest.prefix(2)) {
-                decoded.append(value)
-                rest = rest.dropFirst(2)
-            } else {
-                decoded.append(byte)
-            }
-        }
-        return decoded
-    }
-
     public var description: String {
         let http = usesTLS ? "https" : "http"
         return switch kind {
+        case .cluster: "coterie:"
         case .syslog: "syslog+tcp://\(endpoint)"
         case .lines: "tcp://\(endpoint)"
         case .http(let path): "\(http)://\(endpoint)\(path)"

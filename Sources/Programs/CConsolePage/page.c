@@ -47,6 +47,9 @@ static const unsigned char details_js[] = {
 static const unsigned char workloads_js[] = {
 #embed "Page/workloads.js"
 };
+static const unsigned char logs_js[] = {
+#embed "Page/logs.js"
+};
 
 #define FILE_OF(name, type, bytes) {name, type "; charset=utf-8", bytes, sizeof bytes}
 
@@ -65,6 +68,7 @@ static const struct coterie_page_file files[] = {
     FILE_OF("events.js", "text/javascript", events_js),
     FILE_OF("details.js", "text/javascript", details_js),
     FILE_OF("workloads.js", "text/javascript", workloads_js),
+    FILE_OF("logs.js", "text/javascript", logs_js),
 };
 
 const struct coterie_page_file *coterie_page_file(const char *name) {

@@ -1,5 +1,6 @@
 // Requests that the agent answers itself, because the core knows neither files nor clocks nor keys: watches, metrics,
 // snapshots, keys of credentials. Whether the client may ask is decided by the core, as for all other requests.
+import CentralLogs
 import Credentials
 import Glibc
 import Model
@@ -19,7 +20,7 @@ extension Agent {
             case .query("queues"): otherLeader != nil
             case .query(let path):
                 SnapshotDownloads.serves(path) || path.hasPrefix("attempts/") || path.hasPrefix("reservations")
-                    || path.hasPrefix("own-archive/")
+                    || path.hasPrefix("own-archive/") || path.hasPrefix(LogQuery.prefix)
             case .admin:
                 ["attempts", "stop", "credential-key", "replacement-key", "log-level"].contains(verb)
                     || TokenDesk.verbs.contains(verb ?? "")
@@ -45,6 +46,7 @@ extension Agent {
         case .query(let path) where path.hasPrefix("own-archive/"): clients.respond(id, ownArchive(path, of: authority))
         case .query("queues"): askLeaderForQueues(id, authority)
         case .query("snapshot"): input(.localRead(exports.begin(id)))
+        case .query(let path) where path.hasPrefix(LogQuery.prefix): queryLogs(path, for: id)
         case .query(let path) where path.hasPrefix("attempts/"): findAttempts(path, for: id)
         case .query(let path) where path.hasPrefix("reservations"):
             clients.respond(id, .success(reservationsDocument(path).utf8))

@@ -1,5 +1,6 @@
 // The agent connects the state machine of a node (`NodeCore`) to sockets, the disk and pods, all on one event loop. It
 // makes no decisions: it turns events into inputs, and effects into system calls.
+import CentralLogs
 import EventLoop
 import Glibc
 import Images
@@ -29,6 +30,8 @@ public final class Agent {
     let broker: StreamBroker
     let pods: PodAgent
     let scatter = ScatterHost()
+    /// Started when it is first needed.
+    var logs: LogThread?
     let watches: Watches
     let queueServer: QueueServer
     var exports = SnapshotDownloads()
@@ -54,7 +57,7 @@ public final class Agent {
     /// The minute that the core was last told.
     var minute: UInt64 = 0
     private var stopping: (() -> Void)?
-    private var stopped = false
+    private(set) var stopped = false
     var agentLog: AgentLog
 
     public let ready: AgentReady
@@ -193,7 +196,8 @@ public final class Agent {
             self?.queueServer.serve(stream, pending: pending, by: authority)
         }
         broker.onScatterStream = { [weak self] service, link, authority throws(CoterieError) in
-            try self?.serveScatter(service, link, authority) ?? false
+            if try self?.serveLogs(service, link, authority) == true { return true }
+            return try self?.serveScatter(service, link, authority) ?? false
         }
         broker.onImageStream = { [weak self] stream, pending in
             guard let self else { return stream.close() }
@@ -239,6 +243,7 @@ public final class Agent {
         watches.respondItem = { [weak self] id, bytes in self?.clients.item(id, bytes) }
         watches.respondEnd = { [weak self] id, error in self?.clients.end(id, error) }
         watches.locate = { [weak self] pod in self?.locate(pod) }
+        pods.onFailed = { [weak self] in self?.keepLogs(ofFailed: $0, in: $1) }
         watches.localLogs = { [weak self] request in self?.pods.logs(request) }
         clients.serve(streams: bound.streams)
         clients.serve(local: bound.local, owner: UInt32(geteuid()))
@@ -288,6 +293,7 @@ public final class Agent {
             self?.keepStreams()
             self?.followAccess()
             self?.followScatterJobs()
+            self?.followLogs()
             self?.audit.tick()
             self?.tellTime()
             self?.watchJoining()
@@ -557,6 +563,7 @@ public final class Agent {
         leaderDocuments.close()
         broker.stop()
         scatter.stop()
+        logs?.stop()
         clients.stop()
         peers.stop()
         socket.close()

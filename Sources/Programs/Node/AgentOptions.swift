@@ -1,4 +1,5 @@
 // Settings of `coterie agent`, combined from flags, environment and configuration file.
+import CentralLogs
 import Model
 import NodeCore
 import Pods
@@ -70,6 +71,8 @@ public struct AgentOptions: Sendable {
 
     /// How many bytes the data of scatter jobs may take on this node's disk; nil for a quarter of the file system.
     public var jobStorage: Int?
+    /// The budget and the retention of the stored logs on this node.
+    public var logLimits = LogLimits()
 
     /// A fifth of the memory. The rest is for what comes and goes beside the jobs: a snapshot that is read takes as much
     /// as the jobs, once as bytes and once as the state made of them, and the log has entries of jobs that are gone.

@@ -37,6 +37,8 @@ public final class DataDirectory {
     public var imagesPath: String { path + "/images" }
     /// The data of scatter jobs. Made with the first of them.
     var contentPath: String { path + "/content" }
+    /// This node's part of the cluster's log store.
+    var logsPath: String { path + "/logs" }
     /// The last addresses of the hosts for which Services stand.
     var externalHostsPath: String { path + "/external-hosts" }
     /// Which users the pods have had.

@@ -54,6 +54,8 @@ final class PodAgent {
     var onRead: (() -> Void)?
     /// Containers with these numbers have ended, and with `pod` so has their whole pod.
     var onContainersEnded: ((_ holders: [UInt64], _ pod: Bool) -> Void)?
+    /// A pod has stopped without success. Its logs are in this directory until the call returns.
+    var onFailed: ((PodRecord, _ logs: String) -> Void)?
 
     /// A run of one pod on this node.
     private struct Run {
@@ -65,6 +67,8 @@ final class PodAgent {
         var status: PodStatus
         /// The numbers of the containers that may reserve jobs or lead, by name.
         var holders: [String: UInt64] = [:]
+        /// Kept after the cluster has moved or deleted the pod, for the logs that it writes while it stops.
+        var record: PodRecord?
         var isGone = false
         var wasAskedToStop = false
         /// When the runtime was told to start the pod; nil once it ran.
@@ -222,6 +226,7 @@ final class PodAgent {
                 report(key)
             }
             if !record.shouldStop, runs[key]?.spec != record.spec { follow(key, record) }
+            runs[key]?.record = record
         }
         if stopping { return }
         for (key, run) in runs where !wanted.contains(key) {
@@ -465,6 +470,11 @@ final class PodAgent {
         runs[key]?.isGone = true
         if !run.holders.isEmpty { onContainersEnded?(run.holders.values.sorted(), true) }
         doors.close(key)
+        if runtime?.status(key: key)?.phase != .succeeded || runtime?.wasInterrupted(key: key) == true,
+            let record = run.record ?? lastRecord(of: run.name), let logs = runtime?.logsDirectory(key: key)
+        {
+            onFailed?(record, logs)
+        }
         if isInterrupted(key) { return handBack(key) }
         if let status = runtime?.status(key: key) { runs[key]?.status = status }
         report(key)
@@ -507,6 +517,11 @@ final class PodAgent {
     /// The latest run of a pod on this node.
     private func latestRun(of pod: String) -> String? {
         runs.filter { $0.value.name == pod }.max { $0.value.generation < $1.value.generation }?.key
+    }
+
+    /// What the cluster last said about a pod on this node.
+    func lastRecord(of pod: String) -> PodRecord? {
+        assignedRecords?.first { $0.name == pod } ?? latestRun(of: pod).flatMap { runs[$0]?.record }
     }
 
     /// A pod on this node as the runtime has it, which the cluster may not know yet.

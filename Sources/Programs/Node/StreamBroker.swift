@@ -36,7 +36,7 @@ final class StreamBroker {
         ((_ pod: String, UInt16, @escaping (Result<ByteStream, CoterieError>) -> Void) throws(CoterieError) -> Void)?
     /// Receives streams on which the content of images comes or goes: see ``ImageMessage``.
     var onImageStream: ((SecureStream, [UInt8]) -> Void)?
-    /// Takes a stream if it is for job data, a slot or a pool. Returns false otherwise.
+    /// Takes a stream if it is for job data, logs, a slot or a pool. Returns false otherwise.
     var onScatterStream: ((String, FrameLink, Authority) throws(CoterieError) -> Bool)?
     /// Receives streams that speak the queue protocol, from pods and clients.
     var onQueueStream: ((SecureStream, [UInt8], Authority) -> Void)?

@@ -80,6 +80,9 @@ struct AgentCommand: ParsableCommand {
     @Option(
         help: "How much disk space the data of scatter jobs may take, such as 50GiB (default: a quarter of the disk).")
     var jobStorage: String?
+    @Option(help: "How much disk space the cluster's stored logs may take on this node (default 1GiB).")
+    var logStorage: String?
+    @Option(help: "How long this node keeps stored logs (default 7d).") var logRetention: String?
 
     static let keys: [String: ValueKind] = [
         "name": .string, "bind": .string, "advertise": .string, "join": .strings, "expect": .integer,
@@ -93,7 +96,7 @@ struct AgentCommand: ParsableCommand {
         "log-level": .choice(LogLevel.allCases.map(\.rawValue)),
         "log-format": .choice(AgentLog.Format.allCases.map(\.rawValue)), "dead-voter-grace": .duration,
         "queue-memory": .size, "silent-node-grace": .duration, "min-free-disk": .string,
-        "job-storage": .size,
+        "job-storage": .size, "log-storage": .size, "log-retention": .duration,
     ]
 
     @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
@@ -155,6 +158,18 @@ struct AgentCommand: ParsableCommand {
                     .badInput, "\(origin) \(text): at least 32MiB is needed", hint: "use 500MiB or 50GiB")
             }
             options.jobStorage = Int(clamping: size)
+        }
+        if let (text, origin) = settings.text("log-storage", flag: logStorage) {
+            guard let size = ByteSize.parse(text), size >= 8 << 20 else {
+                throw CoterieError(.badInput, "\(origin) \(text): at least 8MiB is needed", hint: "use 100MiB or 10GiB")
+            }
+            options.logLimits.budget = Int(clamping: size)
+        }
+        if let (text, origin) = settings.text("log-retention", flag: logRetention) {
+            guard let span = TimeSpan(text: text), span >= .seconds(1) else {
+                throw CoterieError(.badInput, "\(origin) \(text): at least 1s is needed", hint: "use 12h or 30d")
+            }
+            options.logLimits.retention = span
         }
         try AgentCommand.readLevel(&options)
         options.keyFile = Invocation.options.keyFile ?? settings.text("key", flag: nil, variable: nil)?.value

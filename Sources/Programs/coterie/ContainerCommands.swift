@@ -20,7 +20,7 @@ struct SidecarLogs: StrictCommand {
         discussion: "coterie sidecar logs --to tcp://10.0.0.9:5170 --spool /spool")
     @Option(
         help: ArgumentHelp(
-            "syslog+tcp://HOST:PORT, tcp://HOST:PORT, http[s]://HOST:PORT/PATH or otlp+http[s]://HOST:PORT; may be repeated.",
+            "coterie: (the cluster's log store), syslog+tcp://HOST:PORT, tcp://HOST:PORT, http[s]://HOST:PORT/PATH or otlp+http[s]://HOST:PORT; may be repeated.",
             valueName: "url"),
         transform: { try LogTarget(text: $0) })
     var to: [LogTarget]
@@ -80,8 +80,8 @@ struct SidecarLogs: StrictCommand {
 
     func run() throws {
         let options = try options()
-        try SuppliedRun.run { _, loop in
-            let sidecar = LogSidecar(loop: loop, options: options)
+        try SuppliedRun.run { client, loop in
+            let sidecar = LogSidecar(loop: loop, options: options, client: client)
             return SuppliedRun(start: { try sidecar.start() }, stop: { done in sidecar.stop(then: done) })
         }
     }

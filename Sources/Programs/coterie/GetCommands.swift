@@ -2,6 +2,7 @@
 import ArgumentParser
 import Client
 import EventLoop
+import Manifests
 import Model
 import Wire
 

@@ -1,5 +1,6 @@
 // `coterie logs` and `coterie attach`: show what a pod's containers print, on whichever node the pod runs.
 import ArgumentParser
+import CentralLogs
 import Client
 import EventLoop
 import Model
@@ -7,39 +8,114 @@ import Wire
 
 struct LogsCommand: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "logs", abstract: "Show a pod's logs.",
-        discussion: "coterie logs shop\ncoterie logs shop -c app -f --tail 20\ncoterie logs shop --all --since 5m")
-    @Argument(help: "The pod.") var pod: String
+        commandName: "logs", abstract: "Show the logs of a pod, a workload or pods with some labels.",
+        discussion: """
+            A pod's logs come from its node, or from the cluster's log store once the pod is gone. KIND/NAME and -l read the store, \
+            and the running pods that send nothing there. The store has the logs of failed Jobs, and of pods with the sidecar \
+            `coterie sidecar logs --to coterie:`.
+
+            coterie logs shop
+            coterie logs shop -c app -f --tail 20
+            coterie logs shop --all --since 5m
+            coterie logs deployment/shop -f
+            coterie logs -l app=shop --since-time 2026-01-02T03:00:00Z --until 10m
+            """)
+    @Argument(help: "The pod, or a workload as KIND/NAME.") var pod: String?
     @Option(name: [.short, .long], help: "One container; needed if the pod has several.") var container: String?
+    @Option(name: [.customShort("l"), .long], help: "The pods with these labels, such as app=web,tier!=test.")
+    var selector: String?
     @Flag(name: [.short, .long], help: "Go on with new lines.") var follow = false
     @Option(help: "Only the last so many lines.") var tail: Int?
     @Option(help: "Only lines that are no older.", transform: parseDuration) var since: TimeSpan?
+    @Option(help: ArgumentHelp("Only lines from this time on (RFC 3339).", valueName: "time"), transform: parseLogTime)
+    var sinceTime: String?
+    @Option(help: ArgumentHelp("Only lines before this time or age.", valueName: "time"), transform: parseLogTime)
+    var until: String?
+    @Flag(help: "Begin each line with its time.") var timestamps = false
     @Flag(help: "Of the run before the present one.") var previous = false
-    @Flag(help: "All containers, each line with its container's name.") var all = false
+    @Flag(name: [.long, .customLong("all-containers")], help: "All containers, each line with its container's name.")
+    var all = false
+    @Flag(help: "Only the log store: all pods that had this name, or without a name all pods.") var stored = false
     @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
 
-    func run() throws {
+    private func request() throws(CoterieError) -> StoredLogs.Request {
         if let tail, tail < 0 { throw CoterieError(.badInput, "--tail \(tail): it can not be negative") }
         if all && container != nil { throw CoterieError(.badInput, "logs: either --container or --all") }
-        var parameters: [String] = []
-        if follow { parameters.append("follow=1") }
-        if let tail { parameters.append("tail=\(tail)") }
-        if let since { parameters.append("since=\(wallClockText(ago: since))") }
-        if previous { parameters.append("previous=1") }
-        let (pod, container, all, shared) = (pod, container, all, parameters)
-        try Invocation.withClient { client in
-            let path = "logs/" + percentEncoded(pod)
-            guard all else {
-                let words = shared + (container.map { ["container=\($0)"] } ?? [])
-                let line = LinePrinter(prefix: nil)
-                return try await client.watch(path + query(words)) { line.show($0) }
+        if since != nil && sinceTime != nil { throw CoterieError(.badInput, "logs: either --since or --since-time") }
+        if follow && until != nil { throw CoterieError(.badInput, "logs: either --follow or --until") }
+        guard pod != nil || selector != nil || stored else {
+            throw CoterieError(.badInput, "logs: a pod, KIND/NAME, -l or --stored is needed", hint: "see: coterie get pods")
+        }
+        var request = StoredLogs.Request(
+            pod: pod, selector: selector, container: container, since: since.map { wallClockText(ago: $0) } ?? sinceTime,
+            until: until, tail: tail, follows: follow, showsTimes: timestamps)
+        if let pod, pod.contains("/") {
+            let (kind, name) = try KindName.object([pod], among: ["Pod"] + KindName.workloads, for: "logs")
+            (request.pod, request.workload) = kind == "Pod" ? (name, nil) : (nil, "\(kind.lowercased())/\(name)")
+        }
+        if request.pod != nil && selector != nil { throw CoterieError(.badInput, "logs: either a pod or -l") }
+        if previous && (stored || request.pod == nil) {
+            throw CoterieError(.badInput, "logs: --previous needs one running pod")
+        }
+        _ = try LogQuery(request.query)
+        return request
+    }
+
+    func run() throws {
+        let (request, all, previous, stored) = (try request(), all, previous, stored)
+        try Invocation.withClientAndLoop { client, loop in
+            let logs = StoredLogs(request, client, loop)
+            if let pod = request.pod, !stored {
+                do {
+                    return try await LogsCommand.show(pod, request, all: all, previous: previous, client)
+                } catch let error as CoterieError where error.code == .notFound && !previous {
+                    logs.notice = "\(error.message); these are its stored logs"
+                    do { try await logs.showHistory() } catch where !logs.hasShown {}
+                    if !logs.hasShown { throw error }
+                    return
+                }
             }
-            let spec = try await client.query("pods/" + percentEncoded(pod))["spec"] ?? .null
-            let names = (spec.list("initContainers") + spec.list("containers")).map { $0.string("name") }
-            try await watchAll(
-                client, names.map { (path + query(shared + ["container=\($0)"]), LinePrinter(prefix: $0)) })
+            do throws(CoterieError) { try await logs.showHistory() } catch {
+                // A node of an older release still has the logs of its running pods.
+                guard error.code == .conflict, !stored, !request.follows else { throw error }
+            }
+            if !stored { try await logs.showRunningPods() }
+            if request.follows { try await logs.follow() }
+            if !logs.hasShown, request.tail != 0 { writeError("coterie: no lines match") }
         }
     }
+
+    /// Reads the log files on the pod's node.
+    private static func show(
+        _ pod: String, _ request: StoredLogs.Request, all: Bool, previous: Bool, _ client: ClusterClient
+    ) async throws {
+        var shared: [String] = []
+        if request.follows { shared.append("follow=1") }
+        if let tail = request.tail { shared.append("tail=\(tail)") }
+        if let since = request.since { shared.append("since=\(since)") }
+        if previous { shared.append("previous=1") }
+        func printer(_ prefix: String?) -> LinePrinter {
+            LinePrinter(prefix: prefix, showsTimes: request.showsTimes, until: request.until)
+        }
+        let path = "logs/" + percentEncoded(pod)
+        guard all else {
+            let words = shared + (request.container.map { ["container=\($0)"] } ?? [])
+            let line = printer(nil)
+            return try await client.watch(path + query(words)) { line.show($0) }
+        }
+        let spec = try await client.query("pods/" + percentEncoded(pod))["spec"] ?? .null
+        let names = (spec.list("initContainers") + spec.list("containers")).map { $0.string("name") }
+        try await watchAll(client, names.map { (path + query(shared + ["container=\($0)"]), printer($0)) })
+    }
+}
+
+/// A time of RFC 3339, or a duration for so long ago, in the format of ``Model/LogTime``.
+@Sendable private func parseLogTime(_ text: String) throws -> String {
+    if let age = TimeSpan(text: text) { return wallClockText(ago: age) }
+    guard let time = LogQuery.nanoseconds(text) else {
+        throw ValidationError("not a time such as 2026-01-02T03:04:05Z, or a duration such as 10m")
+    }
+    return LogTime.text(nanoseconds: time)
 }
 
 struct AttachCommand: ParsableCommand {
@@ -94,16 +170,23 @@ func watchAll(_ client: ClusterClient, _ watches: [(path: String, printer: LineP
 /// Prints the log lines of one container, and joins the parts of a long line.
 final class LinePrinter {
     private let prefix: String?
+    private let showsTimes: Bool
+    private let until: String?
     private var isOpen = false
 
-    init(prefix: String?) { self.prefix = prefix }
+    /// - Parameter until: lines from this time on are left out.
+    init(prefix: String?, showsTimes: Bool = false, until: String? = nil) {
+        (self.prefix, self.showsTimes, self.until) = (prefix, showsTimes, until)
+    }
 
     func show(_ item: JSONValue) {
+        if let until, item.string("time") >= until { return }
         guard !Invocation.options.json else {
             guard let prefix, case .object(let members) = item else { return writeOut(item.text() + "\n") }
             return writeOut(JSONValue.object([.init("container", .string(prefix))] + members).text() + "\n")
         }
-        show(text: Array(item.string("text").utf8), isPartial: item["partial"] == .bool(true), to: 1)
+        let time: String = showsTimes && !isOpen ? item.string("time") + " " : ""
+        show(text: Array((time + item.string("text")).utf8), isPartial: item["partial"] == .bool(true), to: 1)
     }
 
     func show(text: [UInt8], isPartial: Bool, to descriptor: Int32) {

@@ -10,6 +10,7 @@ import { ElectionView, electionDetails } from './elections.js';
 import { EventView, drawLatest } from './events.js';
 import { drawGathers, gatherDetails, nodeDetails } from './details.js';
 import { WorkloadView, serviceDetails, workloadDetails } from './workloads.js';
+import { LogView } from './logs.js';
 
 const go = hash => { location.hash = hash; };
 
@@ -118,6 +119,7 @@ class WorkView {
 const VIEWS = [
   ['', 'Overview', () => new Overview()], ['work', 'Work', () => new WorkView()], ['queues', 'Queues', () => new QueueView()], ['pods', 'Pods', () => new PodView()],
   ['elections', 'Elections', () => new ElectionView()], ['events', 'Events', () => new EventView()], ['workloads', 'Workloads', () => new WorkloadView()],
+  ['logs', 'Logs', () => new LogView()],
 ];
 /** The view behind the panel of each kind of thing. */
 const HOME = { nodes: '', gathers: 'work', services: 'workloads' };
@@ -151,7 +153,7 @@ function closeDetails() {
 }
 
 function route() {
-  const [, kind = '', name] = location.hash.split('/');
+  const [, kind = '', name] = location.hash.replace(/^(#\/\w*)\?.*/, '$1').split('/');
   place = { kind, name: name ? decodeURIComponent(name) : null };
   const next = HOME[kind] ?? (VIEWS.some(([id]) => id === kind) ? kind : '');
   if (next !== viewName || !view) {

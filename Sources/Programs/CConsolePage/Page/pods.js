@@ -2,6 +2,7 @@
 import { count, h, link, plural, redraw, span } from './dom.js';
 import { command, drawCommands } from './commands.js';
 import { asOf, known } from './feed.js';
+import { storedLogs } from './logs.js';
 
 const containersOf = pod => [...(pod.status.initContainerStatuses ?? []), ...(pod.status.containerStatuses ?? [])];
 export const restarts = pod => containersOf(pod).reduce((sum, container) => sum + container.restartCount, 0);
@@ -68,7 +69,7 @@ export function podDetails(name) {
   const state = h('span', { class: 'faint' });
   const choice = h('div', { class: 'tabs' });
   const commands = h('div');
-  const element = h('div', null, h('h2', null, name), facts, h('h3', null, 'Log ', state), choice, log, commands);
+  const element = h('div', null, h('h2', null, name), facts, h('h3', null, 'Log ', state), choice, log, h('p', null, storedLogs({ pod: name }, 'Stored logs')), commands);
   let source = null;
   let chosen = null;
   const offer = exists => drawCommands(commands, exists && (chosen ?? true), () => [command`describe pod ${name}`,

@@ -2,6 +2,7 @@
 import { clock, count, h, link, plural, redraw, span } from './dom.js';
 import { command, drawCommands } from './commands.js';
 import { ask, known } from './feed.js';
+import { storedLogs } from './logs.js';
 
 const KINDS = ['Deployment', 'StatefulSet', 'DaemonSet', 'Job', 'CronJob', 'WorkQueue', 'LeaderElection'];
 const ROWS = 300;
@@ -95,7 +96,7 @@ export function workloadDetails(id) {
     if (!read.workloads) return;
     const workload = read.workloads.find(workload => idOf(workload) === id);
     const word = kind.toLowerCase();
-    drawCommands(commands, Boolean(workload), () => [command`get ${word} ${name}`, !kind.endsWith('Job') && [command`rollout status ${word}/${name}`, command`rollout undo ${word}/${name}`]]);
+    drawCommands(commands, Boolean(workload), () => [command`get ${word} ${name}`, command`logs ${word}/${name}`, !kind.endsWith('Job') && [command`rollout status ${word}/${name}`, command`rollout undo ${word}/${name}`]]);
     if (!workload) return redraw(facts, 'gone', () => h('p', null, 'There is no such workload now.'));
     const pods = (known.pods?.items ?? []).filter(pod => pod.metadata.ownerReferences?.some(owner => owner.kind === kind && owner.name === name)).map(pod => [pod.metadata.name, pod.status.phase, pod.spec.nodeName]);
     const { tone, ready, state } = health(workload);
@@ -105,7 +106,7 @@ export function workloadDetails(id) {
       h('h3', null, plural(pods.length, 'pod')), h('ul', { class: 'plain' }, pods.slice(0, 60).map(([pod, phase, node]) => h('li', null, link('pods', pod), h('span', { class: 'faint' }, ` ${phase}${node ? ` on ${node}` : ''}`)))),
     ]);
   };
-  return { element: h('div', null, h('h2', null, name ?? id), facts, commands), draw };
+  return { element: h('div', null, h('h2', null, name ?? id), facts, h('p', null, storedLogs({ workload: id }, 'Stored logs')), commands), draw };
 }
 
 /** One Service, for the panel of details. */

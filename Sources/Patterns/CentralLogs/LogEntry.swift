@@ -1,0 +1,126 @@
+// A line of a log as the cluster stores it, and the pod that it comes from.
+import Model
+import Wire
+
+/// A pod, as its node knew it. The node sets this, so no pod can write under another's name.
+public struct LogSource: Hashable, Sendable {
+    public var pod: String
+    public var node: String
+    /// Such as `deployment/web`. The pod of a CronJob belongs to two.
+    public var workloads: [String]
+    public var labels: [String: String]
+
+    public init(pod: String, node: String, workloads: [String], labels: [String: String]) {
+        (self.pod, self.node, self.workloads, self.labels) = (pod, node, workloads, labels)
+    }
+
+    func encode(into writer: inout ByteWriter) {
+        writer.string(pod)
+        writer.string(node)
+        writer.count(workloads.count)
+        for workload in workloads { writer.string(workload) }
+        writer.count(labels.count)
+        for (key, value) in labels.sorted(by: { $0.key < $1.key }) {
+            writer.string(key)
+            writer.string(value)
+        }
+    }
+
+    init(decoding reader: inout ByteReader) throws(WireError) {
+        let limit: Int = LogEntry.nameBytes
+        self.init(pod: try reader.string(max: limit), node: try reader.string(max: limit), workloads: [], labels: [:])
+        for _ in 0..<(try reader.count(max: 2)) { workloads.append(try reader.string(max: limit)) }
+        for _ in 0..<(try reader.count(max: 1 << 16)) {
+            let key: String = try reader.string(max: limit)
+            labels[key] = try reader.string(max: limit)
+        }
+    }
+}
+
+/// Encoded as `length u32 | time u64 | offset varint | stream u8 | container | text`.
+public struct LogEntry: Hashable, Sendable {
+    public enum Stream: UInt8, Sendable { case stdout, stderr, file }
+
+    static let nameBytes = 4_096
+    static let textBytes = 5 << 18
+    /// A batch ends with the entry that reaches this size.
+    static let batchBytes = 512 << 10
+
+    /// Nanoseconds since 1970.
+    public var time: UInt64
+    /// The position in the log file. It orders lines of the same time, and tells equal lines from one that was sent twice.
+    public var offset: UInt64
+    public var stream: Stream
+    /// For the stream `file`, the file's name.
+    public var container: String
+    public var text: ArraySlice<UInt8>
+
+    public init(time: UInt64, offset: UInt64, stream: Stream, container: String, text: ArraySlice<UInt8>) {
+        (self.time, self.offset, self.stream, self.container, self.text) = (time, offset, stream, container, text)
+    }
+
+    public func encode(into writer: inout ByteWriter) {
+        let start: Int = writer.count
+        writer.u32(0)
+        writer.u64(time)
+        writer.varint(offset)
+        writer.u8(stream.rawValue)
+        writer.string(container)
+        writer.raw(text)
+        writer.patch(u32: UInt32(writer.count - start - 4), at: start)
+    }
+
+    init(decoding outer: inout ByteReader) throws(WireError) {
+        let (at, size): (Int, Int) = (outer.position, Int(try outer.u32()))
+        var reader = ByteReader(try outer.raw(size))
+        (time, offset) = (try reader.u64(), try reader.varint())
+        guard let stream = Stream(rawValue: try reader.u8()), size <= LogEntry.textBytes, time < 1 << 63 else {
+            throw .invalid(at: at, what: "log entry")
+        }
+        (self.stream, container) = (stream, try reader.string(max: LogEntry.nameBytes))
+        text = reader.rest()
+    }
+
+    /// Cuts entries that this process has encoded into batches that a node accepts.
+    public static func batches(of entries: [UInt8]) -> [[UInt8]] {
+        var (reader, start, batches): (ByteReader, Int, [[UInt8]]) = (ByteReader(entries), 0, [])
+        while let size = try? reader.u32(), (try? reader.raw(Int(size))) != nil {
+            guard reader.isAtEnd || reader.position - start >= batchBytes else { continue }
+            batches.append(Array(entries[start..<reader.position]))
+            start = reader.position
+        }
+        return batches
+    }
+}
+
+/// The order of stored lines. Lines with equal keys are copies of each other.
+struct LogKey: Hashable, Comparable, Sendable {
+    var time: UInt64
+    var pod = ""
+    var container = ""
+    var offset: UInt64 = 0
+
+    static func < (a: LogKey, b: LogKey) -> Bool {
+        a.time != b.time ? a.time < b.time : (a.pod, a.container, a.offset) < (b.pod, b.container, b.offset)
+    }
+
+    /// Needs no escapes in a URL.
+    var text: String { "\(time)-\(offset)-\(hexadecimal(Array(pod.utf8)))-\(hexadecimal(Array(container.utf8)))" }
+}
+
+extension LogKey {
+    init?(text: String) {
+        func name(_ digits: Substring) -> String? {
+            let digits = Array(digits.utf8)
+            let bytes: [UInt8] = stride(from: 0, to: digits.count - 1, by: 2).compactMap {
+                UInt8(hexadecimal: digits[$0...$0 + 1])
+            }
+            return bytes.count * 2 == digits.count ? String(decoding: bytes, as: UTF8.self) : nil
+        }
+        let parts: [Substring] = text.split(separator: "-", omittingEmptySubsequences: false)
+        guard parts.count == 4, let time = UInt64(parts[0]), let offset = UInt64(parts[1]), let pod = name(parts[2]),
+            let container = name(parts[3])
+        else { return nil }
+        self.init(time: time, pod: pod, container: container, offset: offset)
+    }
+}

@@ -1,0 +1,72 @@
+// Sends log entries to the log store of the pod's node: `--to coterie:`. The store drops lines that it gets twice, so a batch
+// is simply repeated until it is confirmed.
+import CentralLogs
+import Client
+import EventLoop
+import Model
+import PatternKit
+import Wire
+
+final class ClusterLogSink: LogSink {
+    private let loop: EventLoop
+    private let store: LogClient
+    private let report: Report
+    private var isSending = false
+    private var isClosed = false
+
+    var onReady: (() -> Void)?
+    var onArrived: ((Int) -> Void)?
+    var onLost: (() -> Void)?
+    var isReady: Bool { !isSending && !isClosed }
+
+    init(loop: EventLoop, client: ClusterClient, report: @escaping Report) {
+        (self.loop, self.report) = (loop, report)
+        store = LogClient(loop: loop, client: client, service: LogService.write)
+    }
+
+    func send(_ batch: [UInt8]) {
+        isSending = true
+        loop.spawn { [self] in
+            for part in LogEntry.batches(of: batch) { await deliver(part) }
+            isSending = false
+            onArrived?(1)
+            onReady?()
+        }
+    }
+
+    private func deliver(_ entries: [UInt8]) async {
+        var isDown = false
+        while !isClosed {
+            do {
+                _ = try await store.send(.store, entries)
+                if isDown { report("sidecar: coterie: is there again") }
+                return
+            } catch {
+                let why: String = error.code == .badInput ? "this node may run an older release (\(error))" : "\(error)"
+                if !isDown, !isClosed { report("sidecar: coterie: is down: \(why); reading waits for it") }
+                isDown = true
+                await loop.sleep(.milliseconds(500))
+            }
+        }
+    }
+
+    func close() {
+        (isClosed, onReady, onArrived) = (true, nil, nil)
+        store.close()
+    }
+}
+
+extension LogRecord {
+    /// Appends the record as a ``CentralLogs/LogEntry``.
+    /// - Parameter offset: where its last part stands in its file.
+    func appendEntry(offset: UInt64, to out: inout [UInt8]) {
+        let parsed: UInt64? = LogTime.nanoseconds(time) ?? LogTime.nanoseconds(LogRecord.now())
+        var writer = ByteWriter(capacity: message.count + 64)
+        LogEntry(
+            time: min(parsed ?? 0, UInt64(Int64.max)), offset: offset,
+            stream: stream == "stdout" ? .stdout : stream == "stderr" ? .stderr : .file, container: container,
+            text: message[...]
+        ).encode(into: &writer)
+        out += writer.bytes
+    }
+}

@@ -1,0 +1,68 @@
+// The end of the logs of a pod that has stopped, which its node keeps without a sidecar.
+import Glibc
+import PatternKit
+
+/// Holds the files open, so that the pod's directory may be removed before they are read.
+public final class LogTail: Sendable {
+    /// For each container.
+    static let bytes = 4 << 20
+
+    private struct File {
+        var container: String
+        var descriptor: Int32
+        var range: Range<Int>
+    }
+
+    /// The older file of a container comes first.
+    private let files: [File]
+
+    public init(directory: String, containers: [String]) {
+        var files: [File] = []
+        for container in containers.reversed() {
+            var left: Int = LogTail.bytes
+            for suffix in [".log", ".log.1"] where left > 0 {
+                let descriptor = open(
+                    "\(directory)/\(container)\(suffix)", O_RDONLY | O_CLOEXEC | O_NOFOLLOW | O_NONBLOCK)
+                guard descriptor >= 0 else { continue }
+                var info = stat()
+                let size: Int = fstat(descriptor, &info) == 0 ? Int(info.st_size) : 0
+                files.append(File(container: container, descriptor: descriptor, range: max(0, size - left)..<size))
+                left -= size
+            }
+        }
+        self.files = files.reversed()
+    }
+
+    deinit { for file in files { close(file.descriptor) } }
+
+    /// The lines, encoded as a sidecar would send them, so that the store recognizes those that it has. Blocks.
+    public func entries() -> [UInt8] {
+        var (out, joiner): ([UInt8], CRIJoiner) = ([], CRIJoiner())
+        for (number, file) in files.enumerated() {
+            var bytes = [UInt8](repeating: 0, count: file.range.count)
+            let count: Int = pread(file.descriptor, &bytes, file.range.count, off_t(file.range.lowerBound))
+            bytes.removeLast(bytes.count - max(0, count))
+            var start: Int = file.range.lowerBound == 0 ? 0 : (bytes.firstIndex(of: 10) ?? bytes.count) + 1
+            while start < bytes.count, let end = indexOfLineFeed(bytes, from: start) {
+                let offset = UInt64(file.range.lowerBound + start)
+                let record: LogRecord? = bytes.withUnsafeBytes { bytes in
+                    CRIEntry(bytes, start..<end).flatMap {
+                        joiner.add($0, in: bytes, file: 0, offset: offset, container: file.container)
+                    }
+                }
+                record?.appendEntry(offset: offset, to: &out)
+                start = end + 1
+            }
+            guard files.dropFirst(number + 1).first?.container != file.container else { continue }
+            for record in joiner.finish(container: file.container) {
+                record.appendEntry(offset: record.unfinishedOffset, to: &out)
+            }
+        }
+        return out
+    }
+}
+
+extension LogRecord {
+    /// Stands for the offset of a line that never ended. It sorts behind the finished lines of the same time.
+    var unfinishedOffset: UInt64 { (1 << 52) + (stream == "stderr" ? 1 : 0) }
+}

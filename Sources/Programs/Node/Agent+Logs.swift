@@ -1,0 +1,105 @@
+// Connects the node's part of the log store to pods, other nodes and readers.
+import CentralLogs
+import EventLoop
+import Glibc
+import Model
+import NodeCore
+import Protocol
+import Scheduling
+import Sidecar
+import Transport
+
+extension Agent {
+    /// Serves a stream to the log store. Returns false for other services.
+    func serveLogs(_ service: String, _ link: FrameLink, _ authority: Authority) throws(CoterieError) -> Bool {
+        var source: LogSource?
+        switch service {
+        case LogService.write:
+            guard case .pod(let pod) = authority else {
+                throw CoterieError(.notAllowed, "only a pod can write logs, under its own name")
+            }
+            source = logSource(of: pod, pods.lastRecord(of: pod))
+        case LogService.peer:
+            if let refusal = decide(.replicas, authority, from: .stream(link.stream.stream.peerText)) { throw refusal }
+        default: return false
+        }
+        let store: LogThread = try logStore()
+        if let stream = link.becomeRaw().stream.detach() { store.serve(stream, for: source) }
+        return true
+    }
+
+    /// Answers `stored-logs?…`. The caller has checked the permission.
+    func queryLogs(_ path: String, for id: RequestID) {
+        do throws(CoterieError) {
+            let query = try LogQuery(String(path.dropFirst(LogQuery.prefix.count)))
+            let reply = LogReply(loop: loop) { [weak self] in self?.clients.respond(id, $0) }
+            try logStore().query(query) { reply.send($0) }
+        } catch { clients.respond(id, .failure(error)) }
+    }
+
+    /// Stores the end of the logs of a Job's pod that did not succeed, because the Job replaces or deletes the pod.
+    func keepLogs(ofFailed pod: PodRecord, in directory: String) {
+        let source: LogSource = logSource(of: pod.name, pod)
+        guard source.workloads.first?.hasPrefix("job/") == true else { return }
+        let tail = LogTail(directory: directory, containers: pod.spec.allContainers.map(\.name))
+        loop.blocking {
+            tail.entries()
+        } then: { [weak self] entries in
+            do throws(CoterieError) { if !entries.isEmpty { try self?.logStore().append(entries, from: source) } } catch
+            {
+                self?.log(.warning, "the logs of the pod \(source.pod) are not kept: \(error)")
+            }
+        }
+    }
+
+    /// Called twice a second. Stored logs expire and are repaired even if no pod writes any.
+    func followLogs() {
+        guard logs != nil || access(directory.logsPath, F_OK) == 0 else { return }
+        _ = try? logStore()
+    }
+
+    /// Starts the store if necessary, and tells it the present members.
+    private func logStore() throws(CoterieError) -> LogThread {
+        guard !stopped else { throw CoterieError(.unavailable, "the node is stopping") }
+        let store: LogThread = if let logs { logs } else { try startLogStore() }
+        logs = store
+        let others = core.membership.members.filter { $0.id != directory.id && $0.state != .left }
+        store.follow(
+            others.map { LogPeer(id: $0.id, name: $0.name, address: $0.address, isAlive: $0.state.isPresent) },
+            key: broker.key)
+        return store
+    }
+
+    private func startLogStore() throws(CoterieError) -> LogThread {
+        do {
+            return try LogThread(
+                loop: loop, node: directory.id, directory: directory.logsPath, limits: options.logLimits,
+                key: broker.key, log: { [agentLog] in agentLog.write(.warning, $0) })
+        } catch { throw CoterieError(.unavailable, "cannot start the log store: \(error)") }
+    }
+
+    private func logSource(of pod: String, _ record: PodRecord?) -> LogSource {
+        var workloads: [String] = []
+        if let record, case .pattern(let kind, let name) = record.owner {
+            workloads = ["\(kind.lowercased())/\(name)"] + (core.cronJob(of: record).map { ["cronjob/" + $0] } ?? [])
+        }
+        return LogSource(
+            pod: pod, node: options.name, workloads: workloads,
+            labels: (record?.spec ?? pods.present(pod)?.0)?.labels ?? [:])
+    }
+}
+
+/// Sendable, because `respond` is called on the agent's loop only.
+private struct LogReply: @unchecked Sendable {
+    let loop: EventLoop
+    let respond: (ClientResponse) -> Void
+
+    func send(_ result: Result<[UInt8], CoterieError>) {
+        loop.post {
+            switch result {
+            case .success(let bytes): respond(.success(bytes))
+            case .failure(let error): respond(.failure(error))
+            }
+        }
+    }
+}
