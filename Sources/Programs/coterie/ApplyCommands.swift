@@ -53,7 +53,7 @@ struct ApplyCommand: ParsableCommand {
         }
     }
 
-    private static func report(_ response: ApplyResponse) {
+    static func report(_ response: ApplyResponse) {
         let items = response.items.map { item -> JSONValue in
             [
                 "kind": .string(item.object.kind.lowercased()), "name": .string(item.object.name),
@@ -83,11 +83,15 @@ struct DeleteCommand: ParsableCommand {
         name: [.short, .customLong("file")],
         help: "A manifest or a directory of them; - is standard input; may be repeated.") var file: [String] = []
     @Argument(help: "KIND, and one NAME or more.", completion: .list(KindName.words)) var target: [String] = []
+    @Option(name: [.customShort("l"), .long], help: "The pods or workloads of KIND with these labels.")
+    var selector: String?
+    @Option(name: Namespace.flag, help: Namespace.help, transform: Namespace.init) var namespace: Namespace?
     @Flag(help: "Leave out the kinds and fields that Coterie lacks, with a warning.") var skipUnsupported = false
     @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
 
     func run() throws {
         let request: DeleteRequest
+        let selection: ObjectSelection?
         if file.isEmpty {
             guard !target.isEmpty else {
                 throw CoterieError(
@@ -95,20 +99,24 @@ struct DeleteCommand: ParsableCommand {
             }
             let kinds =
                 ["Pod", "Gather", KindName.service, KindName.volumeClaim] + KindName.configs + KindName.patterns
-            let isPaired = target.count == 1 || target[0].contains("/")
-            let objects = isPaired ? target.map { [$0] } : target.dropFirst().map { [target[0], $0] }
-            let targets = try objects.map { try KindName.object($0, among: kinds, for: "delete") }
-            request = DeleteRequest(
-                objects: targets.map { ObjectName(kind: $0.kind, name: $0.name) },
-                claimTimeout: Invocation.options.timeout)
+            selection = try ObjectSelection(
+                target, selector: selector, namespace: namespace, among: kinds, for: "delete")
+            request = DeleteRequest(objects: [], claimTimeout: Invocation.options.timeout)
         } else {
             guard target.isEmpty else { throw CoterieError(.badInput, "delete: either -f FILE or KIND and NAME") }
+            guard selector == nil, namespace == nil else {
+                throw CoterieError(.badInput, "delete: -l and -n do not go with -f")
+            }
+            selection = nil
             request = try DeleteRequest(
                 files: ManifestFiles.read(file, skipsUnsupported: skipUnsupported),
                 claimTimeout: Invocation.options.timeout)
         }
         try Invocation.withClientAndLoop { client, loop in
             let isJSON = Invocation.options.json
+            var request = request
+            if let selection { request.objects = try await selection.objects(client) }
+            if request.objects.isEmpty, selection != nil { writeError("coterie: no object has these labels") }
             let response = try await ClusterAPI(client, loop).delete(request) {
                 if !isJSON { writeOut("\($0) deleted\n") }
             }

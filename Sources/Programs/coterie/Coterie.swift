@@ -41,7 +41,7 @@ struct Coterie: ParsableCommand {
                     ApplyCommand.self, DeleteCommand.self, GetCommand.self, DescribeCommand.self, LogsCommand.self,
                     ExecCommand.self, AttachCommand.self, PortForwardCommand.self, CopyCommand.self,
                     ScaleCommand.self, RolloutGroup.self, RunCommand.self, ValidateCommand.self, ExpandCommand.self,
-                    ExplainCommand.self,
+                    ExplainCommand.self, WaitCommand.self, CreateGroup.self,
                 ]),
             CommandGroup(name: "Elections:", subcommands: [ElectCommand.self, ElectionGroup.self]),
             CommandGroup(
@@ -101,7 +101,7 @@ enum CommandNames {
     private static let elsewhere: [String: [String]] = [
         "ps": ["get pods"], "pods": ["get pods"], "ls": ["clusters", "get pods"], "list": ["clusters", "get pods"],
         "nodes": ["members"], "node": ["members"], "peers": ["members"], "start": ["up"],
-        "create": ["up", "apply"], "stop": ["down"], "kill": ["down"], "info": ["status"], "health": ["status"],
+        "stop": ["down"], "kill": ["down"], "info": ["status"], "health": ["status"],
         "cluster": ["clusters", "status"], "watch": ["top"], "server": ["agent"], "serve": ["agent"],
         "put": ["queue put"], "push": ["queue put"], "enqueue": ["queue put"],
         "tubes": ["queue list"], "queues": ["queue list"], "jobs": ["gather list"], "map": ["scatter"],

@@ -21,6 +21,7 @@ struct ExecCommand: ParsableCommand {
     @Option(name: [.short, .long], help: "One container; needed if the pod has several.") var container: String?
     @Flag(name: [.customShort("i"), .long], help: "Pass standard input on to the command.") var stdin = false
     @Flag(name: [.customShort("t"), .long], help: "Run the command in a terminal.") var tty = false
+    @Option(name: Namespace.flag, help: Namespace.help, transform: Namespace.init) var namespace: Namespace?
     @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
 
     func run() throws {
@@ -33,7 +34,7 @@ struct ExecCommand: ParsableCommand {
         let request = ExecRequest(
             container: container, command: command, hasInput: stdin, terminal: tty ? Terminal.size : nil,
             terminalKind: environmentVariable("TERM") ?? "")
-        let (pod, hasInput) = (pod, stdin)
+        let (pod, hasInput) = (namespace.qualified(String(pod.trimmingPrefix("pod/")), kind: "Pod"), stdin)
         do {
             try Invocation.withClientAndLoop { client, loop in
                 // Says at once if there is no such pod.

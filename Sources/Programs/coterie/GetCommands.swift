@@ -17,18 +17,24 @@ struct GetCommand: ParsableCommand {
             coterie get pod shop -o yaml
             coterie get pods -l app=web --watch
             """)
-    @Argument(help: "The kind.", completion: .list(KindName.words)) var kind: String
+    @Argument(help: "The kind, or KIND/NAME.", completion: .list(KindName.words)) var kind: String
     @Argument(help: "One object's name.") var name: String?
-    @Option(name: [.short, .customLong("output")], help: "wide, yaml or json.") var output: String?
+    @Option(name: [.short, .customLong("output")], help: "wide, name, yaml or json.") var output: String?
     @Option(name: [.customShort("l"), .long], help: "Only objects with these labels, such as app=web,tier!=test.")
     var selector: String?
+    @Option(name: Namespace.flag, help: Namespace.help, transform: Namespace.init) var namespace: Namespace?
+    @Flag(name: [.customShort("A"), .long], help: "List the objects of all namespaces, as without -n.")
+    var allNamespaces = false
     @Flag(name: [.short, .long], help: "Go on with each change, until Ctrl-C.") var watch = false
     @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
 
     func run() throws {
         let form = try OutputForm.parse(output)
-        let kind = try KindName.parse(kind, among: KindName.all)
-        let (name, watch) = (name, watch)
+        let (namespace, watch): (Namespace?, Bool) = (allNamespaces ? nil : self.namespace, self.watch)
+        let words: [String] = self.kind.split(separator: "/", maxSplits: self.name == nil ? 1 : 0).map(String.init)
+        let kind = try KindName.parse(words.first ?? "", among: KindName.all)
+        let given: String? = self.name ?? words.dropFirst().first
+        let name: String? = given.map { namespace.qualified($0, kind: kind) }
         let selector = try selector.map { text throws(CoterieError) in try LabelSelector(text) }
         guard selector == nil || name == nil && (kind == "Pod" || KindName.workloads.contains(kind)) else {
             throw CoterieError(.badInput, "get -l: labels select from a list of pods, deployments and the like")
@@ -47,6 +53,11 @@ struct GetCommand: ParsableCommand {
                 default: "pods"
                 }
             func pick(_ document: JSONValue) throws(CoterieError) -> JSONValue {
+                var document = document
+                if let namespace, case .object(let members) = document {
+                    let items = document.list("items").filter { namespace.contains($0, kind: kind) }
+                    document = .object(members.map { $0.key == "items" ? .init("items", .array(items)) : $0 })
+                }
                 switch kind {
                 case "Pod",
                     _ where KindName.workloads.contains(kind):
@@ -97,21 +108,23 @@ struct GetCommand: ParsableCommand {
 
 extension GetCommand {
     /// The labels of a pod, or of the pods that a workload makes.
-    fileprivate static func labels(_ object: JSONValue) -> JSONValue? {
-        object["metadata"]?["labels"] ?? object["spec"]?["template"]?["metadata"]?["labels"]
+    static func labels(_ object: JSONValue) -> JSONValue? {
+        object["metadata"]?["labels"]
+            ?? (object["spec"]?["jobTemplate"] ?? object)["spec"]?["template"]?["metadata"]?["labels"]
     }
 }
 
 enum OutputForm: Sendable {
-    case table, wide, yaml, json
+    case table, wide, name, yaml, json
 
     static func parse(_ text: String?) throws(CoterieError) -> OutputForm {
         switch text {
         case nil: return Invocation.options.json ? .json : .table
         case "wide": return .wide
+        case "name": return .name
         case "yaml": return .yaml
         case "json": return .json
-        default: throw CoterieError(.badInput, "-o \(text ?? ""): unknown form", hint: "wide, yaml or json")
+        default: throw CoterieError(.badInput, "-o \(text ?? ""): unknown form", hint: "wide, name, yaml or json")
         }
     }
 
@@ -119,7 +132,7 @@ enum OutputForm: Sendable {
         switch self {
         case .json: Invocation.print(document)
         case .yaml: writeOut(yamlText(document))
-        case .table, .wide: writeOut(text(document, kind))
+        case .table, .wide, .name: writeOut(text(document, kind))
         }
     }
 
@@ -128,7 +141,7 @@ enum OutputForm: Sendable {
         switch self {
         case .json: writeOut(document.text() + "\n")
         case .yaml: writeOut("---\n" + yamlText(document))
-        case .table, .wide:
+        case .table, .wide, .name:
             let known = Set(text(earlier, kind).split(separator: "\n"))
             for line in text(document, kind).split(separator: "\n") where !known.contains(line) {
                 writeOut(line + "\n")
@@ -138,6 +151,13 @@ enum OutputForm: Sendable {
 
     private func text(_ document: JSONValue, _ kind: String) -> String {
         if document.isNull { return "" }
+        if case .name = self {
+            let objects = (document["items"] ?? document["members"] ?? document["gathers"])?.arrayValue ?? [document]
+            return objects.map { object in
+                let name: JSONValue? = object["metadata"]?["name"] ?? object["name"] ?? object["id"]
+                return "\(kind.lowercased())/\(name?.stringValue ?? "")\n"
+            }.joined()
+        }
         switch kind {
         case "Node": return MembersCommand.text(document["members"] == nil ? ["members": .array([document])] : document)
         case "Gather", "ScatterGather":
@@ -161,13 +181,15 @@ struct DescribeCommand: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "describe", abstract: "Show all about one object, with every reason why it waits.",
         discussion: "coterie describe pod shop")
-    @Argument(help: "The kind.", completion: .list(KindName.words)) var kind: String
-    @Argument(help: "The name.") var name: String
+    @Argument(help: "The kind, or KIND/NAME.", completion: .list(KindName.words)) var kind: String
+    @Argument(help: "The name.") var name: String?
+    @Option(name: Namespace.flag, help: Namespace.help, transform: Namespace.init) var namespace: Namespace?
     @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
 
     func run() throws {
-        let kind = try KindName.parse(kind, among: KindName.all)
-        let name = name
+        let words: [String] = [self.kind] + (self.name.map { [$0] } ?? [])
+        let (kind, given) = try KindName.object(words, among: KindName.all, for: "describe")
+        let name: String = namespace.qualified(given, kind: kind)
         try Invocation.withClient { client in
             switch kind {
             case "Pod":

@@ -24,6 +24,7 @@ struct LogsCommand: ParsableCommand {
     @Option(name: [.short, .long], help: "One container; needed if the pod has several.") var container: String?
     @Option(name: [.customShort("l"), .long], help: "The pods with these labels, such as app=web,tier!=test.")
     var selector: String?
+    @Option(name: Namespace.flag, help: Namespace.help, transform: Namespace.init) var namespace: Namespace?
     @Flag(name: [.short, .long], help: "Go on with new lines.") var follow = false
     @Option(help: "Only the last so many lines.") var tail: Int?
     @Option(help: "Only lines that are no older.", transform: parseDuration) var since: TimeSpan?
@@ -44,19 +45,23 @@ struct LogsCommand: ParsableCommand {
         if since != nil && sinceTime != nil { throw CoterieError(.badInput, "logs: either --since or --since-time") }
         if follow && until != nil { throw CoterieError(.badInput, "logs: either --follow or --until") }
         guard pod != nil || selector != nil || stored else {
-            throw CoterieError(.badInput, "logs: a pod, KIND/NAME, -l or --stored is needed", hint: "see: coterie get pods")
+            throw CoterieError(
+                .badInput, "logs: a pod, KIND/NAME, -l or --stored is needed", hint: "see: coterie get pods")
         }
         var request = StoredLogs.Request(
-            pod: pod, selector: selector, container: container, since: since.map { wallClockText(ago: $0) } ?? sinceTime,
+            pod: pod.map { namespace.qualified($0, kind: "Pod") }, selector: selector, container: container,
+            since: since.map { wallClockText(ago: $0) } ?? sinceTime,
             until: until, tail: tail, follows: follow, showsTimes: timestamps)
         if let pod, pod.contains("/") {
-            let (kind, name) = try KindName.object([pod], among: ["Pod"] + KindName.workloads, for: "logs")
+            let (kind, given) = try KindName.object([pod], among: ["Pod"] + KindName.workloads, for: "logs")
+            let name: String = namespace.qualified(given, kind: kind)
             (request.pod, request.workload) = kind == "Pod" ? (name, nil) : (nil, "\(kind.lowercased())/\(name)")
         }
         if request.pod != nil && selector != nil { throw CoterieError(.badInput, "logs: either a pod or -l") }
         if previous && (stored || request.pod == nil) {
             throw CoterieError(.badInput, "logs: --previous needs one running pod")
         }
+        if let namespace, pod == nil { request.selector = (selector.map { $0 + "," } ?? "") + namespace.rule }
         _ = try LogQuery(request.query)
         return request
     }
@@ -70,7 +75,7 @@ struct LogsCommand: ParsableCommand {
                     return try await LogsCommand.show(pod, request, all: all, previous: previous, client)
                 } catch let error as CoterieError where error.code == .notFound && !previous {
                     logs.notice = "\(error.message); these are its stored logs"
-                    do { try await logs.showHistory() } catch where !logs.hasShown {}
+                    do { try await logs.showHistory() } catch  where !logs.hasShown {}
                     if !logs.hasShown { throw error }
                     return
                 }

@@ -97,10 +97,11 @@ struct WorkloadRow {
 struct WorkloadArguments: ParsableArguments {
     @Argument(help: "KIND/NAME, or KIND and NAME.", completion: .list(KindName.rollable.map { $0.lowercased() }))
     var target: [String]
+    @Option(name: Namespace.flag, help: Namespace.help, transform: Namespace.init) var namespace: Namespace?
 
     func id(for command: String, among kinds: [String] = KindName.rollable) throws(CoterieError) -> WorkloadID {
         let (kind, name) = try KindName.object(target, among: kinds, for: command)
-        return WorkloadID(kind: kind, name: name)
+        return WorkloadID(kind: kind, name: namespace.qualified(name, kind: kind))
     }
 }
 
