@@ -330,6 +330,18 @@ extension Integration {
             }
         }
 
+        @Test func aSelfSignedCertificateOfAnEarlierReleaseStays() async throws {
+            try await withCluster(1, http: true, extra: ["--http", "0.0.0.0:0"]) { cluster in
+                let (node, file) = (cluster.nodes[0], cluster.nodes[0].data + "/keys/console.crt")
+                try await cluster.kill9(node)
+                // Earlier releases wrote no comment.
+                let old = try String(contentsOfFile: file, encoding: .utf8).drop { $0 != "-" }
+                try old.write(toFile: file, atomically: false, encoding: .utf8)
+                try await cluster.restart(node)
+                #expect(try String(contentsOfFile: file, encoding: .utf8) == old)
+            }
+        }
+
         @Test func aLoginTrustsTheConsolesOfAllNodes() async throws {
             try await withCluster(2, expect: 1, http: true, extra: ["--http", "0.0.0.0:0"]) { cluster in
                 let state = ["XDG_STATE_HOME": cluster.directory + "/laptop"]

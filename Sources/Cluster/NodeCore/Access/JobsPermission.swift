@@ -79,7 +79,14 @@ enum JobsPermission {
         if let claim = pod.claims.first(where: { $0 != .gather(id, reports: true) }) {
             return "a container that needs \(claim)"
         }
-        if pod.groups != PodGroups() { return "groups of its own choice" }
+        // A field that is not copied here is refused, also one that pods get later.
+        var harmless = PodSpec(
+            name: pod.name, labels: pod.labels, annotations: pod.annotations, initContainers: pod.initContainers,
+            containers: pod.containers, volumes: pod.volumes, restartPolicy: pod.restartPolicy,
+            terminationGracePeriod: pod.terminationGracePeriod, hostname: pod.hostname, nodeName: pod.nodeName,
+            nodeSelector: pod.nodeSelector, activeDeadline: pod.activeDeadline)
+        (harmless.affinity, harmless.hostAliases) = (pod.affinity, pod.hostAliases)
+        if pod != harmless { return "groups of its own choice, or imagePullSecrets" }
         return (pod.volumes.compactMap { excess(of: $0.source) } + pod.allContainers.compactMap { excess(of: $0) })
             .first
     }
