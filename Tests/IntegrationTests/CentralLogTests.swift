@@ -117,6 +117,34 @@ extension Integration {
             }
         }
 
+        /// Lines that are read together share their time, also where the file is rotated at 10 MiB.
+        @Test func linesKeepTheirOrderAcrossARotation() async throws {
+            try await withCluster(1) { cluster in
+                let manifest = """
+                    apiVersion: batch/v1
+                    kind: Job
+                    metadata: {name: bulk}
+                    spec:
+                      backoffLimit: 0
+                      template:
+                        spec:
+                          restartPolicy: Never
+                          containers:
+                            - name: app
+                              image: localhost/host
+                              command: [sh, -c, "seq -f %0200g 43500 > /tmp/all; cat /tmp/all; exit 1"]
+                    """
+                try await cluster.ok(["apply", "-f", "-"], input: manifest)
+                let numbers = try await eventually("the last line is stored", within: 60) { () -> [Int]? in
+                    let lines = try await cluster.ok(["logs", "--stored", "bulk-0", "-c", "app", "--tail", "1000"])
+                        .lines
+                    let numbers: [Int] = lines.compactMap { Int($0) }
+                    return numbers.contains(43_500) ? numbers : nil
+                }
+                #expect(numbers == Array(42_501...43_500))
+            }
+        }
+
         @Test func aFailedJobsLogsSurviveWithoutASidecar() async throws {
             try await withCluster(1, http: true) { cluster in
                 let manifest = """

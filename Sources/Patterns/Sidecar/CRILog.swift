@@ -53,6 +53,8 @@ struct CRIJoiner {
     }
 
     private(set) var open: [Open] = []
+    /// The offset of the first part of the record that ``add`` returned last.
+    private(set) var lastStart: UInt64 = 0
     /// A line longer than this is delivered in pieces.
     let limit: Int
 
@@ -71,12 +73,14 @@ struct CRIJoiner {
             open[i].text.append(contentsOf: payload)
             guard !entry.isPartial || open[i].text.count >= limit else { return nil }
             let whole = open.remove(at: i)
+            lastStart = whole.offset
             return LogRecord(time: whole.time, container: container, stream: stream, message: whole.text)
         }
         if entry.isPartial {
             open.append(Open(stream: stream, time: text(entry.time), text: Array(payload), file: file, offset: offset))
             return nil
         }
+        lastStart = offset
         return LogRecord(time: text(entry.time), container: container, stream: stream, message: Array(payload))
     }
 

@@ -58,7 +58,7 @@ final class ClusterLogSink: LogSink {
 
 extension LogRecord {
     /// Appends the record as a ``CentralLogs/LogEntry``.
-    /// - Parameter offset: where its last part stands in its file.
+    /// - Parameter offset: where its first part stands in its file.
     func appendEntry(offset: UInt64, to out: inout [UInt8]) {
         let parsed: UInt64? = LogTime.nanoseconds(time) ?? LogTime.nanoseconds(LogRecord.now())
         var writer = ByteWriter(capacity: message.count + 64)

@@ -243,8 +243,9 @@ final class LogPipeline {
             }
         }
         if isFinishing && out.count < LogPipeline.batchBytes {
-            for record in source.joiner.finish(container: source.container) {
-                encode(record, at: record.unfinishedOffset, into: &out)
+            let offsets: [UInt64] = source.joiner.open.map(\.offset)
+            for (record, offset) in zip(source.joiner.finish(container: source.container), offsets) {
+                encode(record, at: offset, into: &out)
             }
         }
     }
@@ -270,9 +271,10 @@ final class LogPipeline {
     }
 
     private func takeLine(_ line: Range<Int>, _ file: TailedFile, _ source: Source, into out: inout [UInt8]) {
-        let offset = file.bufferOffset + UInt64(line.lowerBound)
+        var offset = file.bufferOffset + UInt64(line.lowerBound)
         let record: LogRecord? = file.buffer.withUnsafeBytes { bytes in
             if source.isCRI, let entry = CRIEntry(bytes, line) {
+                defer { offset = source.joiner.lastStart }
                 return source.joiner.add(
                     entry, in: bytes, file: file.identity.inode, offset: offset, container: source.container)
             }

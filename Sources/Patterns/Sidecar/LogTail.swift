@@ -50,19 +50,15 @@ public final class LogTail: Sendable {
                         joiner.add($0, in: bytes, file: 0, offset: offset, container: file.container)
                     }
                 }
-                record?.appendEntry(offset: offset, to: &out)
+                record?.appendEntry(offset: joiner.lastStart, to: &out)
                 start = end + 1
             }
             guard files.dropFirst(number + 1).first?.container != file.container else { continue }
-            for record in joiner.finish(container: file.container) {
-                record.appendEntry(offset: record.unfinishedOffset, to: &out)
+            let offsets: [UInt64] = joiner.open.map(\.offset)
+            for (record, offset) in zip(joiner.finish(container: file.container), offsets) {
+                record.appendEntry(offset: offset, to: &out)
             }
         }
         return out
     }
-}
-
-extension LogRecord {
-    /// Stands for the offset of a line that never ended. It sorts behind the finished lines of the same time.
-    var unfinishedOffset: UInt64 { (1 << 52) + (stream == "stderr" ? 1 : 0) }
 }
