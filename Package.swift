@@ -11,6 +11,7 @@ let ground = inFolder(
         .systemLibrary(name: "CUV", pkgConfig: "libuv", providers: [.apt(["libuv1-dev"])]),
         .systemLibrary(name: "COpenSSL", pkgConfig: "openssl", providers: [.apt(["libssl-dev"])]),
         .systemLibrary(name: "CYAML", pkgConfig: "yaml-0.1", providers: [.apt(["libyaml-dev"])]),
+        .systemLibrary(name: "CResolver"),
         .systemLibrary(name: "CCompression", pkgConfig: "libzstd", providers: [.apt(["libzstd-dev", "zlib1g-dev"])]),
         .target(
             name: "CPlatform",
@@ -92,7 +93,9 @@ let patterns = inFolder(
             ]),
         .target(
             name: "Ambassador",
-            dependencies: ["Model", "Wire", "Security", "EventLoop", "Transport", "Protocol", "Client", "PatternKit"]),
+            dependencies: [
+                "CResolver", "Model", "Wire", "Security", "EventLoop", "Transport", "Protocol", "Client", "PatternKit",
+            ]),
         .target(name: "Adapter", dependencies: ["Model", "Wire", "EventLoop", "PatternKit"]),
         .target(
             name: "LeaderElection",

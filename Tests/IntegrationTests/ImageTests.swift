@@ -159,7 +159,7 @@ extension Integration {
                       containers:
                         - name: app
                           image: root:1
-                          command: [/bin/sh, -c, "echo $(ls /etc/mark 2>/dev/null) begins; touch /etc/mark; exec sleep 1000"]
+                          command: [/bin/sh, -c, "echo $(ls /etc/mark 2>/dev/null) begins; touch /etc/mark; sleep 1000; true"]
                           volumeMounts: [{name: host, mountPath: /host}, {name: own, mountPath: /own/deep}]
                       volumes: [{name: host, hostPath: {path: "\(host)"}}, {name: own, emptyDir: {}}]
                     """)
@@ -172,7 +172,8 @@ extension Integration {
                 for forbidden in [
                     "/bin/busybox mount -t tmpfs x /own", "/bin/busybox mknod /x b 8 0 && cat /x",
                     "echo x > /proc/sys/kernel/hostname",
-                    "/bin/busybox unshare -U true", "cat /proc/1/environ", "ls \(cluster.directory)",
+                    "/bin/busybox unshare -U true", "ls /proc/1/root\(cluster.directory)", "ls \(cluster.directory)",
+                    "echo 1 > /sys/fs/cgroup/pids/pids.max || echo 1 > /sys/fs/cgroup/pids.max",
                 ] { #expect(try await run(forbidden).code != 0, "\(forbidden)") }
                 // A new run begins with the image as it was.
                 try await run("/bin/busybox killall sleep")
@@ -339,6 +340,9 @@ extension Integration {
                 #expect(before > 0 && loads() == before)
                 registry.signal(SIGKILL)
                 #expect(try await greeting("asks-in-vain", "Always") == "second")
+                try await eventually("the pod shows the warning") {
+                    try await cluster.ok(["describe", "pod", "asks-in-vain"]).stdout.contains("may be outdated")
+                }
             }
         }
 

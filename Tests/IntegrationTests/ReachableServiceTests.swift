@@ -178,6 +178,8 @@ extension Integration {
         }
 
         @Test func aHeadlessServiceListsItsPodsAndGivesEachAName() async throws {
+            // A pod reaches itself at its own address, without the proxy.
+            let server = Self.server.replacingOccurrences(of: "127.0.0.1", with: "0.0.0.0")
             let manifest = """
                 {apiVersion: v1, kind: Service, metadata: {name: peers}, spec: {clusterIP: None, selector: {app: db}, ports: [{port: 8080}]}}
                 ---
@@ -195,7 +197,7 @@ extension Integration {
                       containers:
                         - name: server
                           image: localhost/host
-                          command: [/usr/bin/python3, -c, \(String(decoding: JSONValue.string(Self.server).utf8, as: UTF8.self))]
+                          command: [/usr/bin/python3, -c, \(String(decoding: JSONValue.string(server).utf8, as: UTF8.self))]
                           readinessProbe: {tcpSocket: {port: 8080}, periodSeconds: 1}
                 """
             try await withCluster(2) { cluster in

@@ -29,15 +29,22 @@ struct ServiceHosts {
             except OSError: pass
             connection.close()
         """
-    /// The server's answer on port 8080 of a pod.
-    static let relayed = "192.0.0.8 > 192.0.0.2"
+    /// The source address of clients that are not pods.
+    static let outsider = "192.0.0.8"
+
+    /// The client's address in the answer of a server that was reached at a pod address. Any other answer stays as it is.
+    static func client(in answer: some StringProtocol) -> String {
+        let parts = answer.components(separatedBy: " > 10.87.")
+        return parts.count == 2 ? parts[0] : String(answer)
+    }
 
     let hosts: NamespaceHosts
     let user: Int
 
     static func with(user: Int = 0, _ body: (ServiceHosts) async throws -> Void) async throws {
         try await withHosts(2, flags: ["--no-agents"]) { hosts in
-            let script = "mkdir bin && coterie keygen key && chmod 755 . && chown -R \(user) ."
+            let script =
+                "mkdir bin && echo nameserver 127.0.0.53 >resolv.conf && coterie keygen key && chmod 755 . && chown -R \(user) ."
             let outcome = try await hosts.run(program: "/bin/sh", ["-c", script])
             guard outcome.code == 0 else { throw TestFailure("\(outcome)") }
             do {
@@ -49,15 +56,15 @@ struct ServiceHosts {
         }
     }
 
-    /// h1 is the only voter, and h2 joins it.
+    /// h1 is the only voter, and h2 joins it. The host's name server is 127.0.0.53.
     @discardableResult
-    func startAgent(_ number: Int, bind: String? = nil) async throws -> ChildProgram {
+    func startAgent(_ number: Int, bind: String? = nil, flags: String = "") async throws -> ChildProgram {
         let (name, directory) = ("h\(number)", hosts.directory)
         // The user may have no access to the build directory.
         let script = """
-            cd \(directory) && mount --bind \(Programs.directory) bin &&
+            cd \(directory) && mount --bind \(Programs.directory) bin && mount --bind resolv.conf /etc/resolv.conf &&
             exec setpriv --reuid \(user) --regid \(user) --clear-groups bin/coterie agent --name \(name) --data \(directory)/hosts/\(name)/data \
-            --key key --http off --pods-on-exit keep --bind '\(bind ?? "10.20.0.1\(number):7630")' \
+            --key key --http off --pods-on-exit keep \(flags) --bind '\(bind ?? "10.20.0.1\(number):7630")' \
             \(number == 1 ? "--expect 1" : "--join 10.20.0.11:7630") 2>>\(name).log
             """
         let agent = try hosts.launch(on: name, ["unshare", "--mount", "sh", "-c", script])
@@ -80,6 +87,14 @@ struct ServiceHosts {
     @discardableResult
     func run(on host: String, _ command: [String]) async throws -> Outcome {
         try await hosts.finish(hosts.launch(on: host, command))
+    }
+
+    func address(of pod: String) async throws -> String {
+        let document = try JSONValue(parsing: try await coterie(["get", "pod", pod, "-o", "json"]).joined())
+        guard let address = document["status"]?["podIP"]?.stringValue else {
+            throw TestFailure("\(pod) has no address")
+        }
+        return address
     }
 
     func answers(inPod pod: String, _ targets: [String]) async throws -> [String] {

@@ -31,26 +31,38 @@ extension Integration {
                 func targets(_ host: String, _ first: Int = 8080) -> [String] {
                     (0..<5).map { "\(host):\(first + $0)" }
                 }
-                let inPod = [
-                    ServiceHosts.relayed, "192.0.0.8 > 127.0.0.1", "::ffff:192.0.0.8 > ::ffff:192.0.0.2",
-                    "100:0:0:1::8 > 100::2", "100:0:0:1::8 > ::1",
-                ]
+                func inPod(_ server: String, from client: String) -> [String] {
+                    [
+                        "\(client) > \(server)", "\(client) > 127.0.0.1", "::ffff:\(client) > ::ffff:\(server)",
+                        "100:0:0:1::8 > 100::2", "100:0:0:1::8 > ::1",
+                    ]
+                }
+                let (web, closed) = try await (site.address(of: "web"), site.address(of: "closed"))
+                try #require(web != closed && web.hasPrefix("10.87.") && closed.hasPrefix("10.87."))
                 let onHost = [
                     "10.20.0.11 > 10.20.0.11", "10.20.0.11 > 127.0.0.1", "::ffff:10.20.0.11 > ::ffff:10.20.0.11",
                     "fd00::11 > fd00::11", "fd00::11 > ::1",
                 ]
                 for (host, first) in [("127.0.0.1", 30_080), ("10.20.0.12", 30_080), ("127.0.0.1", 9_080)] {
                     let answers = try await site.answers(onHost: "h1", targets(host, first))
-                    try #require(answers == inPod, "\(host):\(first)")
+                    try #require(answers == inPod(web, from: ServiceHosts.outsider), "\(host):\(first)")
                 }
-                for pod in ["web", "closed"] {
-                    // A pod's own names resolve to its loopback, without a Service in between.
-                    for name in ["web", "peers", "web.peers", "closed", "host"] where name != pod + ".peers" {
+                for (pod, own) in [("web", web), ("closed", closed)] {
+                    // A pod's own names resolve to its address, without a Service in between.
+                    for name in ["web", "peers", "web.peers", "closed", "host"]
+                    where pod != "web" || !name.hasSuffix("peers") {
                         let host = name == pod ? name + ".default.svc.cluster.local" : name
                         let answers = try await site.answers(inPod: pod, targets(host))
-                        #expect(answers == (name == "host" ? onHost : inPod), "from \(pod) to \(name)")
+                        #expect(
+                            answers == (name == "host" ? onHost : inPod(name == "closed" ? closed : web, from: own)),
+                            "from \(pod) to \(name)")
                     }
                 }
+                #expect(
+                    try await site.answers(inPod: "web", ["peers:8080", "web.peers:8080"]) == [
+                        "\(web) > \(web)", "\(web) > \(web)",
+                    ])
+                #expect(try await site.answers(inPod: "web", targets(closed)) == inPod(closed, from: web))
                 #expect(try await site.answers(inPod: "web", ["127.0.0.1:8080"]) == ["127.0.0.1 > 127.0.0.1"])
             }
         }

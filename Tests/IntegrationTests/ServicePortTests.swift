@@ -7,7 +7,7 @@ extension Integration {
     @Suite(.enabled(if: ServiceHosts.areAvailable, "needs root, network namespaces, nft and the system's python3"))
     struct ServicePorts {
         private let refused = ServiceHosts.refused
-        private let relayed = ServiceHosts.relayed
+        private let outsider = ServiceHosts.outsider
 
         @Test(arguments: [0, 65_534])
         func onlyAPortWithAPodBehindItCompletesTheHandshake(user: Int) async throws {
@@ -24,19 +24,24 @@ extension Integration {
                 try await site.coterie(["apply", "-f", "-"], input: site.pod("pending", on: "h2", site.server()))
                 try await site.untilOpen("10.20.0.11:9080")
                 func answers() async throws -> [String] {
-                    try await site.answers(inPod: "client", ["web:8080"])
-                        + site.answers(onHost: "h2", ["10.20.0.11:30080"])
+                    let inside = try await site.answers(inPod: "client", ["web:8080"])
+                    return (inside + (try await site.answers(onHost: "h2", ["10.20.0.11:30080"]))).map(
+                        ServiceHosts.client(in:))
                 }
+                let own = try await site.address(of: "client")
                 let initial = try await answers()
                 try #require(initial == [refused, refused])
-                #expect(try await Set(site.answers(inPod: "client", (0..<20).map { "many\($0):8080" })) == [relayed])
+                #expect(
+                    try await Set(site.answers(inPod: "client", (0..<20).map { "many\($0):8080" })) == [
+                        "\(own) > \(own)"
+                    ])
                 let other = try await site.run(
                     on: "h1", ["/usr/bin/python3", "-c", "import socket; socket.create_server(('', 30080))"])
                 #expect(other.stderr.contains("Address already in use"))
-                for (replicas, answer) in [(1, relayed), (0, refused), (1, relayed)] {
+                for (replicas, answer) in [(1, [own, outsider]), (0, [refused, refused]), (1, [own, outsider])] {
                     try await site.coterie(["scale", "deployment/web", "--replicas", "\(replicas)"])
                     try await eventually("the answer is \(answer)", within: 60) {
-                        try await answers() == [answer, answer]
+                        try await answers() == answer
                     }
                 }
                 let absent = ["web:8082", "127.64.9.9:8080", "pending.peers:8080"]
@@ -45,6 +50,7 @@ extension Integration {
                 // The very first connection of a new pod is treated the same.
                 let script = "head -n 1 </dev/tcp/web/8080; echo; (: </dev/tcp/web/1) 2>/dev/null; echo $?; sleep 999"
                 try await site.apply(site.pod("new", site.container(["bash", "-c", script])))
+                let relayed = "\(try await site.address(of: "new")) > \(try await site.address(of: "web-0"))"
                 try await eventually("the new pod has both results", within: 30) {
                     try await site.coterie(["logs", "new"]) == [relayed, "1"]
                 }
@@ -127,9 +133,16 @@ extension Integration {
                     try await rollOut()
                 }
                 try await eventually("the previous ambassador ends", within: 30) { ambassadors() == 1 }
-                #expect(try await Set(site.coterie(["logs", "client"])) == [relayed])
-                #expect(Set(outside.output.split(separator: "\n").dropLast().map(String.init)) == [relayed])
+                let own = try await site.address(of: "client")
+                #expect(try await Set(site.coterie(["logs", "client"]).map(ServiceHosts.client(in:))) == [own])
+                #expect(
+                    Set(outside.output.split(separator: "\n").dropLast().map(ServiceHosts.client(in:))) == [outsider])
                 outside.signal(SIGKILL)
+                // Only the name server knows a name with a final dot.
+                let found = try await site.coterie([
+                    "exec", "client", "--", "getent", "ahostsv4", "web.default.svc.cluster.local.",
+                ])
+                #expect(found.first?.hasPrefix("127.64.0.1 ") == true)
                 try await site.coterie(["scale", "deployment/web", "--replicas", "0"])
                 try await eventually("the new ambassador maintains the old pod's filter", within: 30) {
                     try await site.answers(inPod: "client", ["web:8080"]) == [refused]
@@ -148,6 +161,7 @@ extension Integration {
                 try await site.apply(
                     site.service("web", nodePort: 30_080),
                     site.pod("web", site.server("ports: [{containerPort: 8080, hostPort: 9080}]")))
+                let relayed = "\(outsider) > \(try await site.address(of: "web"))"
                 for address in ["fd00::11", "10.20.0.11"] {
                     try await eventually("the ports of \(address) answer", within: 30) {
                         try await site.answers(onHost: "h1", [address + ":30080", address + ":9080"]) == [

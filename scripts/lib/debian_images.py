@@ -152,6 +152,10 @@ class Layout:
         entries = [self.layer(lambda path, layer=layer: pack(layer, path), layer) for layer in layers]
         if files:
             entries.append(self.layer(lambda path: pack_files(layers, files, path)))
+        self.add_packed(name, entries, config)
+
+    def add_packed(self, name, entries, config):
+        """Adds an image of layers that `layer` has returned."""
         machine = {"x86_64": "amd64", "aarch64": "arm64"}[os.uname().machine]
         description = {"architecture": machine, "os": "linux", "config": config, 
                        "rootfs": {"type": "layers", "diff_ids": [self.contents[entry["digest"]] for entry in entries]}}

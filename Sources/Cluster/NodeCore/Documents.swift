@@ -70,7 +70,7 @@ extension NodeCore {
         case ("services", 2):
             return state.scheduling.serviceDocument(parts[1], address: addressOfNode).map { .success($0) }
                 ?? missing("Service", parts[1])
-        case ("images", 1): return .success(state.scheduling.imageListDocument)
+        case ("images", 1): return .success(state.scheduling.imageListDocument(architectures: architectures))
         case ("gathers", 1): return .success(gatherListDocument)
         case ("gathers", 2): return gatherDocument(parts[1]).map { .success($0) } ?? missing("gather", parts[1])
         case ("scatter", 2...4): return scatterRecord(Array(parts.dropFirst()))
@@ -309,6 +309,13 @@ extension NodeCore {
 
     /// All Services, as far as this node has applied the log.
     public var services: ServiceNames { history.fence == nil ? state.scheduling.serviceNames : ServiceNames() }
+
+    private var architectures: Set<String> {
+        Set(membership.members.compactMap { GossipMeta(decoding: $0.meta)?.architecture }).subtracting([""])
+    }
+
+    /// The values are sealed.
+    public func secret(named name: String) -> ConfigObject? { state.scheduling.config(ConfigReference(.secret, name)) }
 
     /// The image for which a name stands; nil for an unknown name.
     public func image(named name: String) -> ImageRecord? {

@@ -61,6 +61,8 @@ public struct NodeOptions: Sendable {
     public var deadVoterGrace = TimeSpan.seconds(300)
     /// How long work in progress stays with a node that is declared dead without evidence that its process has ended.
     public var silentNodeGrace = TimeSpan.seconds(60)
+    /// The range that this node, as the leader, gives a cluster that has none. With `isChosen`, it also replaces another one.
+    public var podNetwork: (range: CIDR, isChosen: Bool)?
 
     public init(
         cluster: String, id: NodeID, name: String, address: SocketAddress, tags: [String: String] = [:], expect: Int,

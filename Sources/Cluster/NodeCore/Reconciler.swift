@@ -377,6 +377,7 @@ extension NodeCore {
         reconciler.turnBegins(now: now)
         endOrders()
         raiseLevel()
+        guard tendPodNetwork() else { return reconciler.runSoon(now: now + .milliseconds(10)) }
         for effect in housekeeping() {
             switch effect {
             case .submit(let command): submit(command)

@@ -11,8 +11,9 @@ public enum AmbassadorMessage: Hashable, Sendable {
     case keys([UInt8])
     /// The network of a pod: a listening socket that gets the pod's connections to Services, and a socket that gives a new socket of the
     /// pod's network for each byte. `ports` are those of the node that lead to the pod, each with the pod's own. A netfilter socket follows if
-    /// the pod has just installed the routes and rules of this release.
-    case pod(key: String, name: String, ports: [UInt16: UInt16])
+    /// the pod has just installed the routes and rules of this release. A pod with an address has its DNS socket after the first two,
+    /// and `hasEgress` is told only for such a pod.
+    case pod(key: String, name: String, ports: [UInt16: UInt16], address: CIDR? = nil, hasEgress: Bool = true)
     case podGone(key: String)
     /// The pod will be asked to end. Its Services lead to others already: say when the connections that it has are through.
     case drain(key: String)
@@ -20,7 +21,7 @@ public enum AmbassadorMessage: Hashable, Sendable {
     case connection([UInt8])
     /// The agent knows the present state of the cluster: follow its Services.
     case follow
-    /// Another release takes over: give back the sockets (``pod(key:name:ports:)`` and ``port(_:)``), serve the connections that are open,
+    /// Another release takes over: give back the sockets (``pod(key:name:ports:address:hasEgress:)`` and ``port(_:)``), serve the connections that are open,
     /// and end.
     case retire
 
@@ -36,9 +37,9 @@ public enum AmbassadorMessage: Hashable, Sendable {
     public var line: String {
         switch self {
         case .keys(let bytes): "keys " + Base64.encode(bytes)
-        case .pod(let key, let name, let ports):
+        case .pod(let key, let name, let ports, let address, let hasEgress):
             (["pod", key, name] + ports.sorted { $0.key < $1.key }.map { "\($0.key):\($0.value)" })
-                .joined(separator: " ")
+                .joined(separator: " ") + (address.map { " \($0)" + (hasEgress ? "" : " no-egress") } ?? "")
         case .podGone(let key): "pod-gone \(key)"
         case .drain(let key): "drain \(key)"
         case .drained(let key): "drained \(key)"
@@ -60,12 +61,16 @@ public enum AmbassadorMessage: Hashable, Sendable {
             self = .keys(bytes)
         case ("pod", 3...):
             var ports: [UInt16: UInt16] = [:]
-            for pair in parts[3...] {
+            var rest = parts[3...]
+            let hasEgress = rest.last != "no-egress"
+            if !hasEgress { rest.removeLast() }
+            let address = rest.last.flatMap { CIDR(text: $0) }
+            for pair in rest.dropLast(address == nil ? 0 : 1) {
                 let numbers = pair.split(separator: ":").compactMap { UInt16($0) }
                 guard numbers.count == 2 else { return nil }
                 ports[numbers[0]] = numbers[1]
             }
-            self = .pod(key: parts[1], name: parts[2], ports: ports)
+            self = .pod(key: parts[1], name: parts[2], ports: ports, address: address, hasEgress: hasEgress)
         case ("pod-gone", 2): self = .podGone(key: parts[1])
         case ("drain", 2): self = .drain(key: parts[1])
         case ("drained", 2): self = .drained(key: parts[1])
@@ -85,18 +90,24 @@ public enum AmbassadorMessage: Hashable, Sendable {
 }
 
 /// A connection between the ambassadors of two nodes. It begins in clear with ``preamble``, by which the agent tells it from all others
-/// and hands it on. TLS with the cluster's key follows, and in it a line `POD PORT`. The answer is a line: empty when the connection to
+/// and hands it on. TLS with the cluster's key follows, and in it a line `POD PORT`, or `POD PORT CLIENT` with the address of the client's pod.
+/// Pods have addresses only from feature level 2 on, so older nodes never get the longer line. The answer is a line: empty when the connection to
 /// the pod is open, else the reason why it is not.
 public enum PodPassage {
     public static let preamble = Array("coterie-pods-1\n".utf8)
     /// Maximum length of the two lines.
     public static let lineBytes = 1_024
 
-    public static func request(pod: String, port: UInt16) -> [UInt8] { Array("\(pod) \(port)\n".utf8) }
+    public static func request(pod: String, port: UInt16, client: CIDR? = nil) -> [UInt8] {
+        Array("\(pod) \(port)\(client.map { " \($0)" } ?? "")\n".utf8)
+    }
 
-    public static func target(_ line: String) -> (pod: String, port: UInt16)? {
+    public static func target(_ line: String) -> (pod: String, port: UInt16, client: CIDR?)? {
         let parts = line.split(separator: " ", omittingEmptySubsequences: false)
-        guard parts.count == 2, !parts[0].isEmpty, let port = UInt16(parts[1]), port > 0 else { return nil }
-        return (String(parts[0]), port)
+        let client = parts.count == 3 ? CIDR(text: parts[2]) : nil
+        guard parts.count == 2 || client != nil, !parts[0].isEmpty, let port = UInt16(parts[1]), port > 0 else {
+            return nil
+        }
+        return (String(parts[0]), port, client)
     }
 }

@@ -26,6 +26,12 @@ extension StateCommand {
         switch self {
         case .scheduling(.reportVolumes), .scatter: 2
         case .scheduling(.nodeSilent): 2
+        case .scheduling(.setPodNetwork): 2
+        case .scheduling(.workload(.apply(let seed))) where seed.template.needsLevel2: 2
+        case .scheduling(.createPods(let pods, _)) where pods.contains(where: \.needsLevel2),
+            .scheduling(.applyPods(let pods, _)) where pods.contains(where: \.needsLevel2),
+            .scheduling(.createGather(_, let pods)) where pods.contains(where: \.needsLevel2):
+            2
         case .scheduling(.workload(.apply(let seed))) where seed.template.variableSources != nil: 2
         case .credential, .level, .scheduling(.workload), .scheduling(.applyClaim), .scheduling(.deleteClaim),
             .scheduling(.applyConfig), .scheduling(.deleteConfig), .scheduling(.nameImage), .scheduling(.removeImage),

@@ -49,7 +49,24 @@ public final class UDPSocket: LoopHandleOwner {
         }
     }
 
-    private var descriptor: Int32? {
+    /// Takes ownership of a socket that is bound already. It is closed if this fails.
+    public init(loop: EventLoop, adopting descriptor: Int32) throws(UVError) {
+        self.loop = loop
+        do throws(UVError) { box = try HandleBox(loop) { uv_udp_init($0, $1) } } catch {
+            Glibc.close(descriptor)
+            throw error
+        }
+        slab = .allocate(byteCount: 65_536, alignment: 16)
+        let status = uv_udp_open(box.raw, descriptor)
+        guard status >= 0 else {
+            Glibc.close(descriptor)
+            box.close()
+            throw UVError(code: status)
+        }
+    }
+
+    /// Nil after the socket is closed.
+    public var descriptor: Int32? {
         guard !box.isClosed else { return nil }
         var value: uv_os_fd_t = -1
         return uv_fileno(box.handle, &value) == 0 ? value : nil

@@ -26,6 +26,8 @@ public struct PodSpec: Hashable, Sendable {
     /// Further names in /etc/hosts, by their addresses.
     public var hostAliases: [HostAlias] = []
     public var groups = PodGroups()
+    /// The names of Secrets with logins for registries (`imagePullSecrets`).
+    public var pullSecrets: [String] = []
 
     public init(
         name: String, labels: [String: String] = [:], annotations: [String: String] = [:],
@@ -254,11 +256,24 @@ public struct Volume: Hashable, Sendable {
 
     public var name: String
     public var source: Source
+    public var modes = FileModes()
 
     public init(name: String, source: Source) {
         self.name = name
         self.source = source
     }
+}
+
+/// The permissions that a manifest gives the files of a volume.
+public struct FileModes: Hashable, Sendable {
+    /// `defaultMode`.
+    public var standard: UInt16?
+    /// The `mode` of single items, by relative path.
+    public var byPath: [String: UInt16] = [:]
+
+    public init() {}
+
+    public subscript(path: String) -> UInt16? { byPath[path] ?? standard }
 }
 
 public struct VolumeMount: Hashable, Sendable {
@@ -317,7 +332,19 @@ public struct Probe: Hashable, Sendable {
     public enum Action: Hashable, Sendable {
         case exec([String])
         case tcp(port: UInt16)
-        case http(path: String, port: UInt16)
+        case http(path: String, port: UInt16, headers: [Header] = [])
+        /// The standard health check of gRPC. An empty service stands for the whole server.
+        case grpc(port: UInt16, service: String)
+    }
+
+    public struct Header: Hashable, Sendable {
+        public var name: String
+        public var value: String
+
+        public init(name: String, value: String) {
+            self.name = name
+            self.value = value
+        }
     }
 
     public var action: Action

@@ -1,4 +1,4 @@
-// The parts of a pod's specification that came with versions 4 and 5 of its format. They stand behind all others:
+// The parts of a pod's specification that came with versions 4 to 6 of its format. They stand behind all others:
 //
 //     for each container: postStart? | preStop? | for each port: hostPort u16, 0 for none
 //     hostAliases | affinity
@@ -7,6 +7,10 @@
 //
 //     for each container: pullPolicy | storageBytes?
 //     fsGroup? u32 | supplementalGroups
+//
+// and in version 6 then:
+//
+//     pullSecrets | for each volume: defaultMode? u16 | paths with their modes u16
 import Model
 
 extension PodSpec {
@@ -86,6 +90,49 @@ extension PodSpec {
         groups.ofVolumes = try reader.optional { (r: inout ByteReader) throws(WireError) in try r.u32() }
         for _ in 0..<(try reader.count(max: PodGroups.limit, itemBytes: 4)) {
             groups.supplemental.append(try reader.u32())
+        }
+    }
+}
+
+extension PodSpec {
+    /// Whether the pod has file modes, pull secrets, gRPC probes or probes with headers, which need feature level 2.
+    public var needsLevel2: Bool {
+        !pullSecrets.isEmpty || volumes.contains { $0.modes != FileModes() }
+            || allContainers.contains { container in
+                var actions = [container.startupProbe, container.livenessProbe, container.readinessProbe].map {
+                    $0?.action
+                }
+                for case .run(let action)? in [container.postStart, container.preStop] { actions.append(action) }
+                return actions.contains { action in
+                    switch action {
+                    case .http(_, _, let headers)?: !headers.isEmpty
+                    case .grpc?: true
+                    case .exec?, .tcp?, nil: false
+                    }
+                }
+            }
+    }
+
+    func encodeVersion6(into writer: inout ByteWriter) {
+        writer.strings(pullSecrets)
+        for volume in volumes {
+            writer.optional(volume.modes.standard) { $0.u16($1) }
+            writer.count(volume.modes.byPath.count)
+            for (path, mode) in volume.modes.byPath.sorted(by: { $0.key < $1.key }) {
+                writer.string(path)
+                writer.u16(mode)
+            }
+        }
+    }
+
+    mutating func decodeVersion6(from reader: inout ByteReader) throws(WireError) {
+        pullSecrets = try reader.strings(maxCount: PodLimits.labels, bytes: 1_024)
+        for i in volumes.indices {
+            volumes[i].modes.standard = try reader.optional { (r: inout ByteReader) throws(WireError) in try r.u16() }
+            for _ in 0..<(try reader.count(max: PodLimits.files, itemBytes: 3)) {
+                let path = try reader.string(max: 4_096)
+                volumes[i].modes.byPath[path] = try reader.u16()
+            }
         }
     }
 }

@@ -1,19 +1,19 @@
 // The bytes of pod specifications and statuses, in the replicated log, in snapshots, and between nodes. Each value
 // starts with the version of its format. The length of each list is checked before memory is reserved.
 //
-//     PodSpec    version u8 = 1 to 5 | name | labels | annotations | initContainers | containers | volumes |
+//     PodSpec    version u8 = 1 to 6 | name | labels | annotations | initContainers | containers | volumes |
 //                restartPolicy u8 | grace i64 ns | hostNetwork u8 | hostname? | nodeName? |
 //                nodeSelector | activeDeadline? i64 ns
-//                (variants that came later have tags of their own: environment 2 and 3, volumes 3 to 6)
+//                (variants that came later have tags of their own: environment 2 and 3, volumes 3 to 6, probes 3 and 4)
 //                (version 2 has the requests of each container behind its limits, and version 3 its rights behind them. They are written
-//                only for pods that have such. Versions 4 and 5 have at their end what came later: see `encodeAdditions`)
+//                only for pods that have such. Versions 4 to 6 have at their end what came later: see `encodeAdditions`)
 //     PodStatus  version u8 = 2 | phase u8 | reason | message | sandbox | startedAt? | containers
 //                (version 1 had no times and no last exits)
 import Model
 
 /// Limits of a pod specification.
 public enum PodLimits {
-    public static let version: UInt8 = 5
+    public static let version: UInt8 = 6
     public static let statusVersion: UInt8 = 2
     public static let containers = 64
     public static let volumes = 64
@@ -44,7 +44,9 @@ extension PodSpec {
     public var needsFeatureLevel: Bool { formatVersion > 1 || !volumeClaims.isEmpty }
 
     /// The oldest version of the format that can hold the pod.
-    private var formatVersion: UInt8 { needsVersion5 ? 5 : hasAdditions ? 4 : hasRights ? 3 : hasRequests ? 2 : 1 }
+    private var formatVersion: UInt8 {
+        needsLevel2 ? 6 : needsVersion5 ? 5 : hasAdditions ? 4 : hasRights ? 3 : hasRequests ? 2 : 1
+    }
 
     private var hasRights: Bool { allContainers.contains { $0.rights != ContainerRights() } }
 
@@ -69,6 +71,7 @@ extension PodSpec {
         writer.optional(activeDeadline) { $0.timeSpan($1) }
         if version >= 4 { encodeAdditions(into: &writer) }
         if version >= 5 { encodeVersion5(into: &writer) }
+        if version >= 6 { encodeVersion6(into: &writer) }
     }
 
     public init(decoding reader: inout ByteReader) throws(WireError) {
@@ -100,6 +103,7 @@ extension PodSpec {
         activeDeadline = try reader.optional { (r: inout ByteReader) throws(WireError) in try r.timeSpan() }
         if version >= 4 { try decodeAdditions(from: &reader) }
         if version >= 5 { try decodeVersion5(from: &reader) }
+        if version >= 6 { try decodeVersion6(from: &reader) }
         let length = reader.position - start
         guard length <= PodLimits.specBytes else {
             throw .tooLong(at: start, length: length, limit: PodLimits.specBytes)
@@ -342,10 +346,20 @@ extension Probe.Action {
         case .tcp(let port):
             writer.u8(1)
             writer.u16(port)
-        case .http(let path, let port):
-            writer.u8(2)
+        case .http(let path, let port, let headers):
+            writer.u8(headers.isEmpty ? 2 : 3)
             writer.string(path)
             writer.u16(port)
+            if headers.isEmpty { break }
+            writer.count(headers.count)
+            for header in headers {
+                writer.string(header.name)
+                writer.string(header.value)
+            }
+        case .grpc(let port, let service):
+            writer.u8(4)
+            writer.u16(port)
+            writer.string(service)
         }
     }
 
@@ -355,6 +369,15 @@ extension Probe.Action {
         case 0: self = .exec(try reader.strings(maxCount: PodLimits.arguments, bytes: PodLimits.textBytes))
         case 1: self = .tcp(port: try reader.u16())
         case 2: self = .http(path: try reader.string(max: 4_096), port: try reader.u16())
+        case 3:
+            let (path, port) = (try reader.string(max: 4_096), try reader.u16())
+            var headers: [Probe.Header] = []
+            for _ in 0..<(try reader.count(max: PodLimits.labels, itemBytes: 2)) {
+                headers.append(
+                    Probe.Header(name: try reader.string(max: 4_096), value: try reader.string(max: 4_096)))
+            }
+            self = .http(path: path, port: port, headers: headers)
+        case 4: self = .grpc(port: try reader.u16(), service: try reader.string(max: 4_096))
         default: throw .invalid(at: at, what: "probe")
         }
     }

@@ -45,6 +45,7 @@ private struct PodDocumentWriter {
         members.items(
             "hostAliases",
             spec.hostAliases.map { ["ip": .string($0.address), "hostnames": .array($0.names.map { .string($0) })] })
+        members.items("imagePullSecrets", spec.pullSecrets.map { ["name": .string($0)] })
         members.items("initContainers", spec.initContainers.map(container))
         members.items("containers", spec.containers.map(container))
         members.items("volumes", spec.volumes.map(volume))
@@ -192,10 +193,19 @@ private struct PodDocumentWriter {
     }
 
     private func action(_ action: Probe.Action) -> [JSONValue.Member] {
+        var members = Members()
         switch action {
-        case .exec(let command): [.init("exec", ["command": .array(command.map { .string($0) })])]
-        case .tcp(let port): [.init("tcpSocket", ["port": JSONValue(port)])]
-        case .http(let path, let port): [.init("httpGet", ["path": .string(path), "port": JSONValue(port)])]
+        case .exec(let command): return [.init("exec", ["command": .array(command.map { .string($0) })])]
+        case .tcp(let port): return [.init("tcpSocket", ["port": JSONValue(port)])]
+        case .http(let path, let port, let headers):
+            members.text("path", path)
+            members.value("port", JSONValue(port))
+            members.items("httpHeaders", headers.map { ["name": .string($0.name), "value": .string($0.value)] })
+            return [.init("httpGet", members.object)]
+        case .grpc(let port, let service):
+            members.value("port", JSONValue(port))
+            if !service.isEmpty { members.text("service", service) }
+            return [.init("grpc", members.object)]
         }
     }
 
@@ -216,12 +226,17 @@ private struct PodDocumentWriter {
     // MARK: - Volumes
 
     private func volume(_ volume: Volume) -> JSONValue {
-        .object([.init("name", .string(volume.name))] + source(volume.source, of: volume.name, isPart: false).list)
+        .object([.init("name", .string(volume.name))] + source(volume.source, of: volume, isPart: false).list)
     }
 
     /// `isPart`: the source is one of a projected volume.
-    private func source(_ source: Volume.Source, of volume: String, isPart: Bool) -> Members {
+    private func source(_ source: Volume.Source, of volume: Volume, isPart: Bool) -> Members {
         var members = Members()
+        let defaultMode =
+            isPart ? [] : volume.modes.standard.map { [JSONValue.Member("defaultMode", JSONValue($0))] } ?? []
+        func item(_ path: String, _ members: [JSONValue.Member]) -> JSONValue {
+            .object(members + (volume.modes.byPath[path].map { [JSONValue.Member("mode", JSONValue($0))] } ?? []))
+        }
         switch source {
         case .emptyDir(let inMemory, let sizeLimit):
             var fields = Members()
@@ -234,7 +249,7 @@ private struct PodDocumentWriter {
             fields.text("type", type)
             members.value("hostPath", fields.object)
         case .files(let files, let origin):
-            let name = pod + "." + volume
+            let name = pod + "." + volume.name
             let paths = Dictionary(uniqueKeysWithValues: files.keys.map { ($0, $0) })
             let origin = origin ?? FileOrigin(ConfigReference(.configMap, name), items: paths)
             var fields = Members()
@@ -243,9 +258,10 @@ private struct PodDocumentWriter {
             fields.items(
                 "items",
                 origin.items.sorted { $0.key < $1.key }.map { path, key in
-                    ["key": .string(key), "path": .string(path)]
+                    item(path, [.init("key", .string(key)), .init("path", .string(path))])
                 })
             fields.flag("optional", origin.isOptional)
+            fields.list += defaultMode
             members.value(isSecret ? "secret" : "configMap", fields.object)
         case .claim(let use):
             var fields = Members()
@@ -254,12 +270,12 @@ private struct PodDocumentWriter {
             members.value("persistentVolumeClaim", fields.object)
         case .fields(let fields):
             let items = fields.sorted { $0.key < $1.key }.map {
-                JSONValue.object([.init("path", .string($0.key)), reference($0.value)])
+                item($0.key, [.init("path", .string($0.key)), reference($0.value)])
             }
-            members.value("downwardAPI", ["items": .array(items)])
+            members.value("downwardAPI", .object([.init("items", .array(items))] + defaultMode))
         case .projected(let parts):
-            members.value(
-                "projected", ["sources": .array(parts.map { self.source($0, of: volume, isPart: true).object })])
+            let sources = parts.map { self.source($0, of: volume, isPart: true).object }
+            members.value("projected", .object([.init("sources", .array(sources))] + defaultMode))
         }
         return members
     }

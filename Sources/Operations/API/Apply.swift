@@ -96,7 +96,9 @@ extension ClusterAPI {
         case .scatterGather(let spec, let template):
             return try await applyScatterGather(spec, template: template, pods: pods, onWarning)
         case .pod:
-            return try await client.schedule(.applyPods(pods, owner: nil), key: key) == .unchanged
+            var fitting: [PodSpec] = []
+            for pod in pods { fitting.append(try await fitted(pod, "Pod \(pod.name)", onWarning)) }
+            return try await client.schedule(.applyPods(fitting, owner: nil), key: key) == .unchanged
                 ? .unchanged : .created
         case .config(let config): command = .applyConfig(config, seconds: unixSeconds())
         case .volumeClaim(let spec): command = .applyClaim(spec, seconds: unixSeconds())
@@ -116,7 +118,8 @@ extension ClusterAPI {
         async throws(CoterieError) -> WorkloadSeed
     {
         var seed = WorkloadSeed(
-            id: id, replicas: workload.replicas, template: workload.template, seconds: unixSeconds())
+            id: id, replicas: workload.replicas,
+            template: try await fitted(workload.template, id.owner.text, onWarning), seconds: unixSeconds())
         seed.setsReplicas = workload.hasNumber
         seed.rules = workload.rules
         seed.maxSurge = RollLimit(text: workload.maxSurge) ?? seed.maxSurge

@@ -28,6 +28,7 @@ extension Agent {
         settings.dataDirectory = absolutePath(options.dataDirectory)
         settings.deadVoterGrace = options.deadVoterGrace
         settings.silentNodeGrace = options.silentNodeGrace
+        settings.podNetwork = (options.podNetwork ?? HostRoutes().freeRange, isChosen: options.podNetwork != nil)
         settings.keepsPods = options.podsOnExit == .keep
         settings.capacity = ResourceAmounts(memoryBytes: UInt64(MachineMemory.bytes), cpuMilli: MachineCPU.milli)
         return settings

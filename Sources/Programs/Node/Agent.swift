@@ -266,6 +266,8 @@ public final class Agent {
             guard let self else { return [] }
             return core.membership.members.filter { $0.state.isPresent && $0.id != self.directory.id }.map(\.address)
         }
+        pods.secret = { [weak self] in self?.core.secret(named: $0) }
+        pods.podNetwork = { [weak self] in self?.core.podNetwork }
         pods.services = { [weak self] in self?.core.services }
         // The port that the node has bound may be another than the one that it advertises.
         pods.clusterPorts = { [weak self, port = socket.localAddress?.port ?? 0] in

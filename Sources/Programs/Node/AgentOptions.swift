@@ -52,6 +52,10 @@ public struct AgentOptions: Sendable {
     public var tags: [String: String] = [:]
     public var sandbox: SandboxMode = .auto
     public var podsOnExit: PodsOnExit = .keep
+    /// The range of pod addresses. Nil keeps the cluster's, or else chooses one that this host does not use.
+    public var podNetwork: CIDR?
+    /// See ``PodRuntimeOptions/processLimit``.
+    public var podProcesses: Int?
     public var keyFile: String?
     public var version: String = "0"
     /// Paths of the other programs: `coterie` itself, `coterie-console`, `coterie-init`, `coterie-unpack`.

@@ -20,6 +20,12 @@ final class ImageKeeper {
         case waiting(reason: String, message: String)
     }
 
+    /// Pods with other logins have jobs of their own, so that a wrong password keeps no other pod from the registry.
+    private struct JobKey: Hashable {
+        var image: String
+        var login: [UInt8]?
+    }
+
     /// The work for one image.
     private final class Job {
         var process: ChildProcess?
@@ -44,11 +50,14 @@ final class ImageKeeper {
     private let program: String
     private let timer: LoopTimer
     private let cleaner: LoopTimer
-    private var jobs: [String: Job] = [:]
+    private var jobs: [JobKey: Job] = [:]
     /// Images that were found complete.
     private var complete: Set<ContentDigest> = []
     /// The tags about which the registry was asked for each pod that has not started yet, by the pod's key.
     private var askedTags: [String: Set<String>] = [:]
+
+    /// Why pods that have not started yet will get an image that may be outdated, by the pod's key.
+    private var warnings: [String: String] = [:]
 
     /// The image for which a name stands in the cluster.
     var find: ((_ name: String) -> ImageRecord?)?
@@ -82,7 +91,7 @@ final class ImageKeeper {
     // MARK: - Pods
 
     /// Looks for the images of a pod and, if one is missing, begins to get it. Containers that `running` has keep their images.
-    func prepare(_ spec: PodSpec, key: String, running: PodSpec? = nil) -> Answer {
+    func prepare(_ spec: PodSpec, key: String, logins: RegistryLogins, running: PodSpec? = nil) -> Answer {
         var spec = spec
         var waiting: Answer?
         func pin(_ container: inout ContainerSpec) {
@@ -100,12 +109,12 @@ final class ImageKeeper {
             if container.pullPolicy == .always, digest != nil, reference.digest == nil,
                 askedTags[key]?.contains(reference.description) != true
             {
-                waiting = waiting ?? get(reference, nil, mayPull: true)
-                jobs[reference.description]?.askingPods.insert(key)
+                waiting = waiting ?? get(reference, nil, logins, mayPull: true)
+                jobs[JobKey(image: reference.description, login: logins.file(for: reference))]?.askingPods.insert(key)
             } else if let digest, isComplete(digest) {
                 container.image = reference.pinned(to: digest).description
             } else {
-                waiting = waiting ?? get(reference, digest, mayPull: container.pullPolicy != .never)
+                waiting = waiting ?? get(reference, digest, logins, mayPull: container.pullPolicy != .never)
             }
         }
         for i in spec.initContainers.indices { pin(&spec.initContainers[i]) }
@@ -113,6 +122,11 @@ final class ImageKeeper {
         if waiting == nil { askedTags[key] = nil }
         return waiting ?? .ready(spec)
     }
+
+    func takeWarning(key: String) -> String? { warnings.removeValue(forKey: key) }
+
+    /// Whether a pull has failed, which another login might mend.
+    var hasFailures: Bool { jobs.values.contains { $0.failure != nil } }
 
     private func isComplete(_ digest: ContentDigest) -> Bool {
         if complete.contains(digest) { return true }
@@ -122,9 +136,12 @@ final class ImageKeeper {
     }
 
     /// Begins to get an image, unless that is being done or has just failed.
-    private func get(_ reference: ImageReference, _ digest: ContentDigest?, mayPull: Bool) -> Answer {
+    private func get(_ reference: ImageReference, _ digest: ContentDigest?, _ logins: RegistryLogins, mayPull: Bool)
+        -> Answer
+    {
         // A pod that may not pull has a job of its own, so that it keeps no other pod from the registry.
-        let key = digest.map { mayPull ? "\($0)" : "\($0) from nodes" } ?? reference.description
+        let image = digest.map { mayPull ? "\($0)" : "\($0) from nodes" } ?? reference.description
+        let key = JobKey(image: image, login: logins.file(for: reference))
         let job = jobs[key] ?? Job()
         jobs[key] = job
         // The job does nothing then, but ``namesChanged()`` finds it when the image is imported.
@@ -138,12 +155,13 @@ final class ImageKeeper {
         if !mayPull { job.isLost = false }
         if job.process == nil, loop.now >= job.next { begin(job, key, reference, digest) }
         if let failure = job.failure {
-            return .waiting(reason: "ImagePullBackOff", message: "the image \(reference.shortName): \(failure)")
+            let lines = ["the image \(reference.shortName): \(failure)"] + logins.problems
+            return .waiting(reason: "ImagePullBackOff", message: lines.joined(separator: "; "))
         }
         return .waiting(reason: "ImagePulling", message: "getting the image \(reference.shortName)")
     }
 
-    private func begin(_ job: Job, _ key: String, _ reference: ImageReference, _ digest: ContentDigest?) {
+    private func begin(_ job: Job, _ key: JobKey, _ reference: ImageReference, _ digest: ContentDigest?) {
         var words = ["image", "pull", reference.description, "--address", "unix:\(directory.socketPath)"]
         if let digest, !job.isLost {
             words = ["image", "fetch", digest.description, "--data", directory.path]
@@ -151,7 +169,10 @@ final class ImageKeeper {
         } else if digest == nil, let known = find?(reference.description) {
             words += ["--unless", known.manifest.description]
         }
-        var options = ChildProcess.Options(program: program, arguments: words)
+        let login = words[1] == "pull" ? key.login : nil
+        var options = ChildProcess.Options(
+            program: program, arguments: words + (login == nil ? [] : ["--login-on-stdin"]))
+        if login != nil { options.input = .pipe }
         // What a pull leaves when it is killed is removed with other content that no image needs.
         let temporary = directory.imagesPath + "/blobs"
         mkdir(temporary, 0o700)
@@ -164,6 +185,8 @@ final class ImageKeeper {
         do throws(UVError) {
             let process = try ChildProcess(loop: loop, options: options) { [weak self] in self?.ended(key, job, $0) }
             job.process = process
+            process.input?.write(login ?? [])
+            process.input?.shutdown()
             process.error?.onBytes = { job.output.append($0) }
             process.error?.onClose = { _ in }
             process.error?.resumeReading()
@@ -172,11 +195,12 @@ final class ImageKeeper {
         }
     }
 
-    private func ended(_ key: String, _ job: Job, _ status: ChildProcess.ExitStatus) {
+    private func ended(_ key: JobKey, _ job: Job, _ status: ChildProcess.ExitStatus) {
         // The last words may still be in the pipe.
         loop.beforeWaiting { [weak self] in
             guard let self, jobs[key] === job else { return }
             job.process?.error?.close()
+            job.process?.input?.close()
             job.process = nil
             if status == .exited(0) {
                 jobs[key] = nil
@@ -189,7 +213,12 @@ final class ImageKeeper {
                 onLog?(.warning, "an image could not be had: \(text ?? "\(status)")")
             }
             // If the registry has not answered, these pods start with the image that the cluster has.
-            for pod in job.askingPods { askedTags[pod, default: []].insert(key) }
+            for pod in job.askingPods {
+                askedTags[pod, default: []].insert(key.image)
+                guard status != .exited(0), let failure = job.failure else { continue }
+                warnings[pod] =
+                    "the image \(key.image) may be outdated, because its registry could not be asked: \(failure)"
+            }
             if !job.askingPods.isEmpty { jobs[key] = nil }
             onChange?()
             awaitNext()
@@ -216,7 +245,7 @@ final class ImageKeeper {
     /// To be called when names of images may have changed. Returns whether an image can be had now that could not be had before.
     func namesChanged() -> Bool {
         let failed = jobs.filter { $0.value.process == nil }
-        let found = failed.filter { key, _ in ImageReference(key).flatMap { find?($0.name) } != nil }
+        let found = failed.filter { key, _ in ImageReference(key.image).flatMap { find?($0.name) } != nil }
         for key in found.keys { jobs[key] = nil }
         return !found.isEmpty
     }
@@ -230,7 +259,7 @@ final class ImageKeeper {
         let used = running.flatMap(\.allContainers).compactMap { ImageReference($0.image)?.digest }
         let needed = Set(names.map(\.manifest)).union(used)
         complete.formIntersection(needed)
-        askedTags = [:]
+        (askedTags, warnings) = ([:], [:])
         let store = store
         loop.blocking {
             let garbage = store.garbage(except: needed)

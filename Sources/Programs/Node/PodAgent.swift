@@ -21,6 +21,8 @@ final class PodAgent {
     private(set) var refusal: CoterieError?
     private var isProbed = false
     private var hasTakenOver = false
+    /// The pod network that was last checked against the host's routes.
+    private var checkedNetwork: CIDR?
     /// Nil until the cluster has told which pods this node must run.
     private var assignedRecords: [PodRecord]?
     private var runs: [String: Run] = [:]
@@ -48,6 +50,9 @@ final class PodAgent {
     var cronJob: ((PodRecord) -> String?)?
     /// All Services of the cluster.
     var services: (() -> ServiceNames?)?
+    /// A Secret of the cluster, with sealed values.
+    var secret: ((_ name: String) -> ConfigObject?)?
+    var podNetwork: (() -> CIDR?)?
     /// The ports of all nodes, which pods may not reach.
     var clusterPorts: (() -> Set<SocketAddress>)?
     /// Starts a linearizable read, after which ``leasesAnswered(_:)`` must be called.
@@ -69,6 +74,8 @@ final class PodAgent {
         var holders: [String: UInt64] = [:]
         /// Kept after the cluster has moved or deleted the pod, for the logs that it writes while it stops.
         var record: PodRecord?
+        /// Shown as the message of a status that has none.
+        var warning: String?
         var isGone = false
         var wasAskedToStop = false
         /// When the runtime was told to start the pod; nil once it ran.
@@ -101,6 +108,7 @@ final class PodAgent {
         settings.outlivesAgent = options.podsOnExit == .keep
         settings.hasGroupsApart = settings.outlivesAgent
         settings.numbersFile = directory.podNumbersPath
+        settings.processLimit = options.podProcesses ?? settings.processLimit
         self.options = settings
         do throws(CoterieError) {
             let runtime = try PodRuntime(loop: loop, options: self.options)
@@ -244,7 +252,23 @@ final class PodAgent {
     func clusterChanged() {
         updateVolumes()
         updateDoors()
-        if images.namesChanged() { reconcile() }
+        checkPodNetwork()
+        let awaitsLogin = images.hasFailures && assignedRecords?.contains { !$0.spec.pullSecrets.isEmpty } == true
+        if images.namesChanged() || awaitsLogin { reconcile() }
+    }
+
+    private func checkPodNetwork() {
+        guard let range = podNetwork?(), range != checkedNetwork else { return }
+        checkedNetwork = range
+        guard let route = HostRoutes().conflict(with: range) else { return }
+        onLog?(
+            .warning,
+            "the pod network \(range) overlaps \(route) of this host, which pods therefore cannot reach "
+                + "(start all agents with another --pod-network, then recreate the pods)")
+    }
+
+    private func logins(of pod: PodSpec) -> RegistryLogins {
+        RegistryLogins(secrets: pod.pullSecrets) { secret?($0)?.data.compactMapValues { try? seals.open($0) } }
     }
 
     /// Keeps the pods from the ports of the cluster. Until this node knows its cluster, the list of the agent before stays.
@@ -297,7 +321,7 @@ final class PodAgent {
             return wait(record, "PreviousPodRuns", "an earlier pod with its name or claim is still terminating")
         }
         let pinned: PodSpec
-        switch images.prepare(record.spec, key: key) {
+        switch images.prepare(record.spec, key: key, logins: logins(of: record.spec)) {
         case .ready(let spec): pinned = spec
         case .waiting(let reason, let message): return wait(record, reason, message)
         }
@@ -307,6 +331,7 @@ final class PodAgent {
         do throws(CoterieError) {
             let spec = try prepare(record, pinned, &run.holders)
             run.startedAt = loop.now
+            run.warning = images.takeWarning(key: key)
             runs[key] = run
             try runtime.start(spec, key: key, lease: lease, identity: identity(of: record))
         } catch {
@@ -338,9 +363,10 @@ final class PodAgent {
     private func follow(_ key: String, _ record: PodRecord) {
         guard var run = runs[key], !run.isGone, !run.wasAskedToStop, !stopping else { return }
         // Until its images are here, the pod goes on as it is.
-        guard case .ready(let pinned) = images.prepare(record.spec, key: key, running: runtime?.spec(key: key)) else {
-            return
-        }
+        let answer = images.prepare(
+            record.spec, key: key, logins: logins(of: record.spec), running: runtime?.spec(key: key))
+        guard case .ready(let pinned) = answer else { return }
+        run.warning = images.takeWarning(key: key) ?? run.warning
         run.spec = record.spec
         do throws(CoterieError) {
             runtime?.change(key: key, to: try prepare(record, pinned, &run.holders))
@@ -359,6 +385,7 @@ final class PodAgent {
         _ record: PodRecord, _ pinned: PodSpec, _ holders: inout [String: UInt64]
     ) throws(CoterieError) -> PodSpec {
         var spec = volumes.resolving(pinned)
+        spec.address = options.sandbox == .none ? nil : record.address
         if !spec.claims.isEmpty {
             let first = spec.initContainers.count
             for i in spec.initContainers.indices { number(&spec.initContainers[i], i, record, &holders) }
@@ -488,6 +515,7 @@ final class PodAgent {
     private func report(_ key: String) {
         guard let run = runs[key] else { return }
         var status = run.status
+        if status.message.isEmpty, let warning = run.warning { status.message = warning }
         // A program that answers SIGTERM with exit code 0 has not done its work.
         if run.wasAskedToStop, status.phase == .succeeded, runtime?.wasInterrupted(key: key) ?? false {
             (status.phase, status.reason) = (.failed, "Stopped")

@@ -92,7 +92,7 @@ final class SecretSeals {
         return text
     }
 
-    private func open(_ bytes: [UInt8]) throws(CoterieError) -> [UInt8] {
+    func open(_ bytes: [UInt8]) throws(CoterieError) -> [UInt8] {
         guard let ciphertext = SealedSecret.ciphertext(ofFile: bytes) else { return bytes }
         guard let plain = box.open(ciphertext) else { throw SecretSeals.otherKey }
         return plain

@@ -15,7 +15,7 @@ final class ServiceDoors {
     private static let shortestPause = TimeSpan.milliseconds(100)
     private static let longestPause = TimeSpan.seconds(10)
     /// Raise this when running ambassadors must be replaced although the version of the program stays the same.
-    private static let revision = 2
+    private static let revision = 3
 
     private let loop: EventLoop
     private let program: String
@@ -204,7 +204,7 @@ final class ServiceDoors {
         var known = Set(pods)
         for (message, descriptors) in inherited {
             ambassador?.send(message.line, descriptors: descriptors)
-            if case .pod(let key, _, _) = message { known.insert(key) }
+            if case .pod(let key, _, _, _, _) = message { known.insert(key) }
         }
         forgetInherited()
         // A retired ambassador does not finish its drains.
@@ -214,9 +214,11 @@ final class ServiceDoors {
             guard let self else { return }
             switch result {
             case .success(let sockets):
-                let ports = (runtime?.spec(key: key)?.hostPorts ?? []).map { ($0.hostPort ?? 0, $0.port) }
+                let spec = runtime?.spec(key: key)
+                let ports = (spec?.hostPorts ?? []).map { ($0.hostPort ?? 0, $0.port) }
                 let message = AmbassadorMessage.pod(
-                    key: key, name: name, ports: Dictionary(ports, uniquingKeysWith: { first, _ in first }))
+                    key: key, name: name, ports: Dictionary(ports, uniquingKeysWith: { first, _ in first }),
+                    address: spec?.address, hasEgress: spec?.hasEgress ?? true)
                 ambassador?.send(message.line, descriptors: sockets)
             case .failure(let error):
                 // The reason is the same for all pods.

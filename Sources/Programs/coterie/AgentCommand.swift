@@ -64,6 +64,12 @@ struct AgentCommand: ParsableCommand {
             "What becomes of the pods when the agent's process ends: keep (they go on, for the next agent; default) or end."
     )
     var podsOnExit: String?
+    @Option(
+        help:
+            "The range of pod addresses, the same on all nodes (default: 10.87.0.0/16, or another that the host does not use)."
+    )
+    var podNetwork: String?
+    @Option(help: "The most processes and threads of one pod (default 4096).") var podProcesses: String?
     @Option(help: "debug, info, warning or error (default info). coterie log-level changes it later.") var logLevel:
         String?
     @Option(help: "How each line of the log is written: text (default) or json.") var logFormat: String?
@@ -92,6 +98,7 @@ struct AgentCommand: ParsableCommand {
         "queue-users": .choice(AgentOptions.QueueUsers.allCases.map(\.rawValue)),
         "tag": .strings, "sandbox": .choice(SandboxMode.allCases.map(\.rawValue)),
         "pods-on-exit": .choice(AgentOptions.PodsOnExit.allCases.map(\.rawValue)),
+        "pod-network": .string, "pod-processes": .integer,
         "key": .string,
         "log-level": .choice(LogLevel.allCases.map(\.rawValue)),
         "log-format": .choice(AgentLog.Format.allCases.map(\.rawValue)), "dead-voter-grace": .duration,
@@ -209,6 +216,7 @@ struct AgentCommand: ParsableCommand {
             // The agent's helper processes are clients, and check this variable.
             if environment("COTERIE_CLUSTER") != nil { setenv("COTERIE_CLUSTER", cluster, 1) }
         }
+        try readPodLimits(settings, &options)
         if let (text, origin) = settings.text("dead-voter-grace", flag: deadVoterGrace) {
             // The upper limit is a day, because gossip forgets dead members after that.
             guard let span = TimeSpan(text: text), span >= .seconds(1), span <= .seconds(86_400) else {
@@ -221,6 +229,26 @@ struct AgentCommand: ParsableCommand {
                 throw CoterieError(.badInput, "\(origin) \(text): from 0s to 24h are possible", hint: "use 90s or 5m")
             }
             options.silentNodeGrace = span
+        }
+    }
+
+    private func readPodLimits(_ settings: Settings, _ options: inout AgentOptions) throws(CoterieError) {
+        if let (text, origin) = settings.text("pod-network", flag: podNetwork) {
+            let hint = "choose a private range that your hosts do not use, such as 172.27.0.0/16"
+            guard let range = CIDR(text: text) else {
+                throw CoterieError(.badInput, "\(origin) \(text): not an IPv4 range", hint: hint)
+            }
+            let conflict = HostRoutes().conflict(with: range).map { "it overlaps \($0) of this host" }
+            if let why = PodNetwork.violation(range) ?? conflict {
+                throw CoterieError(.badInput, "\(origin) \(text): \(why)", hint: hint)
+            }
+            options.podNetwork = range
+        }
+        if let (text, origin) = settings.text("pod-processes", flag: podProcesses) {
+            guard let count = Int(text), (16...4_194_304).contains(count) else {
+                throw CoterieError(.badInput, "\(origin) \(text): from 16 to 4194304 are possible")
+            }
+            options.podProcesses = count
         }
     }
 

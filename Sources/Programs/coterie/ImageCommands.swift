@@ -99,6 +99,9 @@ private func upload(
     guard names.isEmpty || images.count == 1 else {
         throw CoterieError(.badInput, "there are \(images.count) images, and names can be given to one only")
     }
+    // Older nodes do not tell the architectures.
+    let machines = (try? await client.query("images"))?.list("architectures").compactMap(\.stringValue) ?? []
+    for image in images where !machines.isEmpty { try image.check(machines: machines) }
     let stream = try await ImageStream.open(client, loop)
     defer { stream.close() }
     let progress = ProgressLine()
@@ -191,32 +194,18 @@ struct ImagePull: ParsableCommand {
     @Argument(help: "The image.") var name: String
     /// The digest of the image that the cluster has by this name. Agents pass it for pods with `imagePullPolicy: Always`.
     @Option(help: .private) var unless: String?
+    /// Agents pass the login of a pod's `imagePullSecrets` this way.
+    @Flag(help: .private) var loginOnStdin = false
     @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
 
     func run() throws {
         let (reference, known) = (try reference(name), unless)
+        let login = loginOnStdin ? try readFile("/dev/stdin", limit: 1 << 20) : nil
         try Invocation.withClientAndLoop { client, loop in
             try await withImageDirectory { directory in
-                let source = reference.digest.map { "\(reference.repository)@\($0)" } ?? reference.name
-                let words = [
-                    "copy", "--quiet", "--insecure-policy", "docker://" + source, "dir:" + directory + "/image",
-                ]
-                do throws(CoterieError) {
-                    if let known, try await ImagePull.digests(of: source, in: directory, loop).contains(known) {
-                        return
-                    }
-                    try await loop.run("skopeo", words)
-                } catch {
-                    let isMissing = error.message.hasPrefix("cannot run")
-                    throw CoterieError(
-                        .failed,
-                        isMissing
-                            ? "the program skopeo is missing, which pulls images" : ImagePull.reason(error.message),
-                        hint: isMissing
-                            ? "apt install skopeo; or bring the image: docker save \(reference.shortName) | coterie image import -"
-                            : nil)
-                }
-                show(try await upload(directory + "/image", names: [reference], client, loop))
+                let pull = try RegistryPull(reference, login: login, in: directory, loop: loop)
+                guard try await pull.load(unless: known, client: client) else { return }
+                show(try await upload(pull.imageDirectory, names: [reference], client, loop))
                 // After a read, the node knows the new name too, and starts no pod with the image before.
                 _ = try await client.query("images")
             }
@@ -225,20 +214,6 @@ struct ImagePull: ParsableCommand {
 }
 
 extension ImagePull {
-    /// Asks the registry for which images a name stands, one for each kind of machine. No layer is loaded.
-    private static func digests(of source: String, in directory: String, _ loop: EventLoop) async throws(CoterieError)
-        -> [String]
-    {
-        let path = directory + "/manifest"
-        let file = open(path, O_WRONLY | O_CREAT | O_CLOEXEC, 0o600)
-        guard file >= 0 else { throw CoterieError(.failed, "cannot make \(path): \(errnoText())") }
-        defer { close(file) }
-        try await loop.run("skopeo", ["inspect", "--raw", "docker://" + source], output: file)
-        let bytes = try readFile(path, limit: 4 << 20)
-        let listed = (try? JSONValue(parsing: bytes))?.list("manifests").map { $0.string("digest") } ?? []
-        return listed + [try? ContentHasher.digest(of: bytes).description].compactMap { $0 }
-    }
-
     /// The sentence in a line of skopeo's log: `time="…" level=fatal msg="…"`.
     static func reason(_ line: String) -> String {
         let mark = "msg=\""
@@ -294,8 +269,8 @@ struct ImageFetch: ParsableCommand {
             try await sources.get(digest, into: store)
             guard let manifest = try store.manifest(digest) else { return }
             for blob in manifest.blobs { try await sources.get(blob.digest, into: store) }
-            for layer in manifest.layers where !store.hasLayer(layer.digest) {
-                try await store.unpack(layer.digest, loop: loop)
+            for (index, layer) in manifest.layers.enumerated() where !store.hasLayer(layer.digest) {
+                try await store.unpack(layer.digest, over: manifest.layers[..<index].map(\.digest), loop: loop)
             }
             // Its configuration may be of no use here, for example because it is for another machine.
             guard try store.image(digest) != nil else {
@@ -309,8 +284,8 @@ extension ImageStore {
     /// The most that a layer may hold.
     private static let layerBytes: UInt64 = 64 << 30
 
-    /// Makes a layer of a blob that is here.
-    func unpack(_ layer: ContentDigest, loop: EventLoop) async throws(CoterieError) {
+    /// Makes a layer of a blob that is here. `lower` are the layers below it, the lowest first.
+    func unpack(_ layer: ContentDigest, over lower: [ContentDigest] = [], loop: EventLoop) async throws(CoterieError) {
         let directory = try newLayer()
         let descriptor = open(blobPath(layer), O_RDONLY | O_CLOEXEC)
         guard descriptor >= 0 else { throw CoterieError(.failed, "cannot read \(layer): \(errnoText())") }
@@ -319,6 +294,11 @@ extension ImageStore {
             try await loop.run(
                 AgentOptions.Programs.found.unpacker, [directory, String(ImageStore.layerBytes)], input: descriptor,
                 environment: SubordinateUsers.environment)
+            if !lower.isEmpty {
+                try await loop.run(
+                    AgentOptions.Programs.found.unpacker, ["--inherit", directory] + lower.reversed().map(layerPath),
+                    environment: SubordinateUsers.environment)
+            }
             try keep(directory, as: layer)
         } catch {
             removeTree(directory)

@@ -153,10 +153,11 @@ extension EventLoop {
         await withCheckedContinuation { continuation in blocking(work) { continuation.resume(returning: $0) } }
     }
 
-    /// Runs a program to its end. Throws with its last words if it fails.
+    /// Runs a program to its end. Throws with its last words if it fails. With a `patience`, kills the program when `progress` has not
+    /// changed for that long.
     nonisolated(nonsending) func run(
         _ program: String, _ arguments: [String], input: Int32? = nil, output: Int32? = nil,
-        environment: [String]? = nil
+        environment: [String]? = nil, patience: TimeSpan? = nil, progress: @escaping () -> UInt64 = { 0 }
     ) async throws(CoterieError) {
         var options = ChildProcess.Options(program: program, arguments: arguments)
         options.environment = environment.map { ChildProcess.currentEnvironment + $0 }
@@ -166,6 +167,18 @@ extension EventLoop {
         options.parentDeathSignal = SIGKILL
         var errors = OutputTail(limit: 2_000)
         var child: ChildProcess?
+        let watch = LoopTimer(loop: self)
+        defer { watch.close() }
+        var (last, isStalled) = ((amount: progress(), at: now), false)
+        if let patience {
+            watch.start(every: .milliseconds(250)) {
+                let amount = progress()
+                if amount != last.amount { last = (amount, self.now) }
+                guard self.now - last.at >= patience else { return }
+                isStalled = true
+                child?.kill(signal: SIGKILL)
+            }
+        }
         let status = await withCheckedContinuation {
             (continuation: CheckedContinuation<Result<ChildProcess.ExitStatus, UVError>, Never>) in
             do throws(UVError) {
@@ -184,6 +197,8 @@ extension EventLoop {
         child?.error?.close()
         switch status {
         case .success(.exited(0)): return
+        case .success where isStalled:
+            throw CoterieError(.deadline, "\(program) made no progress for \(patience ?? .zero)")
         case .success(let status):
             let text = String(ending: errors.bytes, limit: 2_000).split(separator: "\n").last.map(String.init)
             throw CoterieError(.failed, "\(program): \(text ?? "ended with \(status)")")

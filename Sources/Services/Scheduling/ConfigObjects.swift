@@ -70,6 +70,9 @@ extension SchedulingMachine {
         return present == nil ? .created([record.uid]) : .done
     }
 
+    /// The values of a Secret are sealed.
+    public func config(_ reference: ConfigReference) -> ConfigObject? { configTable[reference]?.object }
+
     /// Deletes a ConfigMap or Secret. Pods and templates keep the values that they have.
     mutating func deleteConfig(_ reference: ConfigReference) -> SchedulingResult {
         configTable.removeValue(forKey: reference) == nil ? .notFound(reference.description) : .done

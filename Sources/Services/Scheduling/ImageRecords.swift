@@ -71,7 +71,10 @@ extension SchedulingMachine {
     public var images: [ImageRecord] { imageTable.values.sorted { $0.name < $1.name } }
     public func image(named name: String) -> ImageRecord? { imageTable[name] }
 
-    public var imageListDocument: JSONValue { ["images": .array(images.map(\.document))] }
+    /// `architectures` are those of the nodes.
+    public func imageListDocument(architectures: Set<String>) -> JSONValue {
+        ["images": .array(images.map(\.document)), "architectures": .array(architectures.sorted().map { .string($0) })]
+    }
 
     func encodeImages(into writer: inout ByteWriter) {
         writer.count(imageTable.count)

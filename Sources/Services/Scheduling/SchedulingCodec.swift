@@ -196,6 +196,9 @@ extension SchedulingCommand {
         case .reportVolumes(let report):
             writer.u8(27)
             report.encode(into: &writer)
+        case .setPodNetwork(let range):
+            writer.u8(50)
+            range.encode(into: &writer)
         }
     }
 
@@ -257,6 +260,7 @@ extension SchedulingCommand {
         case 25: self = .applyService(try ServiceSpec(decoding: &reader), seconds: try reader.varint())
         case 26: self = .deleteService(try reader.string(max: Limits.nameBytes))
         case 27: self = .reportVolumes(try VolumeReport(decoding: &reader))
+        case 50: self = .setPodNetwork(try CIDR(decoding: &reader))
         default: throw .invalid(at: at, what: "scheduling command")
         }
     }
@@ -395,6 +399,8 @@ extension SchedulingMachine {
     private static let versionWithServices: UInt8 = 6
     /// Written only if nodes still have data of deleted claims, which follow the Services.
     private static let versionWithDeletions: UInt8 = 7
+    /// Written only if there is a pod network. The addresses follow the deleted claims.
+    private static let versionWithAddresses: UInt8 = 8
 
     public func encode(into writer: inout ByteWriter) {
         // Earlier builds can read the snapshot too, as long as nothing is in it that they do not know.
@@ -406,6 +412,7 @@ extension SchedulingMachine {
                 : !volumeClaims.table.isEmpty
                     ? SchedulingMachine.versionWithClaims : workloadTable.isEmpty ? 2 : SchedulingMachine.version
         if !volumeClaims.deleted.isEmpty { version = SchedulingMachine.versionWithDeletions }
+        if podNetwork != nil { version = SchedulingMachine.versionWithAddresses }
         writer.u8(version)
         writer.varint(lastUID)
         let pods = pods
@@ -429,13 +436,14 @@ extension SchedulingMachine {
         encodeImages(into: &writer)
         encodeServices(into: &writer)
         if version >= SchedulingMachine.versionWithDeletions { volumeClaims.encodeDeleted(into: &writer) }
+        if version >= SchedulingMachine.versionWithAddresses { encodeAddresses(into: &writer) }
     }
 
     public init(decoding reader: inout ByteReader) throws(WireError) {
         self.init()
         let start = reader.position
         let version = try reader.u8()
-        guard (1...SchedulingMachine.versionWithDeletions).contains(version) else {
+        guard (1...SchedulingMachine.versionWithAddresses).contains(version) else {
             throw .invalid(at: start, what: "version of scheduling")
         }
         lastUID = try reader.varint()
@@ -485,5 +493,6 @@ extension SchedulingMachine {
         try decodeImages(from: &reader)
         try decodeServices(from: &reader)
         if version >= SchedulingMachine.versionWithDeletions { try volumeClaims.decodeDeleted(from: &reader) }
+        if version >= SchedulingMachine.versionWithAddresses { try decodeAddresses(from: &reader) }
     }
 }

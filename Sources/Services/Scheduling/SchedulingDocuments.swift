@@ -91,11 +91,10 @@ extension SchedulingMachine {
         var members: [JSONValue.Member] = [.init("phase", .string(status.phase.rawValue))]
         if let place {
             members.append(.init("hostIP", .string(place.hostIP)))
-            // A pod with its own network has only the loopback address. Services of the cluster reach it through its
-            // node.
             let isAlone = !record.spec.hostNetwork && status.sandbox != "none"
             if status.phase == .running {
-                members.append(.init("podIP", .string(isAlone ? "127.0.0.1" : place.hostIP)))
+                let own = record.address?.addressText ?? "127.0.0.1"
+                members.append(.init("podIP", .string(isAlone ? own : place.hostIP)))
             }
         }
         if !status.reason.isEmpty { members.append(.init("reason", .string(status.reason))) }

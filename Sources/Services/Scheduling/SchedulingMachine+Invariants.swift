@@ -14,6 +14,8 @@ extension SchedulingMachine {
         precondition(byNode == names, "the index by node lists the pods")
         precondition(podTable.allSatisfy { $0.key == $0.value.record.name })
         precondition(specBytes == podTable.values.reduce(0) { $0 + $1.bytes })
+        let addresses = records.compactMap(\.address?.address)
+        precondition(addresses.count == podAddresses.count && Set(addresses) == podAddresses, "an address is used once")
         let uids = records.map(\.uid) + gatherTable.values.map(\.uid)
         precondition(Set(uids).count == uids.count && uids.allSatisfy { $0 <= lastUID }, "a uid is used once")
         precondition(gatherTable.values.allSatisfy { $0.progress.isConsistent })

@@ -100,6 +100,7 @@ extension SchedulingMachine {
                 record: PodRecord(spec: spec, uid: uid, owner: owner, createdMilliseconds: now), bytes: bytes)
             specBytes += bytes
             changed.insert(spec.name)
+            assignAddress(to: spec.name)
         }
     }
 
@@ -130,6 +131,7 @@ extension SchedulingMachine {
         else {
             return change(binding.name) { $0.generation += 1 }
         }
+        assignAddress(to: binding.name)
         change(binding.name) {
             $0.node = binding.node
             $0.pendingReasons = []
@@ -292,6 +294,7 @@ extension SchedulingMachine {
     private mutating func remove(_ name: String) {
         guard let stored = podTable.removeValue(forKey: name) else { return }
         if let node = stored.record.node { unlink(name, node) }
+        if let address = stored.record.address { podAddresses.remove(address.address) }
         specBytes -= stored.bytes
         changed.insert(name)
     }

@@ -37,6 +37,9 @@ public struct SchedulingMachine: Sendable {
     var imageTable: [String: ImageRecord] = [:]
     /// By name.
     var serviceTable: [String: ServiceRecord] = [:]
+    /// Nil below feature level 2.
+    public internal(set) var podNetwork: CIDR?
+    var podAddresses: Set<UInt32> = []
     public internal(set) var cordoned: Set<NodeID> = []
     /// Nodes that an operator removed from the cluster, oldest first.
     public internal(set) var retired: [NodeID] = []
@@ -197,6 +200,7 @@ public struct SchedulingMachine: Sendable {
         case .removeImage(let name): return removeImage(name)
         case .applyService(let spec, let seconds): return applyService(spec, seconds: seconds, index: index)
         case .deleteService(let name): return deleteService(name)
+        case .setPodNetwork(let range): return setPodNetwork(range)
         }
     }
 

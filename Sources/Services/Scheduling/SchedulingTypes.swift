@@ -55,6 +55,8 @@ public struct PodRecord: Hashable, Sendable {
     public var createdMilliseconds: UInt64
     /// The reasons why the last attempt to place the pod failed.
     public var pendingReasons: [String]
+    /// Nil with `hostNetwork`, and for a pod that was placed below feature level 2.
+    public var address: CIDR?
 
     public init(
         spec: PodSpec, uid: UInt64, generation: UInt64 = 1, node: NodeID? = nil, status: PodStatus = PodStatus(),
@@ -258,6 +260,8 @@ public enum SchedulingCommand: Hashable, Sendable {
     /// Creates or changes a Service. The time is that of the client's clock, in seconds since 1970.
     indirect case applyService(ServiceSpec, seconds: UInt64)
     case deleteService(String)
+    /// Sent by the leader: the range from which pods get their addresses from now on.
+    case setPodNetwork(CIDR)
 }
 
 public enum SchedulingResult: Hashable, Sendable {

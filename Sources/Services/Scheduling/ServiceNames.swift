@@ -3,11 +3,11 @@
 import Model
 import Wire
 
-/// A pod of at least one headless Service.
+/// A pod that other pods can connect to by its address: one of a headless Service, or one with an address of its own that any Service selects.
 struct AddressedPod {
     var record: PodRecord
     var address: String
-    /// The ports that the pod or its headless Services name. All other ports of the pod's localhost stay its own.
+    /// The target ports of its Services, and with a headless Service those that the pod names. All other ports of the pod's localhost stay its own.
     var ports: [UInt16]
 }
 
@@ -23,21 +23,27 @@ public struct ServiceNames: Sendable {
 }
 
 extension SchedulingMachine {
-    /// The oldest pod comes first. An address follows from the name of its pod, so that the next pod of that name has it too. If two names
-    /// give the same address, the younger pod takes the next free one.
+    /// The oldest pod comes first. A pod without an address of its own gets one among those of Services. That follows from its name, so
+    /// that the next pod of that name has it too. If two names give the same address, the younger pod takes the next free one.
     var addressedPods: [AddressedPod] {
-        let headless = serviceTable.values.map(\.spec).filter(\.isHeadless)
-        guard !headless.isEmpty else { return [] }
+        let all = serviceTable.values.map(\.spec).filter { $0.isHeadless || podNetwork != nil }
+        guard !all.isEmpty else { return [] }
         let numbers = ServiceAddress.podNumbers
         var taken: Set<Int> = []
-        let pods = podTable.values.lazy.map(\.record).filter { pod in headless.contains { $0.selects(pod.spec) } }
-        return pods.sorted { $0.uid < $1.uid }.map { pod in
+        let pods = podTable.values.lazy.map(\.record).compactMap { pod -> (pod: PodRecord, services: [ServiceSpec])? in
+            let services = all.filter { ($0.isHeadless || pod.address != nil) && $0.selects(pod.spec) }
+            return services.isEmpty ? nil : (pod, services)
+        }
+        return pods.sorted { $0.pod.uid < $1.pod.uid }.map { pod, services in
+            var ports = Set(services.flatMap(\.ports).compactMap { pod.spec.port($0.target) })
+            if services.contains(where: \.isHeadless) {
+                ports.formUnion(pod.spec.allContainers.flatMap(\.ports).map(\.port))
+            }
+            if let own = pod.address {
+                return AddressedPod(record: pod, address: own.addressText, ports: ports.sorted())
+            }
             var place = Int(CRC32C.checksum(pod.name.utf8)) % numbers.count
             while !taken.insert(place).inserted { place = (place + 1) % numbers.count }
-            var ports = Set(pod.spec.allContainers.flatMap(\.ports).map(\.port))
-            for service in headless where service.selects(pod.spec) {
-                for case .number(let port) in service.ports.map(\.target) { ports.insert(port) }
-            }
             return AddressedPod(
                 record: pod, address: ServiceAddress.text(numbers.lowerBound + place), ports: ports.sorted())
         }
@@ -45,7 +51,8 @@ extension SchedulingMachine {
 
     public var serviceNames: ServiceNames {
         var names = ServiceNames()
-        let (records, pods) = (services, addressedPods)
+        let records = services
+        let pods = records.contains(where: \.spec.isHeadless) ? addressedPods : []
         var ofPods: [ServiceName] = []
         var ofReadyPods: [ServiceName] = []
         var aliases: [(service: String, host: String)] = []
@@ -74,5 +81,15 @@ extension SchedulingMachine {
             }
         }
         return names
+    }
+}
+
+extension PodSpec {
+    /// Nil if the pod has no port of that name.
+    func port(_ target: ServiceSpec.Port.Target) -> UInt16? {
+        switch target {
+        case .number(let number): number
+        case .name(let name): allContainers.lazy.flatMap(\.ports).first { $0.name == name }?.port
+        }
     }
 }

@@ -95,7 +95,7 @@ extension SchedulingMachine {
     public func serviceListDocument(address: (NodeID) -> SocketAddress?) -> JSONValue {
         let (pods, addressed) = (readyPods, addressedPods)
         return [
-            "apiVersion": "v1", "kind": "ServiceList",
+            "apiVersion": "v1", "kind": "ServiceList", "podNetwork": JSONValue(podNetwork?.description),
             "items": .array(services.map { document($0, among: pods, addressed, address) }),
         ]
     }
@@ -110,11 +110,12 @@ extension SchedulingMachine {
         _ address: (NodeID) -> SocketAddress?
     ) -> JSONValue {
         var status = [JSONValue.Member("endpoints", .array(endpoints(of: record.spec, among: pods, address)))]
-        if record.spec.isHeadless {
+        if record.spec.isHeadless || podNetwork != nil {
             let own = addressed.filter { record.spec.selects($0.record.spec) }.map { pod in
                 JSONValue.object(
                     endpoint(pod.record, pod.ports.map { JSONValue($0) }, address) + [
-                        .init("address", .string(pod.address)),
+                        .init("address", .string(pod.address)), .init("hostname", .string(pod.record.spec.ownHostname)),
+                        .init("ended", .bool(pod.record.status.phase.isTerminal)),
                         .init("running", .bool(pod.record.status.containers.contains { $0.state == .running })),
                     ])
             }
@@ -140,12 +141,7 @@ extension SchedulingMachine {
             service.selects(pod.spec)
         }.map { pod in
             let ports = service.ports.map { port -> JSONValue in
-                switch port.target {
-                case .number(let number): return JSONValue(number)
-                case .name(let name):
-                    let found = pod.spec.allContainers.lazy.flatMap(\.ports).first { $0.name == name }
-                    return found.map { JSONValue($0.port) } ?? .null
-                }
+                pod.spec.port(port.target).map { JSONValue($0) } ?? .null
             }
             return .object(endpoint(pod, ports, address))
         }

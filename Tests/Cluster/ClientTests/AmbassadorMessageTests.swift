@@ -1,4 +1,5 @@
 // The lines between an agent and the ambassador for Services.
+import Model
 import Protocol
 import Testing
 
@@ -6,6 +7,7 @@ import Testing
     @Test(arguments: [
         AmbassadorMessage.keys([0, 255, 10]), .pod(key: "web-0.7.1", name: "web-0", ports: [80: 8080, 443: 8443]),
         .pod(key: "a.1.1", name: "a", ports: [:]), .podGone(key: "a.1.1"), .drain(key: "a.1.1"),
+        .pod(key: "a.1.1", name: "a", ports: [80: 8080], address: CIDR(text: "10.87.1.2/16"), hasEgress: false),
         .drained(key: "a.1.1"), .connection(PodPassage.preamble), .follow,
         .retire, .greeting(version: "1.2.3", pods: []), .greeting(version: "1", pods: ["a.1.1", "b.2.1"]),
         .port(30_000),

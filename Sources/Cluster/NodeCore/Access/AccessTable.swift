@@ -321,7 +321,7 @@ public enum AccessTable {
         // Nodes say these about themselves, and leaders about nodes and workloads.
         case .bind, .explain, .report, .reportVolumes, .nodeGone, .nodeDown, .nodeSilent, .retire, .workload(.take),
             .workload(.adjust),
-            .workload(.start):
+            .workload(.start), .setPodNetwork:
             .claims([.admin])
         }
     }

@@ -142,6 +142,7 @@ public struct AuditFact: Hashable, Sendable {
         case .drain(let node): ("node.drain", node.description, true)
         case .retire(let node, _): ("node.retire", node.description, true)
         case .applyClaim(let spec, _): ("volumeclaim.apply", spec.name, true)
+        case .setPodNetwork(let range): ("pod.network", range.description, true)
         case .reportVolumes(let report): ("volumeclaim.report", report.node.description, true)
         case .deleteClaim(let name): ("volumeclaim.delete", name, true)
         case .applyConfig(let object, _): ("config.apply", object.reference.description, true)

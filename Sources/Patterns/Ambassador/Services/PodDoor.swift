@@ -29,6 +29,8 @@ final class PodDoor {
     let name: String
     /// The ports of the node that lead to the pod, each with the pod's own.
     let hostPorts: [UInt16: UInt16]
+    let address: CIDR?
+    let hasEgress: Bool
     private let loop: EventLoop
     private let listener: Listener
     /// Gives a new socket of the pod's network for each byte.
@@ -45,8 +47,9 @@ final class PodDoor {
     /// The pod is about to end.
     private(set) var isDraining = false
 
-    /// The filter and the ports are closed with the door.
+    /// The filter, the resolver and the ports are closed with the door.
     var filter: ServiceFilter?
+    var resolver: PodResolver?
     var publishedPorts: [PublishedPort] = []
 
     /// A connection of the pod to the address of a Service.
@@ -56,12 +59,15 @@ final class PodDoor {
 
     /// Takes ownership of the two descriptors. They are closed if this fails.
     init(
-        loop: EventLoop, key: String, name: String, hostPorts: [UInt16: UInt16], listener: Int32, maker: Int32
+        loop: EventLoop, key: String, name: String, hostPorts: [UInt16: UInt16], address: CIDR?, hasEgress: Bool,
+        listener: Int32, maker: Int32
     ) throws(UVError) {
         self.loop = loop
         self.key = key
         self.name = name
         self.hostPorts = hostPorts
+        self.address = address
+        self.hasEgress = hasEgress
         drainTimer = LoopTimer(loop: loop)
         do throws(UVError) { self.maker = try DescriptorSocket(loop: loop, adopting: maker) } catch {
             Glibc.close(listener)
@@ -90,12 +96,14 @@ final class PodDoor {
         }
     }
 
-    private func takeSocket(then: @escaping (Result<TCPSocket, UVError>) -> Void) {
+    private func takeSocket(for path: RelayPath, then: @escaping (Result<TCPSocket, UVError>) -> Void) {
+        // Replies to the pod's own address count as coming from eth0.
+        let isFromItself = address.map { path.source == .v4($0.address) } ?? false
         let provide = { (descriptor: Int32?) in
             guard let descriptor else { return then(.failure(UVError(errno: ENETDOWN))) }
             let socket = TCPSocket(descriptor: descriptor)
             // Lets the kernel reuse ports in TIME_WAIT, which by default it does for loopback traffic only.
-            try? socket.setOption(SOL_SOCKET, SO_BINDTOIFINDEX, to: PodDoor.loopbackIndex)
+            if !isFromItself { try? socket.setOption(SOL_SOCKET, SO_BINDTOIFINDEX, to: PodDoor.loopbackIndex) }
             then(.success(socket))
         }
         guard !isClosed else { return provide(nil) }
@@ -104,7 +112,9 @@ final class PodDoor {
     }
 
     /// Connects to a port of the pod. `then` is called once, and never during this call.
-    func connect(to port: UInt16, timeout: TimeSpan, then: @escaping (Result<SecureStream, UVError>) -> Void) {
+    func connect(
+        to port: UInt16, from client: CIDR?, timeout: TimeSpan, then: @escaping (Result<SecureStream, UVError>) -> Void
+    ) {
         let number = nextConnection
         nextConnection += 1
         connections[number] = Connection(begun: loop.now)
@@ -113,8 +123,9 @@ final class PodDoor {
             connections[number] = nil
             lastUse = self.loop.now
         }
-        RelayPath.connect(RelayPath.intoPod[...], port: port, loop: loop, deadline: loop.now + timeout) { _, provide in
-            self.takeSocket(then: provide)
+        let paths = RelayPath.intoPod(address, from: client)
+        RelayPath.connect(paths[...], port: port, loop: loop, deadline: loop.now + timeout) { path, provide in
+            self.takeSocket(for: path, then: provide)
         } then: { [self] result in
             then(
                 result.map { stream in
@@ -144,13 +155,16 @@ final class PodDoor {
     }
 
     /// The descriptors for another ambassador, which takes over this door. They are open until this door is closed.
-    var descriptors: [Int32]? { listener.descriptor.map { [$0, makerDescriptor] } }
+    var descriptors: [Int32]? {
+        listener.descriptor.map { [$0, makerDescriptor] + (resolver?.descriptor.map { [$0] } ?? []) }
+    }
 
     func close() {
         (onConnection, onEnd) = (nil, nil)
         isClosed = true
         drainTimer.close()
         filter?.close()
+        resolver?.close()
         listener.close()
         for port in publishedPorts { port.close() }
         maker.close()

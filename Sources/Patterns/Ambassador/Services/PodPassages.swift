@@ -15,7 +15,7 @@ struct PodPassages {
 
     /// Connects to a port of a pod that runs on the node with this address. `done` is called once, and never during this call.
     func open(
-        to pod: String, _ port: UInt16, at address: SocketAddress, timeout: TimeSpan,
+        to pod: String, _ port: UInt16, from client: CIDR?, at address: SocketAddress, timeout: TimeSpan,
         done: @escaping (Result<ServiceConnection, CoterieError>) -> Void
     ) {
         let (loop, key, deadline) = (loop, key, loop.now + timeout)
@@ -39,7 +39,7 @@ struct PodPassages {
                     case .failure(let error): done(.failure(error))
                     }
                 }
-                secure.write(PodPassage.request(pod: pod, port: port))
+                secure.write(PodPassage.request(pod: pod, port: port, client: client))
             }
         }
     }
@@ -48,7 +48,9 @@ struct PodPassages {
 /// Serves a connection from another node. `connect` opens the one to the pod. `done` is called when both have ended.
 func servePassage(
     _ descriptor: Int32, firstBytes: [UInt8], loop: EventLoop, keys: Keyring,
-    connect: @escaping (_ pod: String, UInt16, @escaping (Result<SecureStream, CoterieError>) -> Void) -> Void,
+    connect:
+        @escaping (_ pod: String, UInt16, _ client: CIDR?, @escaping (Result<SecureStream, CoterieError>) -> Void) ->
+        Void,
     done: @escaping () -> Void
 ) {
     guard let stream = try? ByteStream.adopt(loop: loop, descriptor: descriptor) else { return done() }
@@ -66,7 +68,7 @@ func servePassage(
             secure.close()
             return done()
         }
-        connect(target.pod, target.port) { result in
+        connect(target.pod, target.port, target.client) { result in
             switch result {
             case .success(let pod):
                 secure.write([10])

@@ -11,11 +11,15 @@ struct RelayPath {
     /// Provides an unconnected socket for a path, in the server's network namespace.
     typealias SocketProvider = (RelayPath, @escaping (Result<TCPSocket, UVError>) -> Void) -> Void
 
-    /// The sources are dummy addresses that no real host has: 192.0.0.8 and 100:0:0:1::8. They lie outside the pod's subnet, 192.0.0.0/29.
+    /// The source for clients without a pod address: 192.0.0.8, a dummy address that no real host has.
+    private static let outsider = SocketAddress.Host.v4(0xC000_0008)
+
+    /// The paths from a client to a pod, each with its address if it has one. Over IPv6 the source is always the dummy 100:0:0:1::8.
     /// `coterie-init/service_network.c` adds the routes for these addresses.
-    static let intoPod =
-        paths(from: .v4(0xC000_0008), to: .v4(0xC000_0002))
-        + paths(from: .v6(high: 0x0100 << 48 | 1, low: 8), to: .v6(high: 0x0100 << 48, low: 2))
+    static func intoPod(_ pod: CIDR?, from client: CIDR?) -> [RelayPath] {
+        paths(from: client.map { .v4($0.address) } ?? outsider, to: .v4(pod?.address ?? 0xC000_0002))
+            + paths(from: .v6(high: 0x0100 << 48 | 1, low: 8), to: .v6(high: 0x0100 << 48, low: 2))
+    }
 
     /// The paths to a pod with `hostNetwork`. The host's routes are not ours to change, so the source is one of the host's `addresses`,
     /// preferably the one that the node advertises.
@@ -69,7 +73,11 @@ struct RelayPath {
         try socket.setOption(IPPROTO_IP, IP_BIND_ADDRESS_NO_PORT, to: 1)
         // For IPv6, a local route alone does not permit the bind.
         if source.isIPv6 { try socket.setOption(IPPROTO_IP, IP_FREEBIND, to: 1) }
-        try socket.bind(to: address(source, 0))
+        do throws(UVError) { try socket.bind(to: address(source, 0)) } catch {
+            // After a change of the pod network, a pod may lack the route for an older client.
+            guard !source.isIPv6, error == UVError(errno: EADDRNOTAVAIL) else { throw error }
+            try socket.bind(to: address(Self.outsider, 0))
+        }
         return address(destination, port)
     }
 }

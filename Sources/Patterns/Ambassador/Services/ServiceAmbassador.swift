@@ -32,6 +32,9 @@ public final class ServiceAmbassador: SuppliedContainer {
     private var agent: DescriptorLines?
     private var keys: Keyring?
     private var table = ServiceTable()
+    /// The document behind the table, and its DNS records, which are made for the first query.
+    private var document = JSONValue.null
+    private var zone: ClusterZone?
     /// The Service addresses that accept connections. Nil before the first table.
     private var openAddresses: Set<SocketAddress>?
     private var watch: WatchHandle?
@@ -134,8 +137,9 @@ public final class ServiceAmbassador: SuppliedContainer {
     private func received(_ message: AmbassadorMessage, _ descriptors: [Int32]) {
         switch message {
         case .keys(let bytes): keys = (try? Keyring(bytes: bytes)) ?? keys
-        case .pod(let key, let name, let ports) where (2...3).contains(descriptors.count):
-            add(key, name, ports, descriptors)
+        case .pod(let key, let name, let ports, let address, let hasEgress)
+        where (address == nil ? 2...3 : 3...4).contains(descriptors.count):
+            add(key, name, ports, address, hasEgress: hasEgress, descriptors)
         case .podGone(let key): remove(key)
         case .drain(let key):
             let answer = { [weak self] in
@@ -166,7 +170,10 @@ public final class ServiceAmbassador: SuppliedContainer {
         for (key, door) in doors.sorted(by: { $0.key < $1.key }) {
             if let descriptors = door.descriptors {
                 agent?.send(
-                    AmbassadorMessage.pod(key: key, name: door.name, ports: door.hostPorts).line,
+                    AmbassadorMessage.pod(
+                        key: key, name: door.name, ports: door.hostPorts, address: door.address,
+                        hasEgress: door.hasEgress
+                    ).line,
                     descriptors: descriptors)
             }
         }
@@ -205,6 +212,8 @@ public final class ServiceAmbassador: SuppliedContainer {
     private func update(_ document: JSONValue) {
         guard !isRetired else { return }
         table = ServiceTable(document)
+        (self.document, zone) = (document, nil)
+        for door in doors.values { connectToCluster(door) }
         let open = table.openAddresses
         if open != openAddresses {
             openAddresses = open
@@ -219,11 +228,21 @@ public final class ServiceAmbassador: SuppliedContainer {
                     nodePorts[address] ?? publish(address, for: "the Service \(table[target.address]?.name ?? "")")
                 nodePorts[address] = port
                 port.update(isOpen: table.isOpen(target.address, target.port)) { [weak self] in
-                    self?.accept($0, to: target.address, target.port)
+                    self?.accept($0, to: target.address, target.port, from: nil)
                 }
             }
         }
         closeInheritedPorts()
+    }
+
+    /// To be called once the table is known.
+    private func connectToCluster(_ door: PodDoor) {
+        door.filter?.follow(table.podNetwork)
+        door.resolver?.start { [weak self] in
+            guard let self else { return nil }
+            zone = zone ?? ClusterZone(document)
+            return zone
+        }
     }
 
     private func publish(_ address: SocketAddress, for owner: String) -> PublishedPort {
@@ -235,23 +254,35 @@ public final class ServiceAmbassador: SuppliedContainer {
 
     // MARK: - Pods of this node
 
-    private func add(_ key: String, _ name: String, _ ports: [UInt16: UInt16], _ sockets: [Int32]) {
-        let (listener, maker, netfilter) = (sockets[0], sockets[1], sockets.dropFirst(2).first)
+    private func add(
+        _ key: String, _ name: String, _ ports: [UInt16: UInt16], _ own: CIDR?, hasEgress: Bool, _ sockets: [Int32]
+    ) {
+        let (listener, maker, netfilter) = (sockets[0], sockets[1], sockets.dropFirst(own == nil ? 2 : 3).first)
+        let resolver = own == nil ? nil : try? PodResolver(loop: loop, socket: sockets[2], hasEgress: hasEgress)
         remove(key)
-        let made = try? PodDoor(loop: loop, key: key, name: name, hostPorts: ports, listener: listener, maker: maker)
+        let made = try? PodDoor(
+            loop: loop, key: key, name: name, hostPorts: ports, address: own, hasEgress: hasEgress, listener: listener,
+            maker: maker)
         guard let door = made else {
             if let netfilter { Glibc.close(netfilter) }
+            resolver?.close()
             return report("the network of the pod \(name) cannot be used")
         }
         doors[key] = door
-        door.filter = ServiceFilter(loop: loop, initPath: initPath, listener: listener, socket: netfilter) {
+        door.resolver = resolver
+        door.filter = ServiceFilter(loop: loop, initPath: initPath, listener: listener, socket: netfilter, address: own)
+        {
             [weak self] in
             self?.report("cannot set up Services for the pod \(name): \($0); recreate the pod if this persists")
         }
         door.filter?.open = openAddresses
+        if openAddresses != nil { connectToCluster(door) }
         door.onConnection = { [weak self] stream in
-            guard let address = stream.originalDestination, case .v4 = address.host else { return stream.close() }
-            self?.accept(stream, to: address.hostText, address.port)
+            guard let address = stream.originalDestination, case .v4(let host) = address.host else {
+                return stream.close()
+            }
+            if host == PodNetwork.resolver, let resolver { return resolver.serve(stream) }
+            self?.accept(stream, to: address.hostText, address.port, from: own)
         }
         for (number, target) in ports {
             for address in host.addresses(publishing: number) {
@@ -271,15 +302,16 @@ public final class ServiceAmbassador: SuppliedContainer {
 
     private func remove(_ key: String) { doors.removeValue(forKey: key)?.close() }
 
-    /// A pod that is about to end is not found, because a node whose agent is away still takes it for ready. Only a pod with an address of
-    /// its own stays in reach, for peers that take over its work.
+    /// A pod that is about to end is not found, because a node whose agent is away still takes it for ready. Only a pod of a headless
+    /// Service stays in reach, for peers that take over its work.
     private func door(of pod: String) -> PodDoor? {
         doors.values.first { $0.name == pod && (!$0.isDraining || table.addressedPods.contains(pod)) }
     }
 
     /// Connects to a pod of this node. `done` is called once, and never during this call.
     private func connect(
-        _ pod: String, _ port: UInt16, timeout: TimeSpan, done: @escaping (Result<SecureStream, CoterieError>) -> Void
+        _ pod: String, _ port: UInt16, from client: CIDR?, timeout: TimeSpan,
+        done: @escaping (Result<SecureStream, CoterieError>) -> Void
     ) {
         let then = { (result: Result<SecureStream, UVError>) in
             done(
@@ -288,7 +320,7 @@ public final class ServiceAmbassador: SuppliedContainer {
                 })
         }
         if let door = door(of: pod) {
-            door.connect(to: port, timeout: timeout, then: then)
+            door.connect(to: port, from: client, timeout: timeout, then: then)
         } else if table.hasTarget(pod, onHostNetwork: port) {
             host.connect(to: pod, port, timeout: timeout) { [loop] result in
                 done(result.map { .plain($0, loop: loop) })
@@ -305,9 +337,9 @@ public final class ServiceAmbassador: SuppliedContainer {
             return
         }
         passages += 1
-        servePassage(descriptor, firstBytes: bytes, loop: loop, keys: keys) { [weak self] pod, port, done in
+        servePassage(descriptor, firstBytes: bytes, loop: loop, keys: keys) { [weak self] pod, port, client, done in
             guard let self else { return done(.failure(CoterieError(.unavailable, "the ambassador is ending"))) }
-            connect(pod, port, timeout: .seconds(3), done: done)
+            connect(pod, port, from: client, timeout: .seconds(3), done: done)
         } done: { [weak self] in
             self?.passages -= 1
             self?.endIfUnused()
@@ -316,10 +348,10 @@ public final class ServiceAmbassador: SuppliedContainer {
 
     // MARK: - Connections to Services
 
-    private func accept(_ stream: ByteStream, to address: String, _ port: UInt16) {
+    private func accept(_ stream: ByteStream, to address: String, _ port: UInt16, from client: CIDR?) {
         // Connections from the backlog of the previous ambassador wait for the first table.
         guard openAddresses == nil || table.targets(address, port) != nil else { return stream.close() }
-        connections.add(stream, by: Route(self, address, port))
+        connections.add(stream, by: Route(self, address, port, client))
     }
 
     /// Other connections try this pod last for a while.
@@ -347,7 +379,7 @@ public final class ServiceAmbassador: SuppliedContainer {
             guard let door else {
                 return loop.beforeWaiting { done(.failure(CoterieError(.notFound, "the pod is gone"))) }
             }
-            door.connect(to: port, timeout: timeout) { result in
+            door.connect(to: port, from: nil, timeout: timeout) { result in
                 done(
                     result.map { ($0, []) }.mapError {
                         CoterieError(.unavailable, "the pod does not answer: \($0)")
@@ -361,11 +393,13 @@ public final class ServiceAmbassador: SuppliedContainer {
         private weak var owner: ServiceAmbassador?
         private let address: String
         private let port: UInt16
+        private let client: CIDR?
         private var failed: Set<String> = []
         private var pod: String?
 
-        init(_ owner: ServiceAmbassador, _ address: String, _ port: UInt16) {
+        init(_ owner: ServiceAmbassador, _ address: String, _ port: UInt16, _ client: CIDR?) {
             self.owner = owner
+            self.client = client
             self.address = address
             self.port = port
         }
@@ -392,9 +426,9 @@ public final class ServiceAmbassador: SuppliedContainer {
             }
             if owner.door(of: pod.name) == nil, let node = pod.node, let key = owner.keys?.oldest {
                 PodPassages(loop: owner.loop, key: key).open(
-                    to: pod.name, port, at: node, timeout: timeout, done: finish)
+                    to: pod.name, port, from: client, at: node, timeout: timeout, done: finish)
             } else {
-                owner.connect(pod.name, port, timeout: timeout) { finish($0.map { ($0, []) }) }
+                owner.connect(pod.name, port, from: client, timeout: timeout) { finish($0.map { ($0, []) }) }
             }
         }
 

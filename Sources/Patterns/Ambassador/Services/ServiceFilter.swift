@@ -11,6 +11,8 @@ final class ServiceFilter {
     private let loop: EventLoop
     private let initPath: String
     private let listener: Int32
+    private let address: CIDR?
+    private var network: CIDR?
     private let onFailure: (String) -> Void
     private let timer: LoopTimer
     private var socket: Int32?
@@ -25,14 +27,27 @@ final class ServiceFilter {
 
     /// Takes ownership of `socket`, the netfilter socket of a namespace that has just been configured. Without one, the pod may be from
     /// another release, and its namespace is configured again. `listener` identifies it, and must stay open until ``close()``.
-    init(loop: EventLoop, initPath: String, listener: Int32, socket: Int32?, onFailure: @escaping (String) -> Void) {
+    init(
+        loop: EventLoop, initPath: String, listener: Int32, socket: Int32?, address: CIDR?,
+        onFailure: @escaping (String) -> Void
+    ) {
         self.loop = loop
         self.initPath = initPath
         self.listener = listener
         self.socket = socket
+        self.address = address
+        network = address?.range
         self.onFailure = onFailure
         timer = LoopTimer(loop: loop)
         if socket == nil { configure() }
+    }
+
+    /// Gives a pod that is older than the cluster's pod network the routes for it.
+    func follow(_ podNetwork: CIDR?) {
+        guard let podNetwork, podNetwork != network else { return }
+        network = podNetwork
+        reset()
+        configure()
     }
 
     private func configure() {
@@ -42,7 +57,8 @@ final class ServiceFilter {
             answer = ours
             ours.onMessage = { [weak self] in self?.configured($0, $1) }
             ours.onClose = { [weak self, initPath] _ in self?.fail("\(initPath) ended without an answer") }
-            var options = ChildProcess.Options(program: initPath, arguments: ["service-network"])
+            let numbers = network.map { ["\(address?.address ?? 0)", "\($0.address)", "\($0.prefix)"] } ?? []
+            var options = ChildProcess.Options(program: initPath, arguments: ["service-network"] + numbers)
             options.extraDescriptors = [theirs, listener]
             options.newProcessGroup = true
             setup = try ChildProcess(loop: loop, options: options) { _ in }

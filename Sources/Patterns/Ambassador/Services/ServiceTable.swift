@@ -21,7 +21,7 @@ struct ServiceTable {
         var pods: [Pod] = []
     }
 
-    /// By their addresses on the localhost of pods.
+    /// By their addresses.
     private(set) var services: [String: Service] = [:]
     /// The ports of this node that lead to Services.
     private(set) var nodePorts: [UInt16: (address: String, port: UInt16)] = [:]
@@ -29,14 +29,17 @@ struct ServiceTable {
     /// The names of the pods of headless Services.
     private(set) var addressedPods: Set<String> = []
 
+    private(set) var podNetwork: CIDR?
+
     init() {}
 
     init(_ document: JSONValue) {
+        podNetwork = document["podNetwork"]?.stringValue.flatMap { CIDR(text: $0) }
         for item in document["items"]?.arrayValue ?? [] {
-            // The address of one pod of a headless Service is like a Service with this pod alone, whether ready or not, while it runs.
+            // The address of one pod is like a Service with this pod alone, whether ready or not, while it runs.
             for entry in item["status"]?["addresses"]?.arrayValue ?? [] {
                 let pod = ServiceTable.pod(entry)
-                addressedPods.insert(pod.name)
+                if item["spec"]?["clusterIP"] == "None" { addressedPods.insert(pod.name) }
                 var service = Service(name: pod.name, pods: entry["running"] == .bool(false) ? [] : [pod])
                 for case (let place, let port?) in pod.ports.enumerated() { service.ports[port] = place }
                 services[entry["address"]?.stringValue ?? ""] = service

@@ -1,0 +1,22 @@
+// The leader gives the cluster its range of pod addresses, before it places the first pod.
+import Model
+import Protocol
+import Scheduling
+
+extension NodeCore {
+    /// Nil below feature level 2.
+    public var podNetwork: CIDR? { state.scheduling.podNetwork }
+
+    /// Returns false while pods should wait, because the cluster is about to reach the level at which they get addresses.
+    mutating func tendPodNetwork() -> Bool {
+        guard let wanted = options.podNetwork, raft?.isReady ?? false else { return true }
+        guard state.level >= 2 else {
+            let isRaising = levelToJoin >= 2 && levels.proposed.map { now - $0.at < .seconds(1) } ?? false
+            return !isRaising || state.scheduling.unboundPods.isEmpty
+        }
+        if podNetwork == nil || wanted.isChosen && podNetwork != wanted.range {
+            submit(.scheduling(.setPodNetwork(wanted.range)))
+        }
+        return true
+    }
+}

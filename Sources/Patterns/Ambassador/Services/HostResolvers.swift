@@ -1,0 +1,73 @@
+// Passes one DNS query to the name servers of the host, one after another.
+import EventLoop
+import Model
+import Transport
+
+struct HostResolvers {
+    /// Short enough to try a second server before the pod's resolver gives up, which by default takes 5 s.
+    private static let timeout = TimeSpan.seconds(2)
+    /// The last server has no successor to make way for.
+    private static let lastTimeout = TimeSpan.seconds(10)
+
+    let loop: EventLoop
+    let query: [UInt8]
+    let overTCP: Bool
+
+    private static func servers() -> [SocketAddress] {
+        let text = String(decoding: (try? readFile("/etc/resolv.conf", limit: 1 << 16)) ?? [], as: UTF8.self)
+        let servers = text.split(separator: "\n").compactMap { line -> SocketAddress? in
+            let words = line.split(whereSeparator: \.isWhitespace)
+            guard words.count > 1, words[0] == "nameserver" else { return nil }
+            return SocketAddress(text: "\(words[1]):53") ?? SocketAddress(text: "[\(words[1])]:53")
+        }
+        return servers.isEmpty ? [.loopback(port: 53)] : servers
+    }
+
+    /// `then` is called once: with the reply, or nil if no server gave one.
+    func ask(then: @escaping ([UInt8]?) -> Void) { ask(Self.servers().prefix(3), then: then) }
+
+    private func ask(_ servers: ArraySlice<SocketAddress>, then: @escaping ([UInt8]?) -> Void) {
+        guard let server = servers.first else { return then(nil) }
+        let timeout = servers.count > 1 ? Self.timeout : Self.lastTimeout
+        let finish = { (reply: [UInt8]?) in
+            let code = reply.flatMap { DNSMessage($0)?.code }
+            guard reply == nil || code == .serverFailure || code == .refused else { return then(reply) }
+            ask(servers.dropFirst()) { then($0 ?? reply) }
+        }
+        if overTCP { askByTCP(server, timeout, then: finish) } else { askByUDP(server, timeout, then: finish) }
+    }
+
+    private func askByUDP(_ server: SocketAddress, _ timeout: TimeSpan, then: @escaping ([UInt8]?) -> Void) {
+        // Each query has a socket of its own, and so a port that others cannot guess.
+        let any = HostNetwork.wildcard(port: 0, isIPv6: server.host.isIPv6)
+        guard let socket = try? UDPSocket(loop: loop, bind: any) else { return then(nil) }
+        let timer = LoopTimer(loop: loop)
+        let finish = { (reply: [UInt8]?) in
+            timer.close()
+            socket.close()
+            then(reply)
+        }
+        socket.onDatagram = { bytes, sender in
+            if sender == server, bytes.starts(with: query.prefix(2)) { finish(Array(bytes)) }
+        }
+        socket.onRefused = { _ in finish(nil) }
+        socket.start()
+        socket.send(query, to: server)
+        timer.start(after: socket.dropped == 0 ? timeout : .zero) { finish(nil) }
+    }
+
+    private func askByTCP(_ server: SocketAddress, _ timeout: TimeSpan, then: @escaping ([UInt8]?) -> Void) {
+        ByteStream.connect(loop: loop, to: server, timeout: timeout) { result in
+            guard let stream = try? result.get() else { return then(nil) }
+            let connection = DNSStream(loop: loop, stream, idleTime: timeout)
+            var reply: [UInt8]?
+            // This keeps the connection alive until it is closed.
+            connection.onMessage = {
+                reply = $0
+                connection.close()
+            }
+            connection.onClose = { then(reply) }
+            connection.send(query)
+        }
+    }
+}
