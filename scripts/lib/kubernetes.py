@@ -12,6 +12,7 @@ import time
 
 import debian_images
 import kubernetes_cluster
+import small_pods
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 NAMESPACE = "trial"
@@ -93,6 +94,19 @@ class Trial:
         self.kubectl("apply", "-f", "-", input=objects)
         worked = self.until(check, seconds)
         self.say(name, worked is not None, secondsToWork=worked)
+
+    def containers(self):
+        """The small pods, in a namespace without Pod Security and on a local cluster of Coterie."""
+        archive = self.cluster.path("small.tar")
+        small_pods.write_images(archive)
+        self.cluster.import_image(archive)
+        self.cluster.kubectl("create", "namespace", "small")
+        # Pods are refused until the namespace has its account.
+        self.until(lambda: self.cluster.kubectl("--namespace", "small", "get", "serviceaccount", "default"))
+        theirs = small_pods.outputs(lambda words, text: self.cluster.kubectl("--namespace", "small", *words, input=text), list(small_pods.CASES))
+        ours = small_pods.on_own_cluster(os.path.join(ROOT, ".build/release"), archive)
+        for name, case in small_pods.CASES.items():
+            self.say("container: " + name, ours[name] == (case.differs or theirs[name]), kubernetes=theirs[name], coterie=ours[name])
 
     def leaders(self):
         pods = self.kubectl("get", "pods", "-l", "app=reporter", "-o", "name").split()
@@ -249,7 +263,7 @@ def tools_image(cluster):
 
 def main():
     parser = argparse.ArgumentParser(prog="scripts/kubernetes")
-    trials = ["alone", "patterns", "credentials", "operations", "replacement", "election"]
+    trials = ["alone", "patterns", "credentials", "operations", "replacement", "election", "containers"]
     parser.add_argument("--only", nargs="+", choices=trials, default=trials)
     parser.add_argument("--image")
     options = parser.parse_args()
