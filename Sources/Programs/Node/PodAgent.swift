@@ -615,9 +615,13 @@ final class PodAgent {
         volumes.stop()
         images.stop()
         let areKept = keepingPods && options.outlivesAgent
-        doors.stop(keepingPods: areKept)
-        guard let runtime, !areKept else { return then() }
-        runtime.shutdown(then: then)
+        let finish = { [doors] in
+            doors.stop(keepingPods: areKept)
+            then()
+        }
+        guard let runtime, !areKept else { return finish() }
+        // Pods need DNS during their grace periods.
+        runtime.shutdown(then: finish)
     }
 
     /// Called when the cluster knows that this node is leaving. A pod that is handed back earlier could be assigned to

@@ -73,7 +73,8 @@ final class ServiceDoors {
         tellPods()
         if !self.isCurrent { ambassador?.send(AmbassadorMessage.follow.line) }
         self.isCurrent = true
-        let isNeeded = !names.services.isEmpty || runtime.livingSpecs.contains { !$0.hostPorts.isEmpty }
+        let isNeeded =
+            !names.services.isEmpty || runtime.needsClusterDNS || runtime.livingSpecs.contains { !$0.hostPorts.isEmpty }
         if isNeeded, ambassador == nil, !timer.isActive { start() }
     }
 
