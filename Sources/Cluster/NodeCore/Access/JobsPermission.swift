@@ -41,7 +41,7 @@ enum JobsPermission {
             switch command.action {
             case .create(let job): return verdict(onPods: [job.rootPod, job.leafPod].compactMap { $0 }, of: command.id)
             case .feed, .claim, .commit, .finish, .retry, .deliver: id = command.id
-            case .rootFailed, .reclaim, .relocate: return nil
+            case .rootFailed, .nodeEnded, .reclaim, .relocate: return nil
             }
         case .command(.scheduling(.cancelGather(let named))), .command(.scheduling(.forgetGather(let named))):
             id = named
