@@ -104,7 +104,9 @@ final class ResultWriter {
             try handle.checkOpen()
             if let failure { throw failure }
             let isDue = isEnded || batches.contains(where: \.isFull)
-            let delay = batches.isEmpty ? .milliseconds(500) : isDue ? .zero : segmentDelay(after: committed.batches)
+            // A client that sends a segment and awaits its results must not wait longer each time.
+            let surplus: Int = max(0, committed.batches - 2 * handle.job.input.count)
+            let delay = batches.isEmpty ? .milliseconds(500) : isDue ? .zero : segmentDelay(after: surplus)
             if loop.now < toldAt + delay {
                 await hasWork.wait(atMost: toldAt + delay - loop.now, on: loop)
                 continue
