@@ -91,6 +91,8 @@ extension Integration {
                 #expect(try await hosts.on("h4", "--json", "status").json()["toleratedFailures"] == 1)
                 let saved = try await hosts.on("h4", "--json", "clusters").json()["logins"]?.arrayValue?.first
                 #expect(saved?["addresses"] == ["10.20.0.11:7630", "10.20.0.12:7630", "10.20.0.13:7630"])
+                let members = try await hosts.on("h4", "--json", "members").json()["members"]?.arrayValue
+                #expect(members?.map { $0["httpPort"] } == [7631, 7631, 7631], "\(members ?? [])")
                 try await hosts.on("h4", "queue", "put", "t", try hosts.file("job", "kept"))
 
                 try await hosts.tell("cut", "h1")

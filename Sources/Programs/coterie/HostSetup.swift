@@ -13,6 +13,8 @@ struct HostFlags: ParsableArguments {
     @Option(help: "This node's name (default: the host's name).") var name: String?
     @Option(help: "HOST or HOST:PORT at which other hosts reach this one (default: by its route; port 7630).")
     var advertise: String?
+    @Option(help: "HOST:PORT of the console and HTTP API, or off (default: port 7631 beside port 7630).")
+    var http: String?
     @Option(help: "The data directory (default for root: /var/lib/coterie).", completion: .directory) var data: String?
     @Option(help: "The agent's configuration file (default for root: /etc/coterie/agent.yaml).", completion: .file())
     var config: String?
@@ -20,12 +22,14 @@ struct HostFlags: ParsableArguments {
 
 struct HostSetup: Sendable {
     /// The keys that these commands decide. All others in an existing file are kept.
-    private static let ownKeys: Set = ["name", "cluster", "bind", "advertise", "join", "expect", "key", "data"]
+    private static let ownKeys: Set = ["name", "cluster", "bind", "advertise", "join", "expect", "key", "data", "http"]
 
     let config: String
     let data: String
     let name: String
     private let advertise: SocketAddress?
+    /// Nil for the default.
+    private let http: String?
     private let kept: [JSONValue.Member]
 
     init(_ flags: HostFlags) throws {
@@ -47,6 +51,11 @@ struct HostSetup: Sendable {
             }
             return address
         }
+        // The default of an earlier run follows the node's address.
+        let earlier = file.text("bind", flag: nil, variable: nil).flatMap { SocketAddress(text: $0.value) }
+        let chosen: String? = file.text("http", flag: flags.http, variable: nil)?.value
+        if let chosen, chosen != "off" { _ = try resolveAddress(chosen, for: "--http") }
+        http = flags.http == nil && chosen == earlier.flatMap(HostSetup.console)?.description ? nil : chosen
         kept = AgentCommand.keys.sorted { $0.key < $1.key }.compactMap { key, kind in
             guard !HostSetup.ownKeys.contains(key), let (text, _) = file.text(key, flag: nil, variable: nil) else {
                 return nil
@@ -54,6 +63,11 @@ struct HostSetup: Sendable {
             guard kind == .strings else { return .init(key, .string(text)) }
             return .init(key, .array(file.texts(key, flags: [], variable: nil).values.map { .string($0) }))
         }
+    }
+
+    /// Where the console listens by default. Off loopback it speaks HTTPS and needs a credential.
+    private static func console(beside bind: SocketAddress) -> SocketAddress? {
+        bind.port == NodeAddresses.defaultPort ? SocketAddress(host: bind.host, port: bind.port + 1) : nil
     }
 
     /// Whether an agent has ever started on the data directory since its last reset.
@@ -103,6 +117,8 @@ struct HostSetup: Sendable {
             .init("bind", .string(addresses.bind.description)),
         ]
         if let advertise = addresses.advertise { members.append(.init("advertise", .string(advertise.description))) }
+        let usual = HostSetup.console(beside: addresses.bind).flatMap { isRunning || !PortProbe.answers($0) ? $0 : nil }
+        if let http = http ?? usual?.description { members.append(.init("http", .string(http))) }
         if !seeds.isEmpty { members.append(.init("join", .array(seeds.map { .string($0) }))) }
         let text =
             "# The keys are the flags of the agent: coterie agent --help\n" + YAMLWriter.text(.object(members + kept))
