@@ -102,6 +102,8 @@ extension Operations {
         case .file(let path, _, let format):
             (source, records) = (try InputSource(path: path, decompress: true), format == .csv ? .csv : .lines)
         }
-        return .stream(try JobInput(source, loop: loop, copyIn: nil), records)
+        var format: RecordFormat = records
+        format.isHeaderAssumed = records.headerLines > 0
+        return .stream(try JobInput(source, loop: loop, copyIn: nil), format)
     }
 }

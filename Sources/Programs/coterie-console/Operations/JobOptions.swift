@@ -113,7 +113,8 @@ enum JobOptions {
         } else {
             throw CoterieError(.badInput, "records must be lines, nul, csv, lines:N or start:PREFIX")
         }
-        let format = RecordFormat(records, headerLines: parameters.count("header") ?? (text == "csv" ? 1 : 0))
+        var format = RecordFormat(records, headerLines: parameters.count("header") ?? (text == "csv" ? 1 : 0))
+        format.isHeaderAssumed = text == "csv" && parameters.count("header") == nil
         if format.headerLines > 0, spec.sharder == .arguments || spec.streamLeaf && !spec.streamFrames {
             throw CoterieError(.badInput, "a header cannot precede an argument or a line of a stream leaf")
         }

@@ -175,6 +175,7 @@ extension Call {
                 guard Sharder.readsInput(before.spec.sharder) else {
                     throw CoterieError(.badInput, "index and grid take no input", hint: "send an empty body")
                 }
+                if count == 0 { try format.check(beginning: piece) }
                 count += piece.count
                 try await feeder.write(piece)
             }
