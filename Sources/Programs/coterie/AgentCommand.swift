@@ -58,7 +58,7 @@ struct AgentCommand: ParsableCommand {
     @Option(help: "Whom a queue port on loopback serves: owner (the agent's user, and root; default) or any.")
     var queueUsers: String?
     @Option(help: "KEY=VALUE that pods can select nodes by; may be repeated.") var tag: [String] = []
-    @Option(help: "How pods are held: auto, namespaces, oci or none.") var sandbox: String?
+    @Option(help: "How pods are isolated: auto, namespaces or none.") var sandbox: String?
     @Option(
         help:
             "What becomes of the pods when the agent's process ends: keep (they go on, for the next agent; default) or end."
