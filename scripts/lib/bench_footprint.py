@@ -3,6 +3,7 @@
 Three nodes on loopback run 40 equal rounds of scatter jobs with three shards, and of queue jobs that are put, reserved and deleted. After
 each round, once the pods are gone, every agent is sampled. Journals and caches grow and shrink in cycles, so the highest sample of the
 last quarter is compared with the highest of the two before it. It is flat if it is at most 5 % higher, plus 1 MiB or 2 descriptors.
+The log stays in memory until a snapshot, every 64 MiB, so a much shorter run shows growth.
 Prints progress and a table on stderr, and one JSON object on stdout. Exit code 3 means that something was not flat.
 """
 
