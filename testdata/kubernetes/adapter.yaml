@@ -15,6 +15,8 @@ apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: meter
+  labels:
+    app: meter
 spec:
   replicas: 1
   selector:
@@ -26,11 +28,6 @@ spec:
         app: meter
         app.kubernetes.io/instance: meter
     spec:
-      securityContext:
-        fsGroup: 65532
-        seccompProfile:
-          type: RuntimeDefault
-      automountServiceAccountToken: false
       initContainers:
         - name: adapter
           image: coterie:1
@@ -77,11 +74,16 @@ spec:
         - name: data
           emptyDir:
             medium: Memory
-            sizeLimit: "16777216"
+            sizeLimit: 16Mi
         - name: metrics
           emptyDir:
             medium: Memory
-            sizeLimit: "16777216"
+            sizeLimit: 16Mi
         - name: scripts
           configMap:
             name: meter-scripts
+      automountServiceAccountToken: false
+      securityContext:
+        fsGroup: 65532
+        seccompProfile:
+          type: RuntimeDefault

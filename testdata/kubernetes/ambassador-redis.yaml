@@ -2,6 +2,8 @@ apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: shop
+  labels:
+    app: shop
 spec:
   replicas: 1
   selector:
@@ -13,11 +15,6 @@ spec:
         app: shop
         app.kubernetes.io/instance: shop
     spec:
-      securityContext:
-        fsGroup: 65532
-        seccompProfile:
-          type: RuntimeDefault
-      automountServiceAccountToken: false
       initContainers:
         - name: redis
           image: coterie:1
@@ -34,10 +31,10 @@ spec:
             - "127.0.0.1:7103"
             - --read-your-writes
           startupProbe:
-            exec:
-              command: [coterie, probe, "127.0.0.1:6379"]
             periodSeconds: 1
             failureThreshold: 30
+            exec:
+              command: [coterie, probe, "127.0.0.1:6379"]
           securityContext:
             runAsNonRoot: true
             runAsUser: 65532
@@ -57,3 +54,8 @@ spec:
             allowPrivilegeEscalation: false
             capabilities:
               drop: [ALL]
+      automountServiceAccountToken: false
+      securityContext:
+        fsGroup: 65532
+        seccompProfile:
+          type: RuntimeDefault

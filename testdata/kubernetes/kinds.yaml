@@ -20,7 +20,6 @@ kind: Service
 metadata:
   name: web
 spec:
-  type: ClusterIP
   selector:
     app: web
   ports:
@@ -35,7 +34,7 @@ spec:
   replicas: 2
   selector:
     matchLabels:
-      app.kubernetes.io/instance: web
+      app: web
   strategy:
     rollingUpdate:
       maxSurge: 1
@@ -48,22 +47,19 @@ spec:
       annotations:
         team: blue
     spec:
-      securityContext:
-        fsGroup: 65532
-        seccompProfile:
-          type: RuntimeDefault
-      automountServiceAccountToken: false
       containers:
         - name: web
           image: nginx:1.25
           ports:
             - containerPort: 8080
+          readinessProbe:
+            httpGet:
+              path: /
+              port: 8080
+          envFrom:
+            - configMapRef:
+                name: settings
           env:
-            - name: mode
-              valueFrom:
-                configMapKeyRef:
-                  name: settings
-                  key: mode
             - name: PASSWORD
               valueFrom:
                 secretKeyRef:
@@ -72,14 +68,15 @@ spec:
           volumeMounts:
             - name: shared
               mountPath: /shared
-          readinessProbe:
-            httpGet:
-              path: /
-              port: 8080
       volumes:
         - name: shared
           persistentVolumeClaim:
             claimName: shared
+      automountServiceAccountToken: false
+      securityContext:
+        fsGroup: 65532
+        seccompProfile:
+          type: RuntimeDefault
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -88,31 +85,29 @@ metadata:
 spec:
   replicas: 3
   serviceName: db
+  podManagementPolicy: Parallel
   selector:
     matchLabels:
-      app.kubernetes.io/instance: db
-  podManagementPolicy: Parallel
+      app: db
   template:
     metadata:
       labels:
         app: db
         app.kubernetes.io/instance: db
     spec:
-      securityContext:
-        fsGroup: 65532
-        seccompProfile:
-          type: RuntimeDefault
-      automountServiceAccountToken: false
       containers:
         - name: db
           image: postgres:16
           volumeMounts:
             - name: data
               mountPath: /data
+      automountServiceAccountToken: false
+      securityContext:
+        fsGroup: 65532
+        seccompProfile:
+          type: RuntimeDefault
   volumeClaimTemplates:
-    - apiVersion: v1
-      kind: PersistentVolumeClaim
-      metadata:
+    - metadata:
         name: data
       spec:
         accessModes: [ReadWriteOnce]
@@ -127,18 +122,13 @@ metadata:
 spec:
   selector:
     matchLabels:
-      app.kubernetes.io/instance: watcher
+      app: watcher
   template:
     metadata:
       labels:
         app: watcher
         app.kubernetes.io/instance: watcher
     spec:
-      securityContext:
-        fsGroup: 65532
-        seccompProfile:
-          type: RuntimeDefault
-      automountServiceAccountToken: false
       containers:
         - name: watcher
           image: debian:12
@@ -150,6 +140,11 @@ spec:
             allowPrivilegeEscalation: false
             capabilities:
               drop: [ALL]
+      automountServiceAccountToken: false
+      securityContext:
+        fsGroup: 65532
+        seccompProfile:
+          type: RuntimeDefault
 ---
 apiVersion: batch/v1
 kind: Job
@@ -164,11 +159,6 @@ spec:
       labels:
         app.kubernetes.io/instance: import
     spec:
-      securityContext:
-        fsGroup: 65532
-        seccompProfile:
-          type: RuntimeDefault
-      automountServiceAccountToken: false
       restartPolicy: Never
       containers:
         - name: import
@@ -181,6 +171,11 @@ spec:
             allowPrivilegeEscalation: false
             capabilities:
               drop: [ALL]
+      automountServiceAccountToken: false
+      securityContext:
+        fsGroup: 65532
+        seccompProfile:
+          type: RuntimeDefault
 ---
 apiVersion: batch/v1
 kind: CronJob
@@ -188,10 +183,7 @@ metadata:
   name: nightly
 spec:
   schedule: "30 2 * * *"
-  timeZone: Etc/UTC
   concurrencyPolicy: Forbid
-  successfulJobsHistoryLimit: 3
-  failedJobsHistoryLimit: 1
   jobTemplate:
     spec:
       template:
@@ -199,11 +191,6 @@ spec:
           labels:
             app.kubernetes.io/instance: nightly
         spec:
-          securityContext:
-            fsGroup: 65532
-            seccompProfile:
-              type: RuntimeDefault
-          automountServiceAccountToken: false
           restartPolicy: OnFailure
           containers:
             - name: nightly
@@ -216,6 +203,12 @@ spec:
                 allowPrivilegeEscalation: false
                 capabilities:
                   drop: [ALL]
+          automountServiceAccountToken: false
+          securityContext:
+            fsGroup: 65532
+            seccompProfile:
+              type: RuntimeDefault
+  timeZone: Etc/UTC
 ---
 apiVersion: apps/v1
 kind: Deployment
@@ -233,25 +226,6 @@ spec:
       labels:
         app.kubernetes.io/instance: feeder
     spec:
-      securityContext:
-        fsGroup: 65532
-        seccompProfile:
-          type: RuntimeDefault
-      automountServiceAccountToken: false
-      initContainers:
-        - name: coterie
-          image: coterie:1
-          command: [coterie, supply, /run/coterie/bin]
-          volumeMounts:
-            - name: coterie-program
-              mountPath: /run/coterie/bin
-          securityContext:
-            runAsNonRoot: true
-            runAsUser: 65532
-            runAsGroup: 65532
-            allowPrivilegeEscalation: false
-            capabilities:
-              drop: [ALL]
       containers:
         - name: feeder
           image: debian:12
@@ -285,6 +259,20 @@ spec:
             allowPrivilegeEscalation: false
             capabilities:
               drop: [ALL]
+      initContainers:
+        - name: coterie
+          image: coterie:1
+          command: [coterie, supply, /run/coterie/bin]
+          volumeMounts:
+            - name: coterie-program
+              mountPath: /run/coterie/bin
+          securityContext:
+            runAsNonRoot: true
+            runAsUser: 65532
+            runAsGroup: 65532
+            allowPrivilegeEscalation: false
+            capabilities:
+              drop: [ALL]
       volumes:
         - name: coterie-program
           emptyDir: {}
@@ -292,6 +280,11 @@ spec:
           secret:
             secretName: feeder-coterie
             defaultMode: 288
+      automountServiceAccountToken: false
+      securityContext:
+        fsGroup: 65532
+        seccompProfile:
+          type: RuntimeDefault
 ---
 apiVersion: apps/v1
 kind: Deployment
@@ -307,29 +300,10 @@ spec:
       labels:
         app.kubernetes.io/instance: fetch
     spec:
-      securityContext:
-        fsGroup: 65532
-        seccompProfile:
-          type: RuntimeDefault
-      automountServiceAccountToken: false
-      initContainers:
-        - name: coterie
-          image: coterie:1
-          command: [coterie, supply, /run/coterie/bin]
-          volumeMounts:
-            - name: coterie-program
-              mountPath: /run/coterie/bin
-          securityContext:
-            runAsNonRoot: true
-            runAsUser: 65532
-            runAsGroup: 65532
-            allowPrivilegeEscalation: false
-            capabilities:
-              drop: [ALL]
       containers:
-        - name: worker
-          image: python:3.12
+        - image: python:3.12
           command: [/run/coterie/bin/coterie, worker, --tube, pages, --concurrency, "1", "--", python, /fetch.py]
+          name: worker
           env:
             - name: COTERIE_ADDRESS
               value: coterie:7630
@@ -350,6 +324,20 @@ spec:
             - name: coterie-key
               mountPath: /run/coterie/access
               readOnly: true
+      initContainers:
+        - name: coterie
+          image: coterie:1
+          command: [coterie, supply, /run/coterie/bin]
+          volumeMounts:
+            - name: coterie-program
+              mountPath: /run/coterie/bin
+          securityContext:
+            runAsNonRoot: true
+            runAsUser: 65532
+            runAsGroup: 65532
+            allowPrivilegeEscalation: false
+            capabilities:
+              drop: [ALL]
       volumes:
         - name: coterie-program
           emptyDir: {}
@@ -357,3 +345,8 @@ spec:
           secret:
             secretName: fetch-coterie
             defaultMode: 288
+      automountServiceAccountToken: false
+      securityContext:
+        fsGroup: 65532
+        seccompProfile:
+          type: RuntimeDefault

@@ -13,11 +13,33 @@ spec:
         app: reporter
         app.kubernetes.io/instance: reporter
     spec:
-      securityContext:
-        fsGroup: 65532
-        seccompProfile:
-          type: RuntimeDefault
-      automountServiceAccountToken: false
+      containers:
+        - name: app
+          image: debian:12
+          env:
+            - name: POD
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.name
+          command:
+            - /bin/bash
+            - -c
+            - |
+              # bash speaks TCP by itself; with curl this is: curl -fs http://localhost:4040/v1 | grep -q '"leader":true'
+              leads() {
+                exec 3<>/dev/tcp/localhost/4040 && printf 'GET /v1 HTTP/1.0\r\n\r\n' >&3 && grep -q '"leader":true' <&3
+              }
+              while :; do
+                if leads; then echo "$POD leads, and reports"; else echo "$POD waits"; fi
+                sleep 1
+              done
+          securityContext:
+            runAsNonRoot: true
+            runAsUser: 65532
+            runAsGroup: 65532
+            allowPrivilegeEscalation: false
+            capabilities:
+              drop: [ALL]
       initContainers:
         - name: elector
           image: coterie:1
@@ -52,35 +74,13 @@ spec:
             allowPrivilegeEscalation: false
             capabilities:
               drop: [ALL]
-      containers:
-        - name: app
-          image: debian:12
-          command:
-            - /bin/bash
-            - -c
-            - |
-              # bash speaks TCP by itself; with curl this is: curl -fs http://localhost:4040/v1 | grep -q '"leader":true'
-              leads() {
-                exec 3<>/dev/tcp/localhost/4040 && printf 'GET /v1 HTTP/1.0\r\n\r\n' >&3 && grep -q '"leader":true' <&3
-              }
-              while :; do
-                if leads; then echo "$POD leads, and reports"; else echo "$POD waits"; fi
-                sleep 1
-              done
-          env:
-            - name: POD
-              valueFrom:
-                fieldRef:
-                  fieldPath: metadata.name
-          securityContext:
-            runAsNonRoot: true
-            runAsUser: 65532
-            runAsGroup: 65532
-            allowPrivilegeEscalation: false
-            capabilities:
-              drop: [ALL]
       volumes:
         - name: coterie-key
           secret:
             secretName: reporter-coterie
             defaultMode: 288
+      automountServiceAccountToken: false
+      securityContext:
+        fsGroup: 65532
+        seccompProfile:
+          type: RuntimeDefault

@@ -2,6 +2,8 @@ apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: web
+  labels:
+    app: web
 spec:
   replicas: 1
   selector:
@@ -13,11 +15,6 @@ spec:
         app: web
         app.kubernetes.io/instance: web
     spec:
-      securityContext:
-        fsGroup: 65532
-        seccompProfile:
-          type: RuntimeDefault
-      automountServiceAccountToken: false
       terminationGracePeriodSeconds: 10
       initContainers:
         - name: logs
@@ -60,13 +57,13 @@ spec:
                 echo "$(date -u +%FT%TZ) GET /item/$n 200" >> /var/log/app/access.log
                 sleep 1
               done
-          resources:
-            limits:
-              cpu: 500m
-              memory: "67108864"
           volumeMounts:
             - name: logs
               mountPath: /var/log/app
+          resources:
+            limits:
+              memory: 64Mi
+              cpu: 500m
           securityContext:
             runAsNonRoot: true
             runAsUser: 65532
@@ -77,6 +74,11 @@ spec:
       volumes:
         - name: logs
           emptyDir:
-            sizeLimit: "67108864"
+            sizeLimit: 64Mi
         - name: spool
           emptyDir: {}
+      automountServiceAccountToken: false
+      securityContext:
+        fsGroup: 65532
+        seccompProfile:
+          type: RuntimeDefault

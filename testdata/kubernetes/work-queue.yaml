@@ -19,28 +19,18 @@ spec:
       labels:
         app.kubernetes.io/instance: thumbnails
     spec:
-      securityContext:
-        fsGroup: 65532
-        seccompProfile:
-          type: RuntimeDefault
-      automountServiceAccountToken: false
-      initContainers:
-        - name: coterie
-          image: coterie:1
-          command: [coterie, supply, /run/coterie/bin]
-          volumeMounts:
-            - name: coterie-program
-              mountPath: /run/coterie/bin
-          securityContext:
-            runAsNonRoot: true
-            runAsUser: 65532
-            runAsGroup: 65532
-            allowPrivilegeEscalation: false
-            capabilities:
-              drop: [ALL]
+      volumes:
+        - name: scripts
+          configMap:
+            name: work-scripts
+        - name: coterie-program
+          emptyDir: {}
+        - name: coterie-key
+          secret:
+            secretName: thumbnails-coterie
+            defaultMode: 288
       containers:
-        - name: worker
-          image: debian:12
+        - image: debian:12
           command:
             - /run/coterie/bin/coterie
             - worker
@@ -76,6 +66,7 @@ spec:
             - name: coterie-key
               mountPath: /run/coterie/access
               readOnly: true
+          name: worker
           securityContext:
             runAsNonRoot: true
             runAsUser: 65532
@@ -83,13 +74,22 @@ spec:
             allowPrivilegeEscalation: false
             capabilities:
               drop: [ALL]
-      volumes:
-        - name: scripts
-          configMap:
-            name: work-scripts
-        - name: coterie-program
-          emptyDir: {}
-        - name: coterie-key
-          secret:
-            secretName: thumbnails-coterie
-            defaultMode: 288
+      initContainers:
+        - name: coterie
+          image: coterie:1
+          command: [coterie, supply, /run/coterie/bin]
+          volumeMounts:
+            - name: coterie-program
+              mountPath: /run/coterie/bin
+          securityContext:
+            runAsNonRoot: true
+            runAsUser: 65532
+            runAsGroup: 65532
+            allowPrivilegeEscalation: false
+            capabilities:
+              drop: [ALL]
+      automountServiceAccountToken: false
+      securityContext:
+        fsGroup: 65532
+        seccompProfile:
+          type: RuntimeDefault

@@ -180,15 +180,16 @@ struct ExpandCommand: ParsableCommand {
     @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
 
     func run() throws {
-        let set = try ManifestFiles.parse(file)
-        // What has no effect here is missing in the output, too.
-        for note in set.notes { writeError("coterie: \(note)") }
-        let objects = set.objects
+        let set = try ManifestFiles.parse(file, skipsUnsupported: platform == .kubernetes)
+        // What has no effect here is missing in pods and in the objects of a ScatterGather. Other objects for Kubernetes keep it.
+        if platform == .coterie || set.objects.contains(where: { $0.kind == "ScatterGather" }) {
+            for note in set.notes { writeError("coterie: \(note)") }
+        }
         switch platform {
         case .coterie:
             try kubernetes.refuse()
-            try printPods(of: objects)
-        case .kubernetes: try kubernetes.print(objects)
+            try printPods(of: set.objects)
+        case .kubernetes: try kubernetes.print(set)
         }
     }
 

@@ -93,14 +93,15 @@ struct KubernetesFlags: ParsableArguments {
         return target
     }
 
-    func print(_ objects: [ManifestObject]) throws {
-        let output = KubernetesObjects(objects, target: try target(), withSecrets: !withoutSecrets)
+    func print(_ set: ManifestSet) throws {
+        let output = KubernetesObjects(set, target: try target(), withSecrets: !withoutSecrets)
         for note in output.notes { writeError("coterie: \(note)") }
         if withoutSecrets || output.credentials.isEmpty {
             for need in output.credentials {
                 let claims = need.claims.map(\.description).joined(separator: ",")
+                let namespace = need.namespace.map { " -n \($0)" } ?? ""
                 writeError(
-                    "coterie: not printed: Secret \(need.secret). Make it with: coterie credential create --for kubernetes --name \(need.secret) --allow '\(claims)' | kubectl apply -f -"
+                    "coterie: not printed: Secret \(need.secret). Make it with: coterie credential create --for kubernetes --name \(need.secret) --allow '\(claims)' | kubectl apply\(namespace) -f -"
                 )
             }
             return KubernetesFlags.show(output.documents)
