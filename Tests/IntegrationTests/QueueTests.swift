@@ -131,7 +131,8 @@ extension Integration {
                 let outcome = try await cluster.finish(put)
                 #expect(
                     outcome.code == 130
-                        && outcome.stderr.contains("interrupted; 3 lines are stored, as jobs 1 to 3 (go on from line 4"),
+                        && outcome.stderr.contains(
+                            "interrupted; 3 lines are stored, as jobs 1 to 3 (continue from line 4"),
                     "\(outcome)")
 
                 // The third line is larger than a job may be: all before it is stored, and nothing behind it.

@@ -13,7 +13,7 @@ private let obstacle: String? = {
     trial.executableURL = URL(fileURLWithPath: strace)
     trial.arguments = ["-f", "-o", "/dev/null", "true"]
     trial.standardError = FileHandle.nullDevice
-    guard (try? trial.run()) != nil else { return "strace can not be started" }
+    guard (try? trial.run()) != nil else { return "strace cannot be started" }
     trial.waitUntilExit()
     return trial.terminationStatus == 0 ? nil : "the kernel lets nobody trace"
 }()

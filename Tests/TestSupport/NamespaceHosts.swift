@@ -31,7 +31,7 @@ public final class NamespaceHosts: TestBench, @unchecked Sendable {
             return trial.terminationStatus == 0
         }
         guard ip("netns", "add", name) else { return "the kernel gives no network namespaces" }
-        return ip("netns", "del", name) ? nil : "network namespaces can not be removed"
+        return ip("netns", "del", name) ? nil : "network namespaces cannot be removed"
     }()
 
     /// Runs `scripts/hosts` with the words and this run's directory.

@@ -10,7 +10,7 @@ from chaos import Connection
 class Flow:
     """Puts 25 jobs a second through any of the queue ports. A job is its number and the time at which it was made; it is put again
     until a node has acknowledged it. `COMMAND` executes a job, and leaves these two, the time and the version of the app in a new file: a pod
-    that was started again is another user, and can not write to the files of the one before."""
+    that was started again is another user, and cannot write to the files of the one before."""
 
     COMMAND = 'read job; echo "$job $(date +%s%N) {version}" > $(mktemp /flow/XXXXXXXXXX)'
 

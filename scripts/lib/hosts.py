@@ -50,7 +50,7 @@ with two directories do not touch each other. PATH is the program `coterie`: COT
 .build/debug.
 
   scripts/hosts cut h1              h1 is alone            scripts/hosts cut h1,h2 h3,h4,h5    two sides
-  scripts/hosts cut h1 h2           only h1 and h2 can not reach each other
+  scripts/hosts cut h1 h2           only h1 and h2 cannot reach each other
   scripts/hosts one-way h1 h2,h3    what h1 says is not heard
 
 Exit codes: 0 done · 1 failed · 2 bad usage · 4 no such host or no hosts here · 6 not within the time; exec: those of CMD.
@@ -131,7 +131,7 @@ class Hosts:
         except FileNotFoundError:
             raise Failure(f"there are no hosts in {directory} (make some: scripts/hosts up 3)", 4) from None
         except ValueError as error:
-            raise Failure(f"{directory}/hosts.json can not be read: {error}") from None
+            raise Failure(f"{directory}/hosts.json cannot be read: {error}") from None
 
     def save(self):
         path = os.path.join(self.directory, "hosts.json")

@@ -89,7 +89,7 @@ private func lookUpAll(_ text: String, for what: String) throws(CoterieError) ->
     let status = getaddrinfo(host, nil, &hints, &found)
     guard status == 0 else {
         let why = String(cString: gai_strerror(status))
-        return .failure(UnknownName(reason: "the name \(host) can not be resolved: \(why)"))
+        return .failure(UnknownName(reason: "the name \(host) cannot be resolved: \(why)"))
     }
     defer { freeaddrinfo(found) }
     var v4: [SocketAddress] = []

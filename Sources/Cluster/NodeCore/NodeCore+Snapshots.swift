@@ -39,7 +39,7 @@ extension NodeCore {
             raftInput(.snapshotInstalled(metadata))
         } catch {
             // Its checksums are right.
-            stopApplying("the leader's snapshot of entry \(metadata.index) can not be read: \(error)")
+            stopApplying("the leader's snapshot of entry \(metadata.index) cannot be read: \(error)")
         }
     }
 

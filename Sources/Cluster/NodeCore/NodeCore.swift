@@ -114,7 +114,7 @@ public struct NodeCore: Sendable {
         if let bytes = recovery.state {
             do { state = try ReplicatedState(decoding: bytes, highestLevel: options.highestLevel) } catch {
                 throw CoterieError(
-                    .failed, "the snapshot's state can not be read: \(error)",
+                    .failed, "the snapshot's state cannot be read: \(error)",
                     hint: "a newer release wrote it: start that one, or a later one")
             }
         } else {
@@ -340,7 +340,7 @@ public struct NodeCore: Sendable {
         guard let since = diskFullSince, now - since >= .seconds(2) else { return nil }
         return CoterieError(
             .busy, "the disk of node \(options.name) is full, and no other node leads",
-            hint: "make space: it goes on by itself")
+            hint: "free some space: it resumes by itself")
     }
 
     /// The node's name if gossip knows it, else its id.

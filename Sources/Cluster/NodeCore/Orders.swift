@@ -155,7 +155,7 @@ extension NodeCore {
         guard let raft else { return nil }
         if prune, membership.member(node)?.state.isPresent ?? false {
             return CoterieError(
-                .conflict, "\(displayName(node)) is running and can not be forgotten",
+                .conflict, "\(displayName(node)) is running and cannot be forgotten",
                 hint: "stop it first, or remove it without --prune")
         }
         let left = raft.configuration.voters.filter { $0 != node }

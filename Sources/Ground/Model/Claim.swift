@@ -141,7 +141,7 @@ extension Claim {
         switch text[..<colon] {
         case "queue":
             guard let use = word.map(QueueUse.init) ?? .use else {
-                throw wrong("a queue can not be used so", QueueUse.allCases.map(\.rawValue).joined(separator: ", "))
+                throw wrong("a queue cannot be used so", QueueUse.allCases.map(\.rawValue).joined(separator: ", "))
             }
             self = .queue(name, use)
         case "election":

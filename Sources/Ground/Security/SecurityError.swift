@@ -33,7 +33,7 @@ public enum SecurityError: Error, Hashable, Sendable, CustomStringConvertible {
         case .wrongKey: "the two sides have different cluster keys"
         case .handshake(let text): "no handshake: \(text)"
         case .record(let text): "bad record: \(text)"
-        case .notWritable: "the session can not be written to"
+        case .notWritable: "the session cannot be written to"
         case .malformedDatagram: "not a sealed datagram"
         case .forgedDatagram: "the datagram was sealed with another key or changed on its way"
         case .replayedDatagram: "the datagram was seen before or is too old"

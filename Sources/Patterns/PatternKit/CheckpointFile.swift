@@ -193,7 +193,8 @@ package final class CheckpointFile {
         }
         guard read(16, at: 0) == CheckpointFile.magic else {
             throw CoterieError(
-                .badInput, "\(path) is not a checkpoint file of this version", hint: "remove it to start anew")
+                .badInput, "\(path) is not a checkpoint file of this version",
+                hint: "remove it to start from the beginning")
         }
         slotCount = (size - 16) / CheckpointFile.slotBytes
         for slot in 0..<slotCount {

@@ -127,7 +127,7 @@ extension Agent {
             try datagrams.use(keyring)
             try seals.use(keyring)
             try consoleSettings?.renewCertificate(keyring)
-        } catch { log(.error, "the cluster's new keys can not be used: \(error)") }
+        } catch { log(.error, "the cluster's new keys cannot be used: \(error)") }
     }
 
     /// Computes the key of a credential. It opens no door before the credential is in the replicated state.

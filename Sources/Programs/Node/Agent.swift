@@ -107,7 +107,7 @@ public final class Agent {
                 MembershipOptions().datagramBytes <= DatagramChannel.maximumPlain, "gossip fits into a datagram")
             datagrams = try DatagramLanes(keyring, sender: directory.id, run: run)
         } catch {
-            throw CoterieError(.failed, "datagrams can not be sealed: \(error)")
+            throw CoterieError(.failed, "datagrams cannot be sealed: \(error)")
         }
         let process = ProcessIdentity(run: run, name: options.name, address: advertise)
         let role = Hello.Role.node(directory.id, incarnation: directory.startCounter, cluster: options.cluster)
@@ -144,7 +144,7 @@ public final class Agent {
         if address.port == 0 { address.port = bound.port }
         guard !address.isUnspecified else {
             throw CoterieError(
-                .badInput, "\(address.hostText) can be bound, but others can not reach it",
+                .badInput, "\(address.hostText) can be bound, but others cannot reach it",
                 hint: "name the address that they shall use: --advertise HOST:PORT")
         }
         return address

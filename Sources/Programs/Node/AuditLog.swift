@@ -140,7 +140,7 @@ final class AuditLog {
         } then: { [weak self] error in
             guard let self else { return }
             isWriting = false
-            if let error, !hasFailed { onFailure?("the audit log \(path) can not be written: \(error)") }
+            if let error, !hasFailed { onFailure?("the audit log \(path) cannot be written: \(error)") }
             hasFailed = error != nil
             add([])
         }

@@ -41,7 +41,7 @@ final class ConsoleProcess {
             child?.error?.onBytes = { [weak self] bytes in self?.said(bytes) }
             child?.error?.resumeReading()
         } catch {
-            onLog?(.error, "the console \(program) can not be started: \(error)")
+            onLog?(.error, "the console \(program) cannot be started: \(error)")
             scheduleRestart()
         }
     }

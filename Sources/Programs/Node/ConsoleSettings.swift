@@ -51,7 +51,7 @@ struct ConsoleSettings {
         } catch {
             throw CoterieError(
                 .badInput,
-                "the console's certificate \(files.file) and its key \(files.keyFile) can not be used: \(error)",
+                "the console's certificate \(files.file) and its key \(files.keyFile) cannot be used: \(error)",
                 hint: "both must be in PEM form and belong together")
         }
         arguments =

@@ -266,7 +266,7 @@ final class ImageKeeper {
             for path in garbage { removeTree(path) }
             return garbage.count
         } then: { [weak self] count in
-            if count > 0 { self?.onLog?(.info, "removed \(count) parts of images that nobody needs") }
+            if count > 0 { self?.onLog?(.info, "removed \(count) unused image layers") }
         }
     }
 }

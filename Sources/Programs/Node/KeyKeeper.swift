@@ -56,7 +56,7 @@ final class KeyKeeper {
             keys.follow(next, revision: register.revision)
         } catch {
             unopened = register.revision
-            onLog?(.error, "the cluster's new keys can not be used: \(error)")
+            onLog?(.error, "the cluster's new keys cannot be used: \(error)")
             return
         }
         isWritten = false

@@ -144,7 +144,7 @@ final class PodAgent {
         probe()
         PodRuntime.probeEgress(loop: loop, initPath: options.initPath) { [weak self] obstacle in
             guard let self, let obstacle, options.sandbox != .none else { return }
-            onLog?(.warning, "pods can not reach other hosts: \(obstacle)")
+            onLog?(.warning, "pods cannot reach other hosts: \(obstacle)")
         }
     }
 
@@ -301,7 +301,7 @@ final class PodAgent {
             record.spec.restartPolicy == .never
         {
             run.status = PodStatus(
-                phase: .failed, reason: "NodeRestarted", message: "the node's agent was started anew")
+                phase: .failed, reason: "NodeRestarted", message: "the node's agent was restarted")
             run.isGone = true
             runs[key] = run
             return report(key)
@@ -372,7 +372,7 @@ final class PodAgent {
             runtime?.change(key: key, to: try prepare(record, pinned, &run.holders))
         } catch {
             // The next pod of that name is refused for the same reason, and then the cluster knows it.
-            onLog?(.warning, "the pod \(record.name) ends, because its containers can not be replaced: \(error)")
+            onLog?(.warning, "the pod \(record.name) ends, because its containers cannot be replaced: \(error)")
             runtime?.stop(key: key, grace: nil)
         }
         runs[key] = run

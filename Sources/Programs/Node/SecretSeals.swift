@@ -12,7 +12,7 @@ final class SecretSeals {
 
     init(_ keyring: Keyring) throws(CoterieError) {
         do { box = try keyring.secretBox() } catch {
-            throw CoterieError(.failed, "Secrets can not be sealed: \(error)")
+            throw CoterieError(.failed, "Secrets cannot be sealed: \(error)")
         }
     }
 
@@ -77,7 +77,7 @@ final class SecretSeals {
     }
 
     private func encrypt(_ plain: [UInt8]) throws(CoterieError) -> [UInt8] {
-        do { return try box.seal(plain) } catch { throw CoterieError(.failed, "a Secret can not be sealed: \(error)") }
+        do { return try box.seal(plain) } catch { throw CoterieError(.failed, "a Secret cannot be sealed: \(error)") }
     }
 
     // Values of earlier builds are not sealed, and used as they are.
@@ -87,7 +87,7 @@ final class SecretSeals {
         guard let plain = box.open(ciphertext) else { throw SecretSeals.otherKey }
         guard !plain.contains(0), let text = String(validating: plain, as: UTF8.self) else {
             throw CoterieError(
-                .failed, "a Secret of this pod is not text, and can not be a variable", hint: "mount it as a file")
+                .failed, "a Secret of this pod is not text, and cannot be a variable", hint: "mount it as a file")
         }
         return text
     }

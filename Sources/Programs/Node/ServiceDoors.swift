@@ -150,7 +150,7 @@ final class ServiceDoors {
             // Do not wait for the greeting: a pod that starts without its rules would connect to itself at every Service address.
             if ambassador != nil { adopt([]) }
         } catch {
-            onLog?(.error, "the ambassador for Services can not be started: \(error)")
+            onLog?(.error, "the ambassador for Services cannot be started: \(error)")
             restart()
         }
     }
@@ -223,7 +223,7 @@ final class ServiceDoors {
                 ambassador?.send(message.line, descriptors: sockets)
             case .failure(let error):
                 // The reason is the same for all pods.
-                if problem != error.message { onLog?(.warning, "pods can not reach Services: \(error.message)") }
+                if problem != error.message { onLog?(.warning, "pods cannot reach Services: \(error.message)") }
                 problem = error.message
             }
         }

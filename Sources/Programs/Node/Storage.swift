@@ -182,7 +182,7 @@ final class Storage {
             waiting.removeFirst(count)
             if isFull {
                 isFull = false
-                onLog?(.info, "the disk has space again; writing goes on")
+                onLog?(.info, "the disk has space again; writing resumes")
                 onInput?(.diskFull(false))
             }
             onInput?(.persisted(ticket: lastTicket))

@@ -144,7 +144,7 @@ final class StreamBroker {
         guard let number = offers[token], let dial = dials[number],
             authority == .pod(String(dial.service.prefix { $0 != "/" }))
         else {
-            return refuse(link, CoterieError(.notFound, "whoever dialled is gone"))
+            return refuse(link, CoterieError(.notFound, "the caller has disconnected"))
         }
         offers[token] = nil
         dials[number] = nil
@@ -276,7 +276,7 @@ final class StreamBroker {
             dial.link,
             dial.ofNode != nil
                 ? CoterieError(.notFound, "no node runs the pod \(pod)", hint: "see: coterie get pods")
-                : CoterieError(.deadline, "nobody listens at \(dial.service)"))
+                : CoterieError(.deadline, "nothing listens at \(dial.service)"))
     }
 
     private func goOn(_ number: UInt64, _ dial: Dial, to address: SocketAddress) {

@@ -155,7 +155,8 @@ final class Watches {
         _ id: RequestID, pod: String, path: String, _ parameters: [String: String], _ authority: Authority
     ) {
         switch locate?(pod) {
-        case nil: end(id, CoterieError(.notFound, "the pod \(pod) runs nowhere", hint: "see: coterie get pods"))
+        case nil:
+            end(id, CoterieError(.notFound, "the pod \(pod) is not running on any node", hint: "see: coterie get pods"))
         case .here:
             let request = LogRequest(
                 pod: pod, container: parameters["container"], follow: parameters["follow"] == "1",

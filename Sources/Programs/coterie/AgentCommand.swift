@@ -61,7 +61,7 @@ struct AgentCommand: ParsableCommand {
     @Option(help: "How pods are isolated: auto, namespaces or none.") var sandbox: String?
     @Option(
         help:
-            "What becomes of the pods when the agent's process ends: keep (they go on, for the next agent; default) or end."
+            "What becomes of the pods when the agent's process ends: keep (they continue under the next agent; default) or end."
     )
     var podsOnExit: String?
     @Option(
@@ -300,7 +300,7 @@ struct AgentCommand: ParsableCommand {
             name.unicodeScalars.allSatisfy({ $0.value > 32 && $0.value != 127 && $0 != "/" })
         else {
             throw CoterieError(
-                .badInput, "\(what): \"\(name)\" can not be a name",
+                .badInput, "\(what): \"\(name)\" cannot be a name",
                 hint: "1 to \(Limits.nameBytes) bytes without spaces and slashes")
         }
     }
@@ -382,7 +382,7 @@ private final class SeedName {
         self.loop = loop
         self.agent = agent
         timer = LoopTimer(loop: loop)
-        agent.log(.warning, "the name of \(name) can not be resolved yet; it is tried again")
+        agent.log(.warning, "the name of \(name) cannot be resolved yet; it is tried again")
         wait()
     }
 

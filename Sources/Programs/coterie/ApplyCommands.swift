@@ -14,7 +14,7 @@ struct ApplyCommand: ParsableCommand {
         discussion: """
             All files are checked before anything is sent. What is there already, and the same, stays as it is. The pods of a \
             Deployment, StatefulSet, DaemonSet, LeaderElection or WorkQueue follow its changes, and those of the ConfigMaps and \
-            Secrets that they use; a single pod and the pods of a Job can not be changed. ConfigMaps and Secrets that no file \
+            Secrets that they use; a single pod and the pods of a Job cannot be changed. ConfigMaps and Secrets that no file \
             holds are taken from the cluster.
 
             With --wait it returns when the pods are ready, and says on the way why they are not. Jobs are not waited for. After \

@@ -11,7 +11,7 @@ import Wire
 
 struct CredentialGroup: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "credential", abstract: "Keys that open some doors of the cluster and no others.",
+        commandName: "credential", abstract: "Keys that grant a limited set of permissions.",
         discussion: """
             A client uses such a key as it uses the cluster's: --key FILE or COTERIE_KEY_FILE. What there is to allow:
 

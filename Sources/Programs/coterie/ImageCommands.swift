@@ -72,7 +72,7 @@ private func size(_ bytes: UInt64) -> String { "\((bytes + (1 << 19)) >> 20) MiB
 private func reference(_ name: String) throws(CoterieError) -> ImageReference {
     guard let reference = ImageReference(name) else {
         throw CoterieError(
-            .badInput, "\(name) can not be the name of an image",
+            .badInput, "\(name) cannot be the name of an image",
             hint: "such as nginx:1.25 or registry.example.com/team/app")
     }
     return reference

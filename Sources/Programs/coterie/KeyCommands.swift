@@ -40,7 +40,7 @@ struct KeyRotate: ParsableCommand {
         let allowed = KeyLimits.graceMilliseconds
         guard allowed.contains(milliseconds) else {
             throw CoterieError(
-                .badInput, "a key can not be replaced with this grace",
+                .badInput, "a key cannot be replaced with this grace",
                 hint: "choose \(allowed.lowerBound / 1_000)s to \(allowed.upperBound / 86_400_000)d")
         }
         try Invocation.withClient { client in

@@ -146,7 +146,7 @@ extension NodeProcess {
             kill(process.pid, SIGKILL)
         }
         left = wait(for: left, milliseconds: 5_000)
-        guard left.isEmpty else { throw CoterieError(.failed, "the process \(left[0].pid) can not be stopped") }
+        guard left.isEmpty else { throw CoterieError(.failed, "the process \(left[0].pid) cannot be stopped") }
     }
 
     /// Waits for processes to end. Returns those that still run after the given time.

@@ -40,7 +40,7 @@ struct LogsCommand: ParsableCommand {
     @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
 
     private func request() throws(CoterieError) -> StoredLogs.Request {
-        if let tail, tail < 0 { throw CoterieError(.badInput, "--tail \(tail): it can not be negative") }
+        if let tail, tail < 0 { throw CoterieError(.badInput, "--tail \(tail): it cannot be negative") }
         if all && container != nil { throw CoterieError(.badInput, "logs: either --container or --all") }
         if since != nil && sinceTime != nil { throw CoterieError(.badInput, "logs: either --since or --since-time") }
         if follow && until != nil { throw CoterieError(.badInput, "logs: either --follow or --until") }

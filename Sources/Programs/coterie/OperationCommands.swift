@@ -45,7 +45,7 @@ struct JournalVerify: ParsableCommand {
         let disk = try offlineJournal(data)
         let report: JournalReport
         do throws(JournalError) { report = try Journal.verify(disk: disk) } catch {
-            throw CoterieError(.failed, "the journal can not be read: \(error)")
+            throw CoterieError(.failed, "the journal cannot be read: \(error)")
         }
         var outcome = ""
         var isDamaged = false
@@ -88,7 +88,7 @@ struct JournalDump: ParsableCommand {
                         separator: " ") + "\n"
                 }
             }
-        } catch { throw CoterieError(.failed, "the journal can not be read: \(error)") }
+        } catch { throw CoterieError(.failed, "the journal cannot be read: \(error)") }
     }
 
     private static func document(_ segment: String, _ offset: Int, _ item: JournalItem) -> JSONValue {
@@ -147,7 +147,7 @@ struct DoctorCommand: ParsableCommand {
         findings.add(
             "data directory", access(existing, W_OK) == 0,
             access(existing, W_OK) != 0
-                ? "\(existing) can not be written (choose another directory with: coterie agent --data DIR)"
+                ? "\(existing) cannot be written (choose another directory with: coterie agent --data DIR)"
                 : existing == data ? data : "\(data), which the first node here makes")
         let running = NodeProcess.running(in: data)
         for (what, port, type) in [

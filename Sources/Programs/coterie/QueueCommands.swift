@@ -317,7 +317,7 @@ struct QueuePause: ParsableCommand {
                 throw CoterieError(.notFound, "there is no tube \(tube)")
             }
             Invocation.show(["tube": .string(tube), "pausedMilliseconds": JSONValue(pause)]) { _ in
-                pause == 0 ? "\(tube) goes on\n" : "\(tube) is paused for \(span)\n"
+                pause == 0 ? "\(tube) is resumed\n" : "\(tube) is paused for \(span)\n"
             }
         }
     }

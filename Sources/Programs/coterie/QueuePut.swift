@@ -243,7 +243,7 @@ private final class LinesPut {
         let rest =
             input.isNamed && input.size != nil
             ? "put the rest with: tail -n +\(next) \(shellQuoted(input.name)) | coterie queue put \(shellQuoted(template.tube)) --lines"
-            : "go on from line \(next) of the input"
+            : "continue from line \(next) of the input"
         error.hint = error.hint.map { "\($0); \(rest)" } ?? rest
         return error
     }

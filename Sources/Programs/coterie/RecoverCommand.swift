@@ -120,7 +120,7 @@ private struct Survivor {
                 disk: disk, identity: JournalIdentity(cluster: identity.cluster, node: directory.id),
                 snapshot: newest?.metadata ?? .none)
         } catch {
-            throw CoterieError(.failed, "the journal in \(directory.path) can not be read: \(error)")
+            throw CoterieError(.failed, "the journal in \(directory.path) cannot be read: \(error)")
         }
         if case .damaged(let places) = recovered.outcome { damage += places.map(\.description) }
         var image = SavedState()

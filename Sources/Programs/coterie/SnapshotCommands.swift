@@ -47,7 +47,7 @@ private func readStateFile(_ path: String) throws(CoterieError) -> (
     let image: SavedState
     do throws(WireError) { image = try SavedState(decoding: whole.state) } catch {
         throw CoterieError(
-            .badInput, "\(path): its state can not be read: \(error)", hint: "was it saved by a newer version?")
+            .badInput, "\(path): its state cannot be read: \(error)", hint: "was it saved by a newer version?")
     }
     return (whole.header, image, whole.state.count)
 }

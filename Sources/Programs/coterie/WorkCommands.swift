@@ -19,7 +19,7 @@ struct WorkerFlags: ParsableArguments {
     var backoff: TimeSpan?
     @Option(
         help: ArgumentHelp(
-            "How long running commands may go on when the worker is stopped (default 20s).", valueName: "duration"),
+            "How long running commands may continue when the worker is stopped (default 20s).", valueName: "duration"),
         transform: parseDuration)
     var grace: TimeSpan?
     @Option(

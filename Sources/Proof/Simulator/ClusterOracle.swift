@@ -273,7 +273,7 @@ struct ClusterOracle {
 
     private mutating func apply(_ entry: LogEntry, _ world: World) throws {
         guard let applied = replica.apply(entry) else {
-            throw Violation("committed entry \(entry.position) can not be read")
+            throw Violation("committed entry \(entry.position) cannot be read")
         }
         if entry.index % 16 == 0 { digests[entry.index] = CRC32C.checksum(replica.encoded) }
         if let stamp = SavedState.stamp(of: entry) {

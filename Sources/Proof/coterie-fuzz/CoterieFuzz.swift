@@ -39,7 +39,7 @@ enum CoterieFuzz {
     private static func writeExamples(of entrance: Entrance, to directory: String) {
         for (number, example) in entrance.examples.enumerated() {
             guard let file = fopen("\(directory)/example-\(number)", "wb") else {
-                fail("coterie-fuzz: can not write to \(directory)\n")
+                fail("coterie-fuzz: cannot write to \(directory)\n")
             }
             fwrite(example, 1, example.count, file)
             fclose(file)
@@ -52,7 +52,7 @@ enum CoterieFuzz {
 
     private static func contents(of path: String) -> [UInt8] {
         guard let file = fopen(path, "rb") else {
-            fail("coterie-fuzz: can not read \(path): \(String(cString: strerror(errno)))\n")
+            fail("coterie-fuzz: cannot read \(path): \(String(cString: strerror(errno)))\n")
         }
         defer { fclose(file) }
         var bytes: [UInt8] = []

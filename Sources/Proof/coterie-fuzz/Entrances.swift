@@ -149,7 +149,7 @@ private let frames: [[UInt8]] =
     guard let request = try? ClientRequest(decoding: bytes) else { return }
     let encoded = request.encoded
     guard let again = try? ClientRequest(decoding: encoded) else {
-        preconditionFailure("a request can not be read again")
+        preconditionFailure("a request cannot be read again")
     }
     expectSame(encoded, again.encoded, "a request")
 }
@@ -162,7 +162,7 @@ private let gatherFrames = [
 @Sendable private func readGather(_ bytes: [UInt8]) {
     for message in gatherMessages(bytes) {
         let encoded = message.encoded
-        precondition(gatherMessages(encoded) == [message], "a message of a gather can not be read again")
+        precondition(gatherMessages(encoded) == [message], "a message of a gather cannot be read again")
     }
 }
 
@@ -237,7 +237,7 @@ private let httpText = [
 
 @Sendable private func readJSON(_ bytes: [UInt8]) {
     guard let value = try? JSONValue(parsing: bytes) else { return }
-    guard let again = try? JSONValue(parsing: value.utf8) else { preconditionFailure("JSON can not be read again") }
+    guard let again = try? JSONValue(parsing: value.utf8) else { preconditionFailure("JSON cannot be read again") }
     expectSame(value.utf8, again.utf8, "JSON")
 }
 
@@ -271,7 +271,7 @@ private let heartbeat = RaftEnvelope(
     guard let envelope = try? RaftEnvelope(decoding: bytes) else { return }
     let encoded = envelope.encoded
     guard let again = try? RaftEnvelope(decoding: encoded) else {
-        preconditionFailure("a message of Raft can not be read again")
+        preconditionFailure("a message of Raft cannot be read again")
     }
     expectSame(encoded, again.encoded, "a message of Raft")
 }

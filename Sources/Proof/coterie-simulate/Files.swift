@@ -5,7 +5,7 @@ import Linearizability
 /// The contents of a file of up to 1 GiB. Prints a message and returns nil if the file cannot be read.
 func readFile(_ path: String) -> [UInt8]? {
     guard let file = fopen(path, "r") else {
-        write(2, "coterie-simulate: can not open \(path): \(String(cString: strerror(errno)))\n")
+        write(2, "coterie-simulate: cannot open \(path): \(String(cString: strerror(errno)))\n")
         return nil
     }
     defer { fclose(file) }
@@ -24,7 +24,7 @@ func readFile(_ path: String) -> [UInt8]? {
 func writeHistory(_ history: History, _ format: HistoryFormat, to path: String) -> Bool {
     let descriptor = path == "-" ? 1 : open(path, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0o644)
     guard descriptor >= 0 else {
-        write(2, "coterie-simulate: can not write \(path): \(String(cString: strerror(errno)))\n")
+        write(2, "coterie-simulate: cannot write \(path): \(String(cString: strerror(errno)))\n")
         return false
     }
     var lines = ""

@@ -39,7 +39,7 @@ extension SchedulingMachine {
         guard present != nil || configTable.count < SchedulingLimits.configObjects else {
             return .refused(
                 .busy, "\(SchedulingLimits.configObjects) ConfigMaps and Secrets are the most there may be",
-                hint: "delete some that nobody needs")
+                hint: "delete unused ones")
         }
         var record = ConfigRecord(object: object, uid: present?.uid ?? 0, seconds: present?.seconds ?? seconds)
         guard
@@ -48,7 +48,7 @@ extension SchedulingMachine {
         else {
             return .refused(
                 .busy, "all ConfigMaps and Secrets together may have \(SchedulingLimits.configBytes) bytes",
-                hint: "delete some that nobody needs")
+                hint: "delete unused ones")
         }
         // A workload may refuse its new template. Then nothing changes.
         var changed = self

@@ -54,7 +54,7 @@ extension SchedulingMachine {
         guard imageTable[image.name] != nil || imageTable.count < SchedulingLimits.images else {
             return .refused(
                 .busy, "\(SchedulingLimits.images) images are the most there may be",
-                hint: "remove some that nobody needs: coterie image list")
+                hint: "remove unused ones: coterie image list")
         }
         if imageTable[image.name]?.manifest == image.manifest { return .unchanged }
         imageTable[image.name] = image

@@ -38,14 +38,14 @@ extension SchedulingMachine {
                     return refuse(.conflict, "pod \(spec.name) is being deleted", "try again when it is gone")
                 }
                 if present.owner != owner {
-                    let whose = present.owner.map { "belongs to \($0.text)" } ?? "exists and belongs to nobody"
+                    let whose = present.owner.map { "belongs to \($0.text)" } ?? "exists and has no owner"
                     return refuse(.conflict, "pod \(spec.name) \(whose)", "choose another name, or delete it first")
                 }
                 guard present.spec == spec else {
                     return isApply
                         ? refuse(
                             .conflict,
-                            "pod \(spec.name) exists with another specification, and pods can not be changed",
+                            "pod \(spec.name) exists with another specification, and pods cannot be changed",
                             "delete it first: coterie delete pod \(spec.name)")
                         : refuse(
                             .conflict, "pod \(spec.name) exists with another specification",

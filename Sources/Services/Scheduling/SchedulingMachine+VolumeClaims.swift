@@ -13,7 +13,7 @@ extension SchedulingMachine {
             guard volumeClaims.table.count < SchedulingLimits.volumeClaims else {
                 return .refused(
                     .busy, "\(SchedulingLimits.volumeClaims) PersistentVolumeClaims are the most there may be",
-                    hint: "delete some that nobody needs")
+                    hint: "delete unused ones")
             }
             let claim = VolumeClaimRecord(spec: spec, uid: nextUID(index), seconds: seconds)
             volumeClaims[spec.name] = claim
@@ -24,7 +24,7 @@ extension SchedulingMachine {
         guard present.spec.terms.access == spec.terms.access || level >= 2 && present.spec.terms == .unknown else {
             return .refused(
                 .conflict,
-                "the PersistentVolumeClaim \(spec.name) is \(present.spec.terms.access.rawValue), and that can not be changed",
+                "the PersistentVolumeClaim \(spec.name) is \(present.spec.terms.access.rawValue), and that cannot be changed",
                 hint: "delete it first, with its data: coterie delete pvc \(spec.name)")
         }
         volumeClaims[spec.name]?.spec = spec

@@ -29,7 +29,7 @@ extension SchedulingMachine {
         ) -> SchedulingResult {
             guard var record = workload(id) else { return .notFound(id.owner.text) }
             guard isPossible(record.seed.rules) else {
-                return .refused(.badInput, "the pods of \(id.owner.text) can not be changed", hint: "apply it anew")
+                return .refused(.badInput, "the pods of \(id.owner.text) cannot be changed", hint: "apply it again")
             }
             if let result = edit(&record) { return result }
             return keep(record, index: index, now: now)
@@ -114,7 +114,7 @@ extension SchedulingMachine {
         if record == present { return .unchanged }
         if present.job != nil, !present.allows(record.seed) {
             return .refused(
-                .conflict, "\(seed.id.owner.text) exists with other pods, and those of a Job can not be changed",
+                .conflict, "\(seed.id.owner.text) exists with other pods, and those of a Job cannot be changed",
                 hint: "delete it first: coterie delete job \(seed.id.name)")
         }
         return keep(record, index: index, now: now)
@@ -160,7 +160,7 @@ extension SchedulingMachine {
         guard bytes <= SchedulingLimits.templateBytes else {
             return .refused(
                 .busy, "the templates of all workloads together may have \(SchedulingLimits.templateBytes) bytes",
-                hint: "delete workloads that nobody needs")
+                hint: "delete unused workloads")
         }
         let missing = record.firstPods(isNew: present == nil).filter {
             podTable[record.podName($0)]?.record.owner != record.id.owner

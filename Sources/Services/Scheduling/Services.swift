@@ -33,7 +33,7 @@ extension SchedulingMachine {
         guard present != nil || serviceTable.count < SchedulingLimits.services else {
             return .refused(
                 .busy, "\(SchedulingLimits.services) Services are the most there may be",
-                hint: "delete some that nobody needs")
+                hint: "delete unused ones")
         }
         var wanted = spec
         if let refusal = choosePorts(&wanted, like: present?.spec) { return refusal }

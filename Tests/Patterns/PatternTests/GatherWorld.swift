@@ -102,7 +102,7 @@ final class GatherCluster {
                 if let stream = cluster.connect(service) {
                     then(.success(stream))
                 } else {
-                    then(.failure(CoterieError(.deadline, "nobody listens at \(service)")))
+                    then(.failure(CoterieError(.deadline, "nothing listens at \(service)")))
                 }
             }
         }

@@ -72,7 +72,7 @@ public final class ServiceAmbassador: SuppliedContainer {
             self.agents = try Listener(loop: loop, adopting: agents)
             self.agent = try DescriptorLines(loop: loop, adopting: agent)
         } catch {
-            throw CoterieError(.badInput, "the agent starts this command, and nobody else can: \(error)")
+            throw CoterieError(.badInput, "only the agent can start this command: \(error)")
         }
         connections.onEmpty = { [weak self] in self?.endIfUnused() }
     }

@@ -12,7 +12,7 @@ final class CertificateFiles {
     init(file: String, keyFile: String) throws(CoterieError) {
         (self.file, self.keyFile, version) = (file, keyFile, CertificateFiles.version(of: file))
         do { loaded = try ServerCertificate(file: file, keyFile: keyFile) } catch {
-            throw CoterieError(.badInput, "the certificate \(file) can not be used: \(error)")
+            throw CoterieError(.badInput, "the certificate \(file) cannot be used: \(error)")
         }
     }
 

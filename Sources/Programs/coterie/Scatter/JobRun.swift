@@ -181,7 +181,7 @@ final class JobRun {
             } catch { say("the job could not be cancelled: \(error.message)") }
         } else if !isQuiet {
             await printer.stop(handle)
-            if !handle.job.state.isTerminal { say("gather \(handle.id) goes on: coterie gather attach \(handle.id)") }
+            if !handle.job.state.isTerminal { say("gather \(handle.id) continues: coterie gather attach \(handle.id)") }
         }
         line.clear()
         Invocation.end(code)

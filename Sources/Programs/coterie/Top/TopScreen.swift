@@ -69,7 +69,7 @@ struct TopScreen {
     private static let help = [
         "1-4, Tab    another table", "up, down    choose a row", "Enter       its details; Esc goes back",
         "left, right sort by another column; r turns the order around, o is the order of the cluster",
-        "/           show only rows with a text; Esc shows all", "Space       stand still, and go on",
+        "/           show only rows with a text; Esc shows all", "Space       pause or resume",
         "q           quit",
     ]
 
@@ -306,7 +306,7 @@ struct TopScreen {
         if let complaint { return TopLine(complaint, .bad) }
         if detail != nil { return TopLine("up, down scroll   Esc back   q quit", .faint) }
         var line = TopLine()
-        if isPaused { line.add("standing still; Space goes on   ", .doubtful) }
+        if isPaused { line.add("paused; Space resumes   ", .doubtful) }
         if !filter.isEmpty { line.add("only \"\(filter)\"; Esc shows all   ", .doubtful) }
         line.add("Enter details   left, right sort   / search   ? help   q quit", .faint)
         return line
