@@ -155,7 +155,8 @@ public final class KubernetesCampaign: Candidate {
         let isRight = answer.status == 401 || answer.status == 403
         return CoterieError(
             isRight ? .notAllowed : .unavailable, "the API server refuses: \(message)",
-            hint: isRight ? "the pod's account needs the verbs get and patch for this Lease" : nil)
+            hint: isRight
+                ? "the pod's account needs the verbs get and patch for this Lease, and create if it is missing" : nil)
     }
 
     private func show() {

@@ -10,6 +10,9 @@
 //     candidate              └──▶ seen ───────────────────────── ttl: takes over
 //
 // Each write names the version that the candidate has seen. So of two that take over, the API server refuses one.
+//
+// If the Lease is deleted or replaced, its last holder may not know yet. A candidate that knew the Lease waits as long as that
+// holder could rely on it, and continues from the highest token that it has seen.
 import Model
 import Wire
 
@@ -68,6 +71,9 @@ public struct KubernetesElection: Sendable {
     private var open: (request: Request, sent: MonotonicTime)?
     private var isStale = true
     private var isAbsent = false
+    private var highestToken: UInt64 = 0
+    /// Until then, the holder of a Lease that has vanished may still lead.
+    private var vanishedUntil = MonotonicTime.zero
     private var failures = 0
     /// After a resignation others may lead first.
     private var restsUntil: MonotonicTime?
@@ -100,7 +106,7 @@ public struct KubernetesElection: Sendable {
     private func end(of record: Record) -> MonotonicTime { changed + .seconds(max(0, record.seconds)) }
 
     private func isFree(_ record: Record, _ now: MonotonicTime) -> Bool {
-        record.holder.isEmpty || record.holder == identity || now >= end(of: record)
+        record.holder == identity || now >= vanishedUntil && (record.holder.isEmpty || now >= end(of: record))
     }
 
     // MARK: - Requests
@@ -122,7 +128,7 @@ public struct KubernetesElection: Sendable {
             var free = record
             (free.holder, free.seconds, free.renewed) = ("", 1, time)
             request = .write(free, version: version)
-        } else if isAbsent {
+        } else if isAbsent, now >= vanishedUntil {
             request = .create(taken(Record(), time))
         } else if let record, !isStale, isFree(record, now) {
             request = .write(taken(record, time), version: version)
@@ -142,7 +148,7 @@ public struct KubernetesElection: Sendable {
         var mine = record
         if record.holder != identity {
             mine.acquired = time
-            mine.transitions += 1
+            mine.transitions = max(record.transitions, highestToken) + 1
         }
         (mine.holder, mine.seconds, mine.renewed) = (identity, seconds, time)
         return mine
@@ -161,11 +167,14 @@ public struct KubernetesElection: Sendable {
             failures = 0
             isStale = false
             if record != self.record { changed = now }
+            if record.transitions < self.record?.transitions ?? 0 { vanished(now) }
+            highestToken = max(highestToken, record.transitions)
             (self.record, self.version, confirmed) = (record, version, sent)
             guard record.holder == identity else {
                 held = nil
                 // Ask again before long, and at the moment at which the Lease ends.
-                due = record.holder.isEmpty ? now : max(now, min(now + pause * 2, end(of: record)))
+                let free: MonotonicTime = max(record.holder.isEmpty ? now : end(of: record), vanishedUntil)
+                due = max(now, min(now + pause * 2, free))
                 if let restsUntil { due = restsUntil }
                 if isLeaving { due = nil }
                 return
@@ -175,8 +184,11 @@ public struct KubernetesElection: Sendable {
         case .absent:
             failures = 0
             isAbsent = true
+            vanished(now)
             (record, held) = (nil, nil)
-            due = isLeaving ? nil : now
+            // If even a create finds nothing, the namespace is gone.
+            let earliest: MonotonicTime = if case .create = request { now + pause } else { now }
+            due = isLeaving ? nil : max(earliest, min(now + pause * 2, vanishedUntil))
         case .conflict:
             isStale = true
             due = now
@@ -185,6 +197,10 @@ public struct KubernetesElection: Sendable {
             failures += 1
             due = now + (failures == 1 ? pause / 4 : pause)
         }
+    }
+
+    private mutating func vanished(_ now: MonotonicTime) {
+        if let record { vanishedUntil = max(vanishedUntil, now + max(ttl, .seconds(max(0, record.seconds)))) }
     }
 
     // MARK: - Leaving

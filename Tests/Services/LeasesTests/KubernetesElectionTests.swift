@@ -121,6 +121,21 @@ private struct World {
 }
 
 @Suite("Elections in a Lease of Kubernetes") struct KubernetesElectionTests {
+    @Test(arguments: [false, true]) func aDeletedLeaseGivesOneLeaderWithAHigherToken(isAppliedAgain: Bool) {
+        for seed in UInt64(1)...20 {
+            var world = World(3, seed: seed)
+            world.server.record = KubernetesElection.Record()
+            world.server.record?.transitions = 3
+            world.run(.seconds(3) + .milliseconds(Int64(seed) * 90))
+            #expect(world.leaders.map(\.token) == [4])
+            world.server.record = isAppliedAgain ? KubernetesElection.Record() : nil
+            world.server.version += 1
+            var overlaps = 0
+            world.run(.seconds(9)) { overlaps += $0.leaders.count > 1 ? 1 : 0 }
+            #expect(overlaps == 0 && world.leaders.map(\.token) == [5], "seed \(seed)")
+        }
+    }
+
     @Test func oneOfThreeLeadsAndTheOthersKnowWho() {
         var world = World(3, seed: 1)
         world.run(.seconds(3))
