@@ -82,8 +82,8 @@ public final class ContentClient {
     private func opened(_ stream: RawStream) {
         self.stream = stream
         decoder = FrameDecoder(limit: ContentService.frameBytes)
-        stream.start(
-            borrowing: { [weak self] in self?.received($0) }, onEnd: { [weak self] in self?.interrupt("was closed") },
+        stream.startBorrowing(
+            onBytes: { [weak self] in self?.received($0) }, onEnd: { [weak self] in self?.interrupt("was closed") },
             onClose: { [weak self] _ in self?.interrupt("was lost") })
     }
 

@@ -78,8 +78,8 @@ public final class RawStream {
     }
 
     /// Like ``start(onBytes:onEnd:onClose:)``, but bytes are not copied, and are valid only during the call.
-    public func start(
-        borrowing onBytes: @escaping (UnsafeRawBufferPointer) -> Void, onEnd: @escaping () -> Void,
+    public func startBorrowing(
+        onBytes: @escaping (UnsafeRawBufferPointer) -> Void, onEnd: @escaping () -> Void,
         onClose: @escaping (CoterieError?) -> Void
     ) {
         start(onBytes: { $0.withUnsafeBytes(onBytes) }, onEnd: onEnd, onClose: onClose)
