@@ -17,6 +17,9 @@ rules:
     resources: [leases]
     resourceNames: [reporter]
     verbs: [get, patch]
+  - apiGroups: [coordination.k8s.io]
+    resources: [leases]
+    verbs: [create]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
