@@ -179,7 +179,8 @@ def test_cancelling_the_job_fails_its_calls(cluster: coterie.Cluster, local: Loc
 
 def test_ctrl_c_stops_the_job(local: LocalCluster, tmp_path: Path) -> None:
     script = """
-        import os, time, coterie
+        import os, signal, time, coterie
+        signal.signal(signal.SIGINT, signal.default_int_handler)  # A test run in the background inherits "ignore".
         with coterie.Executor(1) as pool:
             futures = [pool.submit(os.getenv, "COTERIE_JOB")]
             futures[0].result()
