@@ -22,7 +22,7 @@ import Testing
         #expect(found == [.loopback(port: 7630)])
         let none = try GivenAddresses("gone.invalid:1", origin: "--address")
         let error = #expect(throws: CoterieError.self) { try none.lookUp() }
-        #expect(error?.message.hasPrefix("--address: the name gone.invalid can not be resolved") == true)
+        #expect(error?.message.hasPrefix("--address: the name gone.invalid cannot be resolved") == true)
     }
 
     @Test(arguments: [

@@ -424,7 +424,7 @@ import Testing
             disk.corrupt(name, at: at, mask: 0x5A)
         }
         let (_, recovered) = try salvage(disk, options: JournalOptions(segmentBytes: 65_536))
-        #expect(recovered.log.entries.map(\.term) == [1, 1, 1, 1, 1, 1], "it can not know better")
+        #expect(recovered.log.entries.map(\.term) == [1, 1, 1, 1, 1, 1], "it cannot know better")
         #expect(recovered.log.hardState.commit == 3, "but must not believe that all of them are committed")
         let (_, again) = try salvage(disk.copy(), options: JournalOptions(segmentBytes: 65_536))
         #expect(again.log.hardState.commit == 3)
