@@ -8,8 +8,8 @@ import ScatterJobs
 
 public final class JobFeeder {
     static let segmentsInFlight = 4
-    /// The most segments in one commit.
-    static let segmentsUncommitted = 64
+    /// Segments stored behind one that waits for room cannot be released, so there must be few of them.
+    static let segmentsUncommitted = 4
     static let headerLimit = 1 << 20
     /// The first segment waits this long for the end of the input, so that the leaves of a small job know the number of shards.
     static let firstDelay = TimeSpan.milliseconds(100)
