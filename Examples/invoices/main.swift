@@ -3,7 +3,7 @@
 import CoterieClient
 import Glibc
 
-/// One copy at a time is the leader. A job with a key is put only once, even if a later leader begins anew.
+/// One copy at a time is the leader. A job with a key is put only once, even if a later leader starts again.
 func giveOutWork(_ cluster: Cluster, customers: Int) async throws {
     try await cluster.election("invoices").lead { leadership in
         print("this copy leads, with token \(leadership.token)")
