@@ -6,7 +6,7 @@ import Testing
 import Wire
 
 extension Integration {
-    @Suite(.enabled(if: Programs.canRunPods, "pods need root and name spaces"))
+    @Suite(.enabled(if: Programs.canRunPods, "pods need root and namespaces"))
     struct StoredLogs {
         /// The full size takes about four minutes.
         private let isFull: Bool = ProcessInfo.processInfo.environment["COTERIE_FULL_LOG_TEST"] != nil

@@ -4,7 +4,7 @@ import Testing
 import Wire
 
 extension Integration {
-    @Suite(.enabled(if: Programs.canRunPods, "pods need root and name spaces"))
+    @Suite(.enabled(if: Programs.canRunPods, "pods need root and namespaces"))
     struct KubectlHabits {
         @Test func namespacesLabelsWaitAndCreate() async throws {
             try await withCluster(1) { cluster in

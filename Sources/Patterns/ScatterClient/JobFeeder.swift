@@ -7,9 +7,8 @@ import ScatterCore
 import ScatterJobs
 
 public final class JobFeeder {
-    static let segmentsInFlight = 4
     /// Segments stored behind one that waits for room cannot be released, so there must be few of them.
-    static let segmentsUncommitted = 4
+    static let segmentsInFlight = 4
     static let headerLimit = 1 << 20
     /// The first segment waits this long for the end of the input, so that the leaves of a small job know the number of shards.
     static let firstDelay = TimeSpan.milliseconds(100)
@@ -28,7 +27,6 @@ public final class JobFeeder {
     private var sealedCount = 0
     private var lastByte: UInt8 = 0
     private var storing = FIFO<(segment: InputSegment, blob: LoopFuture<Blob>)>()
-    private var inFlight = 0
     private var isFinished = false
     private let progressed = LoopCondition()
     private let timer: LoopTimer
@@ -55,7 +53,7 @@ public final class JobFeeder {
     }
 
     public var warnings: [InputWarning] { sharder.warnings }
-    private var hasRoom: Bool { inFlight < JobFeeder.segmentsInFlight && storing.count < JobFeeder.segmentsUncommitted }
+    private var hasRoom: Bool { storing.count < JobFeeder.segmentsInFlight }
     private var position: Int { sealed.endByte + bytes.count }
 
     /// Adds input. Waits while too much is on its way.
@@ -150,13 +148,8 @@ public final class JobFeeder {
         sealed.cutByte = cut.last.map { Int($0.end) } ?? sealed.cutByte
         sealedCount += 1
         guard !isReplay || sealedCount > handle.job.input.count else { return }
-        inFlight += 1
-        let stored = LoopFuture(on: handle.loop) { [self] () throws(CoterieError) -> Blob in
-            defer {
-                inFlight -= 1
-                progressed.signal()
-            }
-            return try await handle.store(blob, as: .input)
+        let stored = LoopFuture(on: handle.loop) { [handle] () throws(CoterieError) -> Blob in
+            try await handle.store(blob, as: .input)
         }
         storing.append((sealed, stored))
         progressed.signal()
