@@ -87,7 +87,9 @@ extension Operation {
         },
         get(
             "/v1/logs", "The stored logs of all pods",
-            parameters: ["pod", "workload", "selector", "container", "since", "until", "limit", "last", "after", "marks"]
+            parameters: [
+                "pod", "workload", "selector", "container", "since", "until", "limit", "last", "after", "marks",
+            ]
         ) { $0.console.document($0.exchange, "stored-logs?" + ($0.exchange.request.query ?? "")) },
     ]
 }
