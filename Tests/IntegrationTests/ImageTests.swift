@@ -116,6 +116,11 @@ extension Integration {
                     "scatter", "--image", "box:1", "--index", "2", "--leaf", "cat /greeting; echo $COTERIE_SHARD",
                 ])
                 #expect(scattered.stdout == "box0\nbox1\n")
+                let template = try cluster.file("leaf.yaml", "spec: {containers: [{name: leaf, image: 'box:1'}]}")
+                let templated = try await cluster.ok([
+                    "scatter", "--template", template, "--index", "1", "--leaf", "cat /greeting; echo $WORD",
+                ])
+                #expect(templated.stdout == "boxhello\n")
 
                 let file = try cluster.file(
                     "workers.yaml",
