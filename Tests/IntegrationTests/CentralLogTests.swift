@@ -111,7 +111,16 @@ extension Integration {
                 }
                 guard isFull else { return }
                 // After the repair, one node alone has everything, and answers without a leader.
-                try await Task.sleep(for: .seconds(100))
+                var holder = ByteWriter()
+                holder.nodeID(try #require(NodeID(text: lost.id)))
+                let (id, directories) = (Data(holder.bytes), cluster.running.map { $0.data + "/logs/" })
+                try await eventually("no segment names the lost node as a holder", within: 240) {
+                    try directories.allSatisfy { directory in
+                        try FileManager.default.contentsOfDirectory(atPath: directory).allSatisfy {
+                            FileManager.default.contents(atPath: directory + $0)?.prefix(128).range(of: id) == nil
+                        }
+                    }
+                }
                 try await cluster.kill9(cluster.running[0])
                 #expect(runs(try await stored()) == after)
             }

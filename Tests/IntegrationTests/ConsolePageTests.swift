@@ -59,7 +59,7 @@ extension Integration {
             }
         }
 
-        @Test(.enabled(if: Programs.canRunPods, "pods need root and name spaces"))
+        @Test(.enabled(if: Programs.canRunPods, "pods need root and namespaces"))
         func aCrashingDeploymentIsNotWell() async throws {
             try await withCluster(1, http: true) { cluster in
                 func apply(_ script: String) async throws {
@@ -136,7 +136,7 @@ extension Integration {
             }
         }
 
-        @Test(.enabled(if: Programs.canRunPods, "pods need root and name spaces"))
+        @Test(.enabled(if: Programs.canRunPods, "pods need root and namespaces"))
         func theTimelineHasEveryAttemptAndEveryJobWithItsWorker() async throws {
             try await withCluster(2, expect: 1, http: true) { cluster in
                 let other = cluster.nodes[1]
