@@ -49,14 +49,14 @@ def measure(system: str, options: argparse.Namespace, directory: Path) -> dict[s
 
 
 def print_table(medians: dict[str, float]) -> None:
-    print(f"\n{'':38}{'ours':>11}{'other':>11}{'ratio':>8}  goal", file=sys.stderr)
+    print(f"\n{'':38}{'ours':>11}{'other':>13}{'ratio':>8}  goal", file=sys.stderr)
     for title, ours, other, goal in LINES:
         if other in medians:
             ratio = medians[ours] / medians[other]
             if goal:
                 is_met = ratio >= int(goal.split()[-1]) if "least" in goal else ratio <= int(goal.split()[-1])
                 goal += ", met" if is_met else ", missed"
-            print(f"{title:38}{medians[ours]:11,.1f}{medians[other]:11,.1f}{ratio:8.2f}  {goal}".rstrip(), file=sys.stderr)
+            print(f"{title:38}{medians[ours]:11,.1f}{medians[other]:13,.1f}{ratio:8.2f}  {goal}".rstrip(), file=sys.stderr)
 
 
 def run(options: argparse.Namespace) -> None:

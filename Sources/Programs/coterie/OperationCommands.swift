@@ -198,7 +198,8 @@ struct DoctorCommand: ParsableCommand {
             var table = Table("CHECK", "", "")
             for item in document.list("checks") {
                 let mark = item["ok"] == .bool(true) ? "ok" : item["needed"] == .bool(true) ? "FAILED" : "note"
-                table.add(item.cell("check"), mark, item.cell("detail"))
+                // Programs know the check by its name in JSON.
+                table.add(item["check"] == "way out of pods" ? "egress" : item.cell("check"), mark, item.cell("detail"))
             }
             return table.text(headers: false)
         }
