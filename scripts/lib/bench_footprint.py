@@ -63,9 +63,11 @@ def sample(node: Node) -> dict[str, float]:
     process = Path(f"/proc/{node.process.pid}")
     status = dict(line.split(":", 1) for line in (process / "status").read_text().splitlines())
     blocks = 0
-    for path in node.data.rglob("*"):
-        with contextlib.suppress(FileNotFoundError):
-            blocks += path.lstat().st_blocks
+    # The agent removes files and directories meanwhile.
+    for parent, directories, files in os.walk(node.data):
+        for name in directories + files:
+            with contextlib.suppress(FileNotFoundError):
+                blocks += Path(parent, name).lstat().st_blocks
     return {"memoryMiB": round(int(status["RssAnon"].split()[0]) / 1024, 1), "descriptors": len(os.listdir(process / "fd")),
             "diskMiB": round(blocks / 2048, 1)}
 
