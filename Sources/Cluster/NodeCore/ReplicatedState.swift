@@ -33,7 +33,9 @@ struct LogPayload: Sendable {
         }
         writer.count(commands.count)
         for command in commands { command.encode(into: &writer) }
-        return writer.bytes
+        // The log keeps the array, but counts only its length toward the next snapshot. Weights are often far too high.
+        let bytes: [UInt8] = writer.bytes
+        return bytes.capacity > bytes.count + bytes.count / 4 + 64 ? bytes.withUnsafeBufferPointer(Array.init) : bytes
     }
 
     init(milliseconds: UInt64, stamp: RealTimeStamp? = nil, commands: [ClientCommand]) {

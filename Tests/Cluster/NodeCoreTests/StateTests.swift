@@ -56,6 +56,13 @@ import Wire
         #expect(try ReplicatedState(decoding: state.encoded).encoded == state.encoded)
     }
 
+    @Test func `an entry takes little more memory than its length`() {
+        let command = ClientCommand(
+            session: StateTests.session, sequence: 1, firstOutstanding: 1, command: .scheduling(.cancelGather(id: "a")))
+        let payload = LogPayload(milliseconds: 1, commands: [command]).encoded
+        #expect(payload.capacity < 2 * payload.count)
+    }
+
     @Test func `a job of a decoded entry is a part of the entry's payload`() throws {
         let body = [UInt8](repeating: 7, count: 5_000)
         let commands = (1...10 as ClosedRange<UInt64>).map {
