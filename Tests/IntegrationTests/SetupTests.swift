@@ -12,11 +12,12 @@ private let systemctl = """
     echo "$*" >>"$UNIT/calls"
     case $1 in
     show) echo "ExecStart={ path=/usr/bin/coterie ; argv[]=/usr/bin/coterie agent --config $UNIT/agent.yaml ; pid=0 }" ;;
-    start | restart)
+    start | restart | stop)
         if [ -e "$UNIT/pid" ]; then
             kill "$(cat "$UNIT/pid")"
             flock "$COTERIE_DATA/lock" true
         fi
+        [ "$1" != stop ] || exec rm "$UNIT/pid"
         : >"$UNIT/out"
         env -u COTERIE_NAME -u COTERIE_DATA -u COTERIE_CONFIG setsid coterie agent --config "$UNIT/agent.yaml" \\
             --pods-on-exit end </dev/null >>"$UNIT/out" 2>>"$UNIT/log" &
@@ -33,13 +34,13 @@ extension NamespaceHosts {
     fileprivate func unit(_ host: String) -> String { "\(directory)/hosts/\(host)" }
 
     /// Starts `coterie` on a host that has a home, a service and a name of its own.
-    fileprivate func begin(_ host: String, _ words: [String]) throws -> ChildProgram {
+    fileprivate func begin(_ host: String, _ words: [String], program: String = "coterie") throws -> ChildProgram {
         let variables = [
             "UNIT=\(unit(host))", "HOME=\(unit(host))", "COTERIE_NAME=\(host)", "COTERIE_DATA=\(unit(host))/data",
             "COTERIE_CONFIG=\(unit(host))/agent.yaml", "PATH=\(directory)/tmp:" + (environment["PATH"] ?? ""),
         ]
         return try launch(
-            on: host, ["env", "-u", "COTERIE_ADDRESS", "-u", "COTERIE_KEY_FILE"] + variables + ["coterie"] + words)
+            on: host, ["env", "-u", "COTERIE_ADDRESS", "-u", "COTERIE_KEY_FILE"] + variables + [program] + words)
     }
 
     @discardableResult
@@ -47,6 +48,20 @@ extension NamespaceHosts {
         let outcome = try await finish(try begin(host, words), within: 90)
         guard outcome.code == code else { throw TestFailure("\(outcome)") }
         return outcome
+    }
+
+    fileprivate func service(_ verb: String, on some: [String]) async throws {
+        for host in some {
+            let outcome = try await finish(try begin(host, [verb], program: "systemctl"), within: 90)
+            guard outcome.code == 0 else { throw TestFailure("\(outcome)") }
+        }
+    }
+
+    fileprivate func installServices() throws {
+        chmod(try file("tmp/systemctl", systemctl), 0o755)
+        for host in names {
+            try FileManager.default.createDirectory(atPath: unit(host), withIntermediateDirectories: true)
+        }
     }
 }
 
@@ -68,10 +83,7 @@ extension Integration {
         @Test(.enabled(if: NamespaceHosts.obstacle == nil, "\(NamespaceHosts.obstacle ?? "")"))
         func fourCommandsMakeAClusterThatSurvivesItsFirstHost() async throws {
             try await withHosts(4, flags: ["--no-agents"]) { hosts in
-                chmod(try hosts.file("tmp/systemctl", systemctl), 0o755)
-                for host in hosts.names {
-                    try FileManager.default.createDirectory(atPath: hosts.unit(host), withIntermediateDirectories: true)
-                }
+                try hosts.installServices()
                 let first = try await hosts.on("h1", "init")
                 func token(after command: String) throws -> String {
                     let line = try #require(first.lines.first { $0.contains(command) }, "\(first)")
@@ -98,6 +110,42 @@ extension Integration {
                 try await hosts.tell("cut", "h1")
                 let job = try await hosts.on("h4", "--json", "queue", "reserve", "t")
                 #expect(try job.json()["body"] == "kept")
+            }
+        }
+
+        /// The first host has no seed, and is the seed of the others.
+        @Test(.enabled(if: NamespaceHosts.obstacle == nil, "\(NamespaceHosts.obstacle ?? "")"))
+        func resetHostsJoinTheRestoredOne() async throws {
+            try await withHosts(3, flags: ["--no-agents"]) { hosts in
+                try hosts.installServices()
+                let line = try #require(try await hosts.on("h1", "init").lines.first { $0.contains("coterie join ") })
+                for host in ["h3", "h2"] {
+                    try await hosts.on(host, "join", String(line.split(separator: " ").last ?? ""))
+                }
+                func socket(_ host: String) -> String { "--address=unix:\(hosts.unit(host))/data/agent.sock" }
+                try await hosts.on("h2", "queue", "put", "t", try hosts.file("job", "kept"), socket("h2"))
+                let backup = hosts.unit("h2") + "/backup"
+                try await hosts.on("h2", "snapshot", "save", backup, socket("h2"))
+                try await eventually("all hosts have stored their peers") {
+                    try hosts.names.allSatisfy {
+                        try String(contentsOfFile: hosts.unit($0) + "/data/peers", encoding: .utf8)
+                            .split(separator: "\n").count == 3
+                    }
+                }
+                try await hosts.service("stop", on: hosts.names)
+                try await hosts.on("h2", "snapshot", "restore", backup, "--force", "--data", hosts.unit("h2") + "/data")
+                try await hosts.service("start", on: ["h2"])
+                for host in ["h3", "h1"] {
+                    try await hosts.on(host, "reset", "--force", "--data", hosts.unit(host) + "/data")
+                    try await hosts.service("start", on: [host])
+                    try await eventually("\(host) has the restored job", within: 30) {
+                        try await hosts.on(host, "queue", "peek", "t", "--timeout=2s", socket(host)).stdout == "kept"
+                    }
+                }
+
+                try await hosts.service("stop", on: ["h3"])
+                try await hosts.on("h3", "reset", "--force", "--data", hosts.unit("h3") + "/data")
+                #expect(try await hosts.on("h3", "init").stdout.contains("which has 1 voter"))
             }
         }
 

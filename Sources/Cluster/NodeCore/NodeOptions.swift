@@ -109,7 +109,7 @@ public struct NodeRecovery: Sendable {
     /// True if the node is virgin, or if a crash interrupted the founding of a cluster after the term but before the
     /// first entry was written: then no other node has heard of that cluster. Only founders write term 1 without a
     /// vote, because elections begin with term 2.
-    var hasNeverBelonged: Bool {
+    public var hasNeverBelonged: Bool {
         isVirgin
             || state == nil && log.snapshot.index == 0 && log.base == .zero && log.entries.isEmpty
                 && log.hardState.term == 1 && log.hardState.vote == nil

@@ -41,6 +41,8 @@ public final class Agent {
     var tokens = TokenDesk()
     let joinWatch: JoinWatch
     let knownPeers: KnownPeers
+    /// More seeds, for a node that was reset.
+    let formerPeers: [SocketAddress]
     let disk: DiskWatch
     var toldAilment: Ailment?
     /// The last read for the leases of pods. Numbered apart from those of the queue protocol, of snapshots and of admissions.
@@ -71,7 +73,6 @@ public final class Agent {
         let directory = try DataDirectory(path: options.dataDirectory)
         self.directory = directory
         let joins = !options.join.isEmpty || !options.joinNames.isEmpty
-        let expect = options.expect ?? (joins ? 0 : 1)
         // A network address without a cluster key would be open to everyone.
         if options.keyFile == nil, !directory.hasKey, !options.bind.isLoopback {
             throw CoterieError(
@@ -79,7 +80,7 @@ public final class Agent {
                 hint: "make one with: coterie keygen FILE, and start every node with --key FILE")
         }
         // If several nodes found a cluster on loopback, none of them may create a key of its own.
-        let kept = try directory.keys(importing: options.keyFile, mayCreate: !joins && expect <= 1)
+        let kept = try directory.keys(importing: options.keyFile, mayCreate: !joins && (options.expect ?? 1) <= 1)
         keys = KeyKeeper(loop: loop, directory: directory.path, keys: kept)
         let keyring = kept.keyring
         seals = try SecretSeals(keyring)
@@ -90,7 +91,10 @@ public final class Agent {
         consoleSettings = try ConsoleSettings(options, directory, keyring, node: bound.address, advertised: advertise)
         let opened = try Storage.open(loop: loop, directory: directory, cluster: options.cluster)
         storage = opened.storage
+        knownPeers = KnownPeers(loop: loop, directory: directory.path, id: directory.id)
+        formerPeers = opened.recovery.hasNeverBelonged ? knownPeers.beforeReset(options, own: advertise) : []
 
+        let expect: Int = options.expect ?? (joins || !formerPeers.isEmpty ? 0 : 1)
         var settings = Agent.settings(
             options, directory, expect: expect, address: advertise, queuePort: bound.queueAddress?.port ?? 0)
         var system = SystemRandomNumberGenerator()
@@ -123,7 +127,6 @@ public final class Agent {
         watches = Watches(loop: loop, node: options.name, key: keyring.oldest)
         leaderDocuments = LeaderDocuments(loop: loop)
         joinWatch = JoinWatch(loop: loop)
-        knownPeers = KnownPeers(loop: loop, directory: directory.path, id: directory.id)
         disk = DiskWatch(loop: loop, path: directory.path, minimum: options.minimumFreeDisk)
         audit = AuditLog(loop: loop, path: directory.auditPath)
         timer = LoopTimer(loop: loop)

@@ -3,8 +3,8 @@
 //     OWN-ID LINEAGE
 //     PEER-ID HOST:PORT      one line for each peer, voters first
 //
-// The first line ties the file to one node and one history. A node that was reset, recovered or restored must not
-// contact its former cluster by itself: a later history stops the nodes of an earlier one.
+// The first line ties the file to one node and one history. A node that was recovered or restored must not contact its
+// former cluster by itself: a later history stops the nodes of an earlier one. A node that was reset has no history.
 import EventLoop
 import Model
 import NodeCore
@@ -30,20 +30,38 @@ final class KnownPeers {
 
     private func header(_ lineage: Lineage) -> String { "\(id) \(hexadecimal(lineage.rawValue))" }
 
-    /// The stored addresses. The file is only a hint, so lines that cannot be read are skipped.
-    func load(lineage: Lineage) -> [SocketAddress] {
+    /// The file is only a hint, so lines that cannot be read are skipped.
+    private func read() -> (text: String, header: String, peers: [(id: NodeID, address: SocketAddress)]) {
         let text = String(decoding: (try? readFile(path, limit: 16_384)) ?? [], as: UTF8.self)
         let lines = text.split(separator: "\n")
-        guard lines.first.map(String.init) == header(lineage) else { return [] }
-        written = text
-        return lines.dropFirst().compactMap { line in
+        let peers: [(id: NodeID, address: SocketAddress)] = lines.dropFirst().compactMap { line in
             let words = line.split(separator: " ")
             guard words.count == 2, let peer = NodeID(text: String(words[0])),
                 let address = SocketAddress(text: words[1])
             else { return nil }
-            addresses[peer] = address
-            return address
+            return (peer, address)
         }
+        return (text, String(lines.first ?? ""), peers)
+    }
+
+    /// The stored addresses.
+    func load(lineage: Lineage) -> [SocketAddress] {
+        let file = read()
+        guard file.header == header(lineage) else { return [] }
+        written = file.text
+        for peer in file.peers { addresses[peer.id] = peer.address }
+        return file.peers.map(\.address)
+    }
+
+    /// The peers from before a reset, for a node that has not joined since. None if its options found a cluster, or name a
+    /// host that was no peer, because it may then be meant for another cluster.
+    func beforeReset(_ options: AgentOptions, own: SocketAddress) -> [SocketAddress] {
+        let file = read()
+        let former: [SocketAddress] = file.peers.map(\.address)
+        guard !file.header.hasPrefix("\(id) "), options.expect != 1, options.joinNames.isEmpty,
+            options.join.allSatisfy({ $0 == own || former.contains($0) })
+        else { return [] }
+        return former
     }
 
     /// Stores the addresses of these members if they have changed. A member that gossip has not met since the start

@@ -106,8 +106,9 @@ struct HostSetup: Sendable {
     func store(_ key: ClusterKey) throws(CoterieError) {
         try makeDirectory(parent(of: data), mode: 0o755)
         try makeDirectory(data + "/keys", mode: 0o700)
-        // A reset leaves the keys of the former cluster.
+        // A reset leaves the keys and peers of the former cluster.
         try removeFileDurably(data + "/keys/keyring")
+        try removeFileDurably(data + "/peers")
         try KeyFile.write(key, to: keyFile)
     }
 

@@ -88,7 +88,7 @@ struct RecoverCommand: ParsableCommand {
             "this node is the only voter of a new cluster, epoch \(lineage.epoch); the old nodes are refused "
         text += "until they are reset (coterie reset --force --data DIR, which keeps their volumes)\n"
         for place in setAside { text += "what was there before: \(place)\n" }
-        return text + "start it with: coterie agent --data \(path)\n"
+        return text + "start its service, or: coterie agent --data \(path)\n"
     }
 }
 

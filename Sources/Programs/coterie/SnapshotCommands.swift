@@ -310,7 +310,7 @@ struct SnapshotRestore: ParsableCommand {
             "restored \(image.summary.jobs) jobs in \(image.summary.tubes) tubes, as of entry \(header.metadata.index), to "
                 + "\(path); epoch \(lineage.epoch) of \(name)\n"
                 + setAside.map { "what was there before: \($0)\n" }.joined()
-                + "start it with: coterie agent --data \(path) --cluster \(name)\n"
+                + "start its service, or: coterie agent --data \(path) --cluster \(name)\n"
         }
     }
 }
