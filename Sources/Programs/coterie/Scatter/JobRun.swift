@@ -137,7 +137,8 @@ final class JobRun {
             message: job.state == .failed ? job.end.failure?.error : nil)
         for text in GatherReport.end(end, id: job.id, labels: labels) + printer.hints(job) { say(text) }
         if job.state == .failed, job.inputEnded {
-            say("finished shards are kept; run the rest with: coterie gather retry \(job.id)")
+            let out: String = display.flags.out.map { " --out " + shellQuoted($0) } ?? ""
+            say("finished shards are kept; run the rest with: coterie gather retry \(job.id)\(out)")
         }
         try writeSummary(progress, job)
         if !job.state.isTerminal {
