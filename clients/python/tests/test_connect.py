@@ -39,6 +39,14 @@ def test_a_runner_needs_one_url_that_answers(local: LocalCluster, cluster: coter
     assert caught.value.code == "notAllowed"
 
 
+def test_a_revoked_credential_is_not_allowed_to_connect(local: LocalCluster, cluster: coterie.Cluster) -> None:
+    token = local.json("credential", "create", "--role", "runner", "--name", "gone")["key"]
+    local.run("credential", "revoke", "gone")
+    with pytest.raises(coterie.CoterieError, match="revoked") as caught:
+        coterie.connect(cluster.url, token=token)
+    assert (caught.value.code, caught.value.hint) == ("notAllowed", None)
+
+
 def test_the_urls_of_a_remote_login(state: Path) -> None:
     login = {"given": ["gateway.example:17630"], "addresses": ["10.0.0.1:7630"], "consoles": ["10.0.0.1:8443", "[fd00::2]:8443"]}
     for name, text in {"shop.json": json.dumps(login), "shop.key": "token\n", "shop.crt": ""}.items():

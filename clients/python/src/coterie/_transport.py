@@ -217,6 +217,8 @@ def _error_of(response: httpx.Response) -> CoterieError:
         return error_from(json.loads(response.read()))
     except (ValueError, KeyError, TypeError):
         request = response.request
+        if response.status_code in (401, 403):
+            return CoterieError("notAllowed", f"{request.url}: {response.text[:200].strip()}")
         # A node of an older release has only the routes that read, so another node may do better.
         code = "unavailable" if response.status_code in (405, 502, 503, 504) else "failed"
         message = f"{request.method} {request.url} got status {response.status_code}: {response.text[:200].strip()}"
