@@ -265,7 +265,7 @@ def main():
     parser = argparse.ArgumentParser(prog="scripts/kubernetes")
     trials = ["alone", "patterns", "credentials", "operations", "replacement", "election", "containers"]
     parser.add_argument("--only", nargs="+", choices=trials, default=trials)
-    parser.add_argument("--image")
+    parser.add_argument("--image", type=os.path.abspath)
     options = parser.parse_args()
     if os.geteuid() != 0:
         sys.exit("scripts/kubernetes: needs root")
