@@ -202,7 +202,9 @@ public struct NodeCore: Sendable {
         case .podReports(let reports):
             podReports.add(reports)
             sendPodReports()
-        case .volumeReport(let report): if hasCaughtUp { submit(.scheduling(.reportVolumes(report))) }
+        case .volumeReport(let report):
+            // Reports are repeated, so none needs to wait for a leader.
+            if raft?.leader != nil { submit(.scheduling(.reportVolumes(report))) }
         case .containersEnded(let holders, let pod): release(holders, leases: pod)
         case .shutdown: beginShutdown()
         }

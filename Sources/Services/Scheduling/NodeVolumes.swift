@@ -32,8 +32,10 @@ extension SchedulingMachine {
         func belongs(_ volume: VolumeID, to claim: VolumeClaimRecord?) -> Bool {
             guard let claim, let home = claim.node else { return true }
             guard home == node || hasLeft(home) else { return false }
-            // The claim may have been deleted and made again after the snapshot from which the cluster was restored.
-            return volume.uid == claim.uid || volume.uid > claim.uid && !present.contains(claim.volume)
+            if volume.uid == claim.uid { return true }
+            // After a restore, a claim may have been made again with any id. One that has no data here yet gets this volume. But
+            // an older copy never replaces the data of a node that has left.
+            return !present.contains(claim.volume) && (home == node || volume.uid > claim.uid)
         }
         var chosen: Set<String> = []
         for volume in stored.sorted(by: { ($0.uid, $0.claim) > ($1.uid, $1.claim) })

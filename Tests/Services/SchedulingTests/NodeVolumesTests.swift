@@ -70,4 +70,15 @@ import Wire
         #expect(world.apply(.applyClaim(spec, seconds: 0)) == .done)
         world.machine.checkInvariants()
     }
+
+    /// Ids from before and after a restore say nothing about which is newer.
+    @Test func aClaimThatIsMadeBeforeTheReportArrivesGetsTheDataOnItsNode() throws {
+        var (world, volume) = try running()
+        let found = VolumeID(claim: "d-db", uid: volume.uid - 1)
+        #expect(world.machine.volumes(on: other, stored: [found]) { _ in true }.unattached == [found])
+        #expect(world.machine.volumes(on: home, stored: [found, volume]).unattached == [found])
+        world.apply(.reportVolumes(world.machine.volumes(on: home, stored: [found]).report))
+        #expect(world.machine.volumes(on: home).claims == ["d-db": found.uid])
+        world.machine.checkInvariants()
+    }
 }
