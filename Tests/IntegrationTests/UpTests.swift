@@ -29,6 +29,16 @@ extension Integration {
             try await eventually("\(node) has ended") { self.processes(node).isEmpty }
         }
 
+        @Test func aClosedPipeDoesNotInterruptTheStart() async throws {
+            try await withBench { bench in
+                let script = "set -o pipefail; \"$0\" up --detach | true"
+                let outcome = try await bench.run(program: "/bin/bash", ["-c", script, Programs.coterie], within: 90)
+                #expect(outcome.code == 0, "\(outcome)")
+                #expect(try await clusters(bench).map { $0["alive"] } == [3])
+                #expect(try await bench.run(["down"]).code == 0)
+            }
+        }
+
         @Test func aSecondClusterDoesNotHideTheFirst() async throws {
             try await withBench { bench in
                 _ = try await up(bench, "--nodes", "1")

@@ -1,5 +1,6 @@
 // The output of `coterie up`. Programs get the lines documented in docs/reference/cli.md. A person at a terminal sees which nodes
 // run, where to look, and what to try next.
+import EventLoop
 import Model
 import Wire
 
@@ -17,7 +18,7 @@ final class UpReport {
 
     /// Called when a node has printed its ready line.
     func listens(_ line: [UInt8]) {
-        if !isForPeople { writeOut(line) }
+        if !isForPeople { print(line) }
         if let document = try? JSONValue(parsing: line) { ready[document.string("name")] = document }
         showProgress()
     }
@@ -40,11 +41,17 @@ final class UpReport {
         let document: JSONValue = [
             "cluster": "ready", "name": .string(plan.name), "data": .string(plan.cluster.data), "leader": leader,
         ]
-        writeOut(document.text() + "\n")
+        print(Array((document.text() + "\n").utf8))
         if !plan.others.isEmpty { writeError("coterie: " + neighbours) }
         if !plan.detach {
             writeError("coterie: \(plan.cluster.nodes.count) nodes run in \(plan.cluster.data); Ctrl-C stops them")
         }
+    }
+
+    /// Ignores a closed pipe, as after `| head -1`. To exit here would leave some of the nodes running.
+    private func print(_ line: [UInt8]) {
+        ProgressLine.makeRoom()
+        _ = writeAll(1, line)
     }
 
     private func showProgress() {
