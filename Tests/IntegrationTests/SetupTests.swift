@@ -113,6 +113,27 @@ extension Integration {
             }
         }
 
+        @Test(.enabled(if: NamespaceHosts.obstacle == nil, "\(NamespaceHosts.obstacle ?? "")"))
+        func theFirstHostJoinsAgainAfterItHasLostItsDisk() async throws {
+            try await withHosts(3, flags: ["--no-agents"]) { hosts in
+                try hosts.installServices()
+                let line = try #require(try await hosts.on("h1", "init").lines.first { $0.contains("coterie join ") })
+                for host in ["h2", "h3"] {
+                    try await hosts.on(host, "join", String(line.split(separator: " ").last ?? ""))
+                }
+                func socket(_ host: String) -> String { "--address=unix:\(hosts.unit(host))/data/agent.sock" }
+                try await hosts.on("h2", "queue", "put", "t", try hosts.file("job", "kept"), socket("h2"))
+                try await hosts.service("stop", on: ["h1"])
+                try FileManager.default.removeItem(atPath: hosts.unit("h1") + "/data")
+                let refused = try await hosts.on("h1", "agent", code: 5)
+                #expect(refused.stderr.contains("coterie join"), "\(refused)")
+
+                let token = try await hosts.on("h2", "--json", "token", "join", socket("h2")).json()["token"]
+                try await hosts.on("h1", "join", try #require(token?.stringValue))
+                #expect(try await hosts.on("h1", "queue", "peek", "t", socket("h1")).stdout == "kept")
+            }
+        }
+
         /// The first host has no seed, and is the seed of the others.
         @Test(.enabled(if: NamespaceHosts.obstacle == nil, "\(NamespaceHosts.obstacle ?? "")"))
         func resetHostsJoinTheRestoredOne() async throws {

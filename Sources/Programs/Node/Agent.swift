@@ -77,7 +77,8 @@ public final class Agent {
         if options.keyFile == nil, !directory.hasKey, !options.bind.isLoopback {
             throw CoterieError(
                 .notAllowed, "\(options.bind) is not a loopback address and there is no cluster key",
-                hint: "make one with: coterie keygen FILE, and start every node with --key FILE")
+                hint: "get it with coterie join, or make one with coterie keygen FILE "
+                    + "and start every node with --key FILE")
         }
         // If several nodes found a cluster on loopback, none of them may create a key of its own.
         let kept = try directory.keys(importing: options.keyFile, mayCreate: !joins && (options.expect ?? 1) <= 1)

@@ -5,6 +5,7 @@ import EventLoop
 import Glibc
 import Manifests
 import Model
+import Node
 import Security
 import Transport
 import Wire
@@ -70,8 +71,12 @@ struct HostSetup: Sendable {
         bind.port == NodeAddresses.defaultPort ? SocketAddress(host: bind.host, port: bind.port + 1) : nil
     }
 
-    /// Whether an agent has ever started on the data directory since its last reset.
-    var hasNode: Bool { access(data + "/identity", F_OK) == 0 }
+    /// Whether an agent has run on the data directory since its last reset. One that fails to start leaves only an identity.
+    var hasNode: Bool {
+        access(data + "/identity", F_OK) == 0
+            && (access(data + "/journal-made", F_OK) == 0
+                || ["journal", "snapshots", "refounding"].contains { Refounding.holdsFiles(data + "/" + $0) })
+    }
     var isRunning: Bool { NodeProcess.running(in: data) != nil }
     var keyFile: String { data + "/keys/cluster.key" }
 
