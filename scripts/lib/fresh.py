@@ -14,6 +14,8 @@ import sys
 import tempfile
 import time
 import traceback
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 
 import acceptance
 import dockerfile
@@ -157,19 +159,24 @@ def make_package(work, place=None):
 
 
 @contextlib.contextmanager
-def fuzzing(work, seconds):
-    """Beside what comes next: mutated input for whatever reads bytes from others, in a fresh system and a clone of its own, because two
-    builds would disturb each other in one. Takes only the processor time that nobody else wants. Without seconds, nothing happens."""
+def fuzzing(work: str, seconds: int | None) -> Iterator[Callable[[], None]]:
+    """Builds the fuzzers in the background, in a fresh system and a clone of their own. Yields a function that starts them, and waits
+    for them at the end. Their time limit is real time, so they must not run beside a build. Without seconds, nothing happens."""
     if not seconds:
-        yield
+        yield lambda: None
         return
     place = os.path.join(work, "fuzz")
     clone(place)
-    note(f"== scripts/fuzz begins, {seconds} s for each part, on a fresh Debian 12 with the Swift toolchain")
     with tempfile.TemporaryFile("w+") as output, System(swift_system(), [*swift_binds(), ("rw", place, CLONE)]) as system:
-        fuzzers = system.popen(f"nice -n 19 scripts/fuzz --seconds {seconds}", CLONE, stdin=subprocess.DEVNULL, stdout=output,
-                               stderr=subprocess.STDOUT)
-        yield
+        # --list builds them.
+        command = f"nice -n 19 scripts/fuzz --list </dev/null >/dev/null && cat && nice -n 19 scripts/fuzz --seconds {seconds}"
+        fuzzers = system.popen(command, CLONE, stdin=subprocess.PIPE, stdout=output, stderr=subprocess.STDOUT)
+
+        def start() -> None:
+            note(f"== scripts/fuzz begins, {seconds} s for each part, on a fresh Debian 12 with the Swift toolchain")
+            fuzzers.stdin.close()
+
+        yield start
         note("== What scripts/fuzz found")
         code = fuzzers.wait()
         output.seek(0)
@@ -220,33 +227,54 @@ def removed_at_the_end(directories):
             remove(directory)
 
 
-def run_pages(work, results, names, files, binaries):
-    """Each page from a clean state: a directory with the files of the repository, and Coterie installed or about to be."""
+@contextlib.contextmanager
+def running_pages(work: str, results: Results, names: list[str], files: list[str], binaries: str | None) -> Iterator[None]:
+    """Runs the pages in the background, and waits for them at the end. Each starts from a clean state: a directory with the files of
+    the repository, and Coterie installed or about to be. Pages that share this machine's network take turns, beside the others."""
     found = read(names)
     source = os.path.join(work, "source")
     clone(source)
     for path in files:
         shutil.copy2(path, source)
     layers, own = installed_system(files, binaries)
-    with removed_at_the_end(own):
+    lanes = {is_isolated: ThreadPoolExecutor(1) for is_isolated in (False, True)}
+
+    def check(blocks: list[pages.Block], of_page: Results) -> float:
+        begun = time.monotonic()
+        run_page(of_page, blocks, layers, own, source, work, swift_binds() if binaries else certificate_binds())
+        return time.monotonic() - begun
+
+    try:
+        runs = []
         for name, blocks in found.items():
             results.blocks_not_run += [block for block in blocks if block.place is None]
             # Programs that were built here have no package that a page could install.
             wanted = [block for block in blocks if block.place not in (None, "clone", "plain" if binaries else None)]
             if wanted:
-                begun, before = time.monotonic(), len(results.bad)
-                run_page(results, wanted, layers, own, source, work, swift_binds() if binaries else certificate_binds())
-                note(f"   {name}: {sum(len(block.commands) for block in wanted)} commands, {len(results.bad) - before} wrong, "
-                     f"{time.monotonic() - begun:.0f} s")
+                lane, of_page = lanes[all(block.place == "installed" for block in wanted)], Results()
+                runs.append((name, of_page, lane.submit(check, wanted, of_page)))
+        yield
+        note("== The pages, each on a fresh Debian 12 with Coterie installed")
+        for name, of_page, done in runs:
+            try:
+                seconds = done.result()
+            finally:
+                results.good, results.bad = results.good + of_page.good, results.bad + of_page.bad
+            note(f"   {name}: {of_page.good + len(of_page.bad)} commands, {len(of_page.bad)} wrong, {seconds:.0f} s")
+    finally:
+        for waits in (False, True):
+            for lane in lanes.values():
+                lane.shutdown(waits, cancel_futures=True)
+        for layer in own:
+            remove(layer)
 
 
 def run_page(results, blocks, layers, own, source, work, binds):
     """Blocks that follow each other in one place share a system; the next place begins with the files that they left."""
-    directory = os.path.join(work, "page")
-    remove(directory)
+    directory = os.path.join(work, "page-" + blocks[0].page.replace("/", "-"))
     shutil.copytree(source, directory, symlinks=True)
     layers = layers + ([] if blocks[0].place == "plain" else own)
-    with removed_at_the_end([]) as kept:
+    with removed_at_the_end([directory]), removed_at_the_end([]) as kept:
         for place, group in itertools.groupby(blocks, lambda block: block.place):
             with System(layers + kept, [("rw", directory, CLONE), *binds], network=place != "installed") as system:
                 terminal = pages.Terminal(system, CLONE)
@@ -283,17 +311,17 @@ def run(options: argparse.Namespace, results: Results) -> None:
         if options.part in ("ci", "all"):
             read(all_pages())
         place, files = None, []
-        if options.part in ("readme", "ci", "all"):
-            place = run_clone(work, results, ["README.md"] if options.part == "readme" else all_pages())
-        with fuzzing(work, options.fuzz or FUZZED.get(options.part)):
+        with fuzzing(work, options.fuzz or FUZZED.get(options.part)) as start_fuzzers, contextlib.ExitStack() as background:
+            if options.part in ("readme", "ci", "all"):
+                place = run_clone(work, results, ["README.md"] if options.part == "readme" else all_pages())
+            start_fuzzers()
             if options.part in ("package", "ci", "all") or options.part == "pages" and not options.binaries:
                 files = make_package(work, place)
                 first_result(files)
+            if options.part in ("pages", "ci", "all"):
+                background.enter_context(running_pages(work, results, options.names or all_pages(), files, options.binaries))
             if options.part in ("package", "ci", "all"):
                 acceptance.run(pathlib.Path(work), pathlib.Path(work, "clone/.build"), results.checks)
-            if options.part in ("pages", "ci", "all"):
-                note("== The pages, each on a fresh Debian 12 with Coterie installed")
-                run_pages(work, results, options.names or all_pages(), files, options.binaries)
         if options.part in ("dockerfile", "all"):
             with dockerfile.build(work, ROOT):
                 results.checks.passed += 1
