@@ -1,4 +1,5 @@
 // Commands as users of kubectl type them.
+import Security
 import TestSupport
 import Testing
 import Wire
@@ -48,6 +49,20 @@ extension Integration {
                         == Array("\u{FEFF}# the database\r\nUSER=app\r\n\r\n  URL=a=b \"c\"\r\n".utf8))
                 _ = try await run("create secret docker-registry pull --docker-username me --docker-password -p")
                 #expect(try await run("get secrets -n shop -o name") == ["secret/db.shop"])
+
+                _ = try cluster.file("c.yaml", printed.stdout)
+                #expect(try await run("apply -n lab -f c.yaml") == ["configmap/c.lab created"])
+                #expect(try await run("delete -n lab -f c.yaml").count == 1)
+                #expect(try await run("get configmaps -o name") == ["configmap/c"])
+                for name in ["a", "b"] {
+                    let pair = try CertificateAuthority(Keyring(ClusterKey.random())).issue(["DNS:\(name)"])
+                    _ = try cluster.file("\(name).crt", String(decoding: pair.certificate, as: UTF8.self))
+                    _ = try cluster.file("\(name).key", String(decoding: pair.key, as: UTF8.self))
+                }
+                _ = try await run("create secret tls site --cert a.crt --key b.key", code: 2)
+                #expect(try await run("create secret tls site --cert a.crt --key a.key") == ["secret/site created"])
+                let site = try await cluster.json(["get", "secret/site"])["data"]
+                #expect(site?["tls.crt"] != nil && site?["tls.key"] != nil)
 
                 let serve = #"echo "$USER $URL $PASS $T"; exec sleep 600"#
                 try await cluster.ok(

@@ -9,8 +9,11 @@ public struct ManifestFile: Hashable, Sendable {
     public var text: [UInt8]
     /// Leave out, with a note, the kinds and fields that Coterie lacks.
     public var skipsUnsupported: Bool
+    /// The namespace of objects that name none. An object of another namespace is then an error.
+    public var namespace: String?
 
-    public init(name: String, text: [UInt8], skipsUnsupported: Bool = false) {
+    public init(name: String, text: [UInt8], skipsUnsupported: Bool = false, namespace: String? = nil) {
+        self.namespace = namespace
         self.skipsUnsupported = skipsUnsupported
         self.name = name
         self.text = text
@@ -26,6 +29,7 @@ extension [ManifestFile] {
     {
         try ManifestParser.parse(
             map { ($0.name, $0.text) }, cluster: cluster, mayLackObjects: mayLackObjects,
-            skippingUnsupportedIn: Set(filter(\.skipsUnsupported).map(\.name)))
+            skippingUnsupportedIn: Set(filter(\.skipsUnsupported).map(\.name)),
+            namespaces: reduce(into: [:]) { $0[$1.name] = $1.namespace })
     }
 }

@@ -27,13 +27,16 @@ struct ApplyCommand: ParsableCommand {
     @Option(
         name: [.short, .customLong("file")],
         help: "A manifest or a directory of them; - is standard input; may be repeated.") var file: [String]
+    @Option(name: Namespace.flag, help: "The namespace of the objects.", transform: Namespace.init)
+    var namespace: Namespace?
     @Flag(help: "Check and say what would be done.") var dryRun = false
     @Flag(help: "Wait until the pods are ready.") var wait = false
     @Flag(help: "Leave out the kinds and fields that Coterie lacks, with a warning.") var skipUnsupported = false
     @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
 
     func run() throws {
-        let request = try ApplyRequest(files: ManifestFiles.read(file, skipsUnsupported: skipUnsupported))
+        let request = try ApplyRequest(
+            files: ManifestFiles.read(file, skipsUnsupported: skipUnsupported, namespace: namespace))
         let draft = request.draft
         for note in draft.notes { writeError("coterie: \(note)") }
         if dryRun {
@@ -104,12 +107,10 @@ struct DeleteCommand: ParsableCommand {
             request = DeleteRequest(objects: [], claimTimeout: Invocation.options.timeout)
         } else {
             guard target.isEmpty else { throw CoterieError(.badInput, "delete: either -f FILE or KIND and NAME") }
-            guard selector == nil, namespace == nil else {
-                throw CoterieError(.badInput, "delete: -l and -n do not go with -f")
-            }
+            guard selector == nil else { throw CoterieError(.badInput, "delete: -l does not go with -f") }
             selection = nil
             request = try DeleteRequest(
-                files: ManifestFiles.read(file, skipsUnsupported: skipUnsupported),
+                files: ManifestFiles.read(file, skipsUnsupported: skipUnsupported, namespace: namespace),
                 claimTimeout: Invocation.options.timeout)
         }
         try Invocation.withClientAndLoop { client, loop in

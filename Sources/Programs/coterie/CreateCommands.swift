@@ -6,6 +6,7 @@ import EventLoop
 import Glibc
 import Model
 import PatternKit
+import Security
 import Transport
 import Wire
 
@@ -19,7 +20,7 @@ struct CreateGroup: ParsableCommand {
 struct CreateSecretGroup: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "secret", abstract: "Create a Secret.",
-        subcommands: [CreateGenericSecret.self, CreateRegistrySecret.self])
+        subcommands: [CreateGenericSecret.self, CreateRegistrySecret.self, CreateTLSSecret.self])
 }
 
 struct CreateConfigMap: ParsableCommand {
@@ -67,6 +68,32 @@ struct CreateRegistrySecret: ParsableCommand {
         ]
         let file: JSONValue = ["auths": .object([.init(dockerServer, login)])]
         try object.create("Secret", type: "kubernetes.io/dockerconfigjson", [".dockerconfigjson": file.utf8])
+    }
+}
+
+struct CreateTLSSecret: ParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "tls", abstract: "Create a Secret with a certificate and its key.",
+        discussion: "coterie create secret tls site --cert site.crt --key site.key")
+    @OptionGroup var object: CreatedObject
+    @Option(help: "A PEM file with the certificate, and those of its issuers after it.", completion: .file())
+    var cert: String
+    @Option(help: "A PEM file with the certificate's private key.", completion: .file()) var key: String
+    @OptionGroup(title: GlobalFlags.title) var global: GlobalFlagsButKey
+
+    func run() throws {
+        let certificate: [UInt8] = try readFile(cert, limit: Limits.manifestBytes)
+        let privateKey: [UInt8] = try readFile(key, limit: Limits.manifestBytes)
+        guard privateKey.firstRange(of: " ENCRYPTED ".utf8) == nil, privateKey.firstRange(of: ",ENCRYPTED".utf8) == nil
+        else {
+            throw CoterieError(.badInput, "\(key) has a passphrase", hint: "remove it with: openssl pkey")
+        }
+        do { _ = try ServerCertificate(file: cert, keyFile: key) } catch {
+            throw CoterieError(
+                .badInput, "\(cert) and \(key) are not a certificate and its key: \(error)",
+                hint: "both must be regular files in PEM form")
+        }
+        try object.create("Secret", type: "kubernetes.io/tls", ["tls.crt": certificate, "tls.key": privateKey])
     }
 }
 

@@ -16,7 +16,7 @@ struct GlobalFlags: ParsableArguments {
     var key: String?
 }
 
-/// The global options without `--key`. For the command that has a `--key` of its own, and for the root command, whose
+/// The global options without `--key`. For commands that have a `--key` of their own, and for the root command, whose
 /// parser would otherwise take that option away.
 struct GlobalFlagsButKey: ParsableArguments {
     @Option(help: Help.address) var address: String?

@@ -19,9 +19,10 @@ struct GlobalOptions: Sendable {
     /// The arguments without the global options.
     var rest: [String] = []
 
-    /// True for a global flag that means something else in this command: `queue put --key K` sets a deduplication key.
+    /// True for a global flag that means something else in this command: `queue put --key K` sets a deduplication key,
+    /// and `create secret tls --key FILE` names a private key.
     private static func isOwnFlag(_ flag: String, words: [String]) -> Bool {
-        flag == "--key" && words.starts(with: ["queue", "put"])
+        flag == "--key" && (words.starts(with: ["queue", "put"]) || words.starts(with: ["create", "secret", "tls"]))
     }
 
     init(arguments: [String]) throws(CoterieError) {

@@ -10,12 +10,14 @@ import Wire
 
 enum ManifestFiles {
     /// Reads files, and the manifests in directories; `-` means standard input.
-    static func read(_ paths: [String], skipsUnsupported: Bool = false) throws -> [ManifestFile] {
+    static func read(_ paths: [String], skipsUnsupported: Bool = false, namespace: Namespace? = nil) throws
+        -> [ManifestFile]
+    {
         try paths.flatMap(files).map { path in
             ManifestFile(
                 name: path == "-" ? "stdin" : path,
                 text: try readFile(path == "-" ? "/dev/stdin" : path, limit: Limits.manifestBytes),
-                skipsUnsupported: skipsUnsupported)
+                skipsUnsupported: skipsUnsupported, namespace: namespace?.name)
         }
     }
 
