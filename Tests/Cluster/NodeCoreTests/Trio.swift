@@ -16,6 +16,8 @@ struct Trio {
     /// Frames that are lost: sender, receiver, kind.
     var loses: (Int, Int, FrameKind) -> Bool = { _, _, _ in false }
     var losesMessage: (RaftMessage) -> Bool = { _ in false }
+    /// A second input for a node in the same turn, before it applies what the first has committed.
+    var following: (NodeCore) -> NodeInput? = { _ in nil }
     /// The way between the nodes that carries no Raft messages.
     var blocked = Way.none
     enum Way { case none, streams, datagrams }
@@ -114,7 +116,10 @@ struct Trio {
                 cores[node].checkInvariants()
             }
             if arrivals.isEmpty { return }
-            for (node, input) in arrivals where !down.contains(node) { cores[node].handle(input, now: now) }
+            for (node, input) in arrivals where !down.contains(node) {
+                cores[node].handle(input, now: now)
+                if let next = following(cores[node]) { cores[node].handle(next, now: now) }
+            }
         }
         Issue.record("the nodes never come to rest")
     }

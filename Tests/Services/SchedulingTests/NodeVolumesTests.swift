@@ -71,7 +71,7 @@ import Wire
         world.machine.checkInvariants()
     }
 
-    /// Ids from before and after a restore say nothing about which is newer.
+    /// A claim from after a restore has a higher id than all data from before it.
     @Test func aClaimThatIsMadeBeforeTheReportArrivesGetsTheDataOnItsNode() throws {
         var (world, volume) = try running()
         let found = VolumeID(claim: "d-db", uid: volume.uid - 1)
