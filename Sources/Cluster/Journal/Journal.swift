@@ -365,7 +365,9 @@ public struct Journal: Sendable {
             index = spares.count - 1
         }
         guard let index else { preconditionFailure("a spare was just added") }
-        while !spares[index].isReady { try spares[index].prepareSlice(disk, limit: options.maintenanceBytes) }
+        // Each slice costs a sync, and the write waits for all of them.
+        let slice: Int = max(options.maintenanceBytes, spares[index].bytes / 8)
+        while !spares[index].isReady { try spares[index].prepareSlice(disk, limit: slice) }
         return index
     }
 
