@@ -13,6 +13,28 @@ extension Integration {
             }
         }
 
+        @Test func initAndTokensWaitForTheFirstCommit() async throws {
+            try await withBench { bench in
+                let (config, data) = (bench.directory + "/agent.yaml", bench.directory + "/data")
+                let address = "127.0.0.1:\(try PortHolder.freePort())"
+                let setup = ["init", "--config", config, "--data", data, "--advertise", address]
+                #expect(try await bench.run(setup).code == 0)
+                let calls = "fdatasync,pwritev2"
+                let agent = try bench.start(
+                    program: try #require(Programs.find("strace")),
+                    ["-Dfqq", "-o", "/dev/null", "-e", "trace=\(calls)", "-e", "inject=\(calls):delay_exit=400000"]
+                        + [Programs.coterie, "agent", "--config", config, "--pods-on-exit", "end"])
+                defer { agent.signal(SIGKILL) }
+                try await eventually("the agent listens", within: 60) { agent.output.contains("ready") }
+                let token = try bench.start(["token", "join", "--address", "unix:\(data)/agent.sock"])
+                for outcome in [try await bench.run(setup), try await bench.finish(token)] {
+                    #expect(outcome.code == 0, "\(outcome)")
+                }
+                agent.signal(SIGINT)
+                try await agent.ended(within: 60)
+            }
+        }
+
         @Test func theSurvivorsElectALeader() async throws {
             try await withCluster(3) { cluster in
                 let leader = try await cluster.untilLeader()

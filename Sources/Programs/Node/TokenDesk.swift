@@ -99,7 +99,7 @@ extension Agent {
         }
         guard let cluster = core.clusterNumber else {
             return answer(
-                .failure(CoterieError(.noCluster, "this node belongs to no cluster yet", hint: "see: coterie status")))
+                .failure(CoterieError(.noLeader, "this node belongs to no cluster yet", hint: "see: coterie status")))
         }
         let grant = kind == .join ? TokenDesk.joinGrant : TokenDesk.loginGrant + (role?.rawValue ?? "")
         let (addresses, clusterKey) = (contacts, keys.keyring.newest)

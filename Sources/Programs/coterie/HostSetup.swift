@@ -168,7 +168,9 @@ struct HostSetup: Sendable {
         var obstacle: CoterieError?
         while true {
             if let status = try? await client.query("status", deadline: .seconds(1)) {
-                if status["node"]?["role"] != "none", status["leader"]?["name"] != nil { return status }
+                // A node knows its leader before it has applied the entry that gives the cluster its id.
+                let hasCluster: Bool = status["cluster"]?["id"]?.stringValue != nil
+                if hasCluster, status["node"]?["role"] != "none", status["leader"]?["name"] != nil { return status }
                 if let reason = (status["joining"]?["reason"] ?? status["fenced"]?["reason"])?.stringValue {
                     let hint = (status["joining"]?["hint"] ?? status["fenced"]?["hint"])?.stringValue
                     let found = CoterieError(.noCluster, reason, hint: hint)
