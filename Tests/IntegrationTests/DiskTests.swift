@@ -35,6 +35,17 @@ extension Integration {
             return plan
         }
 
+        private func hasSpare(_ node: TestNode) throws -> Bool {
+            let journal = node.data + "/journal/"
+            let names = try FileManager.default.contentsOfDirectory(atPath: journal)
+            return try ["segment-", "spare-"].allSatisfy { prefix in
+                try names.contains { name in
+                    try name.hasPrefix(prefix)
+                        && FileManager.default.attributesOfItem(atPath: journal + name)[.size] as? Int == 16 << 20
+                }
+            }
+        }
+
         private func isFull(_ node: TestNode) -> Bool { node.process.errors.contains("nothing is acknowledged") }
 
         @Test(.enabled(if: Programs.isRoot, "a small file system needs root"))
@@ -85,6 +96,10 @@ extension Integration {
             try await withCluster(3, extra: ["--min-free-disk", "0"], small: small) { cluster in
                 var resumed = 0.0
                 let addresses = cluster.nodes.map(\.socket)
+                // With less room than the third, two nodes would stop all writes before that one is full.
+                try await eventually("every node has a spare segment", within: 60) {
+                    try cluster.nodes.allSatisfy { try hasSpare($0) }
+                }
                 let fillers = try cluster.nodes.map { try fill($0) }
                 let record = try await withFleet(addresses, plan: heavy) { fleet in
                     try await eventually("all disks are full", within: 30, every: 0.005) {
