@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any
 
 from release_cluster import TIMEOUT, Client, program_directory, run_isolated, stop, workspace
-from release_state import has_levels, populated_node
+from release_state import has_level_2, has_levels, populated_node
 
 QUESTIONS = ["queue list", "gather list", "get pods", *(f"queue peek {job}" for job in range(2, 8))]
 LEVEL_1_QUESTIONS = [
@@ -26,6 +26,7 @@ LEVEL_1_QUESTIONS = [
     "get deployments", "get statefulsets", "get daemonsets", "get jobs", "get cronjobs", "get workqueues",
     "get leaderelections", "get services", "get pvc", "get configmaps", "get secrets",
 ]
+LEVEL_2_QUESTIONS = ["queue settings mail", *(f"gather show {job}" for job in ("table", "merged", "mend"))]
 # These change with time, with the directory, or when the pods start again.
 VOLATILE = {"file", "status", "generation", "nodeName", "waiting", "nextAgeMilliseconds"}
 
@@ -59,6 +60,8 @@ def record(programs: Path, target: Path) -> None:
             if has_levels(client):
                 client.run("upgrade", "hold")
                 questions += LEVEL_1_QUESTIONS
+            if has_level_2(client):
+                questions += LEVEL_2_QUESTIONS
             answers = {question: stable(client.json(*question.split())) for question in questions}
             client.run("snapshot", "save", "saved.snap")
             answers["snapshot inspect saved.snap"] = stable(client.json("snapshot", "inspect", "saved.snap"))

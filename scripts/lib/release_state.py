@@ -18,6 +18,8 @@ def populated_node(programs: Path, directory: Path, *flags: str) -> Iterator[Nod
         until("a leader", lambda: client.json("status")["leader"])
         add_removed_node(node)
         add_jobs(client)
+        if has_level_2(client):
+            add_level_2(client)
         add_gathers(client)
         client.run("apply", "-f", str(RELEASES / "level-0.yaml"))
         if has_levels(client):
@@ -32,6 +34,10 @@ def populated_node(programs: Path, directory: Path, *flags: str) -> Iterator[Nod
 
 def has_levels(client: Client) -> bool:
     return "featureLevel" in client.json("status")
+
+
+def has_level_2(client: Client) -> bool:
+    return bool(client.json("status").get("featureLevel", {}).get("node", 0) >= 2)
 
 
 def add_removed_node(node: Node) -> None:
@@ -73,6 +79,23 @@ def add_level_1(client: Client) -> None:
     client.run("credential", "revoke", "revoked")
     client.run("key", "rotate")
     until("db-0 takes a file", lambda: client.run("exec", "-i", "db-0", "--", "tee", "/data/row", stdin="kept"))
+
+
+def add_level_2(client: Client) -> None:
+    """The content of scatter jobs: `table` has a header and files, `merged` a merge, and `mend` a failed shard. And stored logs."""
+    until("feature level 2", lambda: client.json("status")["featureLevel"]["cluster"] >= 2)
+    (client.directory / "step.sh").write_text('echo "$1 $2"\n')
+    jobs = {
+        "table": ("id,note\n1,a\n2,b\n", "--csv", "--lines", "1", "--leaf", 'tee "$COTERIE_OUT/$COTERIE_SHARD.csv"; echo note >&2'),
+        "merged": ("3\n1\n2\n", "--lines", "1", "--leaf", "cat", "--merge", "sort -n"),
+        "mend": ("a\nb\nc\n", "--args", "--file", "step.sh", "--leaf", '[ "$1" != b ] || exit 65; sh step.sh "$1" first'),
+    }
+    for name, (text, *words) in jobs.items():
+        client.run("scatter", "--name", name, "--keep", "3650d", "--detach", *words, stdin=text)
+        client.run("gather", "wait", name, code=7 if name == "mend" else 0)
+    client.run("apply", "-f", str(RELEASES / "level-2.yaml"))
+    until("the line is stored", lambda: "a stored line" in client.run("logs", "--stored", "-l", "app=talker"))
+    client.run("delete", "pod", "talker")
 
 
 def have_pods_settled(client: Client) -> bool:

@@ -15,8 +15,9 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+import release_http
 from release_cluster import RELEASES, TIMEOUT, Client, Node, program_directory, run_isolated, until, workspace
-from release_state import populated_node
+from release_state import has_level_2, populated_node
 
 CONSOLE_PORT = 7631
 ELECTOR_PORT = 14040
@@ -39,6 +40,10 @@ COMMANDS = [
     "rollout status deployment/web", "rollout history deployment/rolled", "rollout undo deployment/rolled",
     "rollout restart deployment/rolled", "scale deployment/web --replicas 1", "delete deployment rolled",
     "cordon n0", "uncordon n0", "upgrade hold", "upgrade finish", "snapshot save saved.snap",
+]
+LEVEL_2_COMMANDS = [
+    "gather show table", "gather shards mend", "gather wait merged", "queue settings mail", "queue jobs mail",
+    "logs --stored -l app=talker", "gather delete merged",
 ]
 OFFLINE_COMMANDS = [
     "snapshot inspect saved.snap", "snapshot restore saved.snap --data restored", "journal verify --data n0",
@@ -127,6 +132,14 @@ def running_node(node: Node) -> Iterator[str]:
     until("the console answers", lambda: list(route("", CONSOLE_PORT, "GET /healthz")))
     for path in CONSOLE_ROUTES:
         yield from route(f"console GET {path}", CONSOLE_PORT, "GET " + path.replace("GATHER", gather))
+    if has_level_2(client):
+        for command in LEVEL_2_COMMANDS:
+            yield from documents(command, client.run("--json", *command.split()))
+        yield from release_http.declared(CONSOLE_PORT)
+        token = client.json("credential", "create", "--role", "operator")["key"]
+        for name, summary, answers in release_http.answered(CONSOLE_PORT, token):
+            yield f"route console {name}: {summary}"
+            yield from key_paths(answers, f"json console {name}: ")
     values = {"GATHER": gather, "MANIFEST": str(RELEASES / "level-0.yaml")}
     for command in COMMANDS:
         words = [values.get(word, word) for word in command.split()]

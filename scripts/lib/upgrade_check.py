@@ -2,7 +2,7 @@
 
 Pods, a queue worker and a scatter job of the old release run throughout. Before the first restart and after each one:
 no container has restarted, every server pod reaches all others through Services, and scatter jobs of both clients give the
-exact output. The feature level must rise after the last node and not before. Run it after changing a wire or stored format.
+exact output, as does the old Python client through each node. The feature level must rise after the last node and not before. Run it after changing a wire or stored format.
 """
 
 import argparse
@@ -53,6 +53,10 @@ def build(sources: Path) -> Path:
     return program_directory(str(sources / ".build/debug"))
 
 
+def console_address(number: int) -> str:
+    return f"127.0.0.1:{7800 + number}"
+
+
 def await_agreement(nodes: list[Node]) -> None:
     def agree() -> bool:
         views = [node.client.json("status") for node in nodes]
@@ -73,10 +77,10 @@ def await_level(nodes: list[Node]) -> int:
     return level
 
 
-def roll(nodes: list[Node], old: Client, new: Client) -> None:
+def roll(nodes: list[Node], old: Client, new: Client, wheel: Path | None) -> None:
     await_agreement(nodes)
     if not has_levels(old):
-        raise Failure("the old release has no feature levels, and so no rolling upgrade: see docs/operate.md")
+        raise Failure("the old release has no feature levels, and so no rolling upgrade: see docs/operations/upgrade.md")
     first_level = await_level(nodes)
     old.run("apply", "-f", str(RELEASES / "level-0.yaml"))
     servers = load.Servers()
@@ -93,6 +97,9 @@ def roll(nodes: list[Node], old: Client, new: Client) -> None:
             for name, client, other in (("old", old, new), ("new", new, old)):
                 servers.check(client)
                 load.check_scatter(client, other, f"{name}-client-{stage}", other_can_fetch=other is new or not is_old_client_behind)
+            if wheel:
+                for number in range(len(nodes)):
+                    load.check_python(old, wheel, f"http://{console_address(number)}")
             if lost := containers - load.running_containers(old):
                 raise Failure(f"no longer running: {sorted(lost)}")
             print(f"ok  {stage} of {len(nodes)} nodes upgraded, feature level {await_level(nodes)}", flush=True)
@@ -117,14 +124,17 @@ def roll(nodes: list[Node], old: Client, new: Client) -> None:
     print(f"passed: feature level {first_level} -> {await_level(nodes)}")
 
 
-def run(old_programs: Path, new_programs: Path) -> None:
+def run(old_programs: Path, new_programs: Path, wheel: Path | None) -> None:
     addresses = [Node.address_of(number) for number in range(3)]
     joins = [word for address in addresses for word in ("--join", address)]
     with workspace("/var/tmp") as directory, contextlib.ExitStack() as stack:
         old, new = (Client(programs, directory, ",".join(addresses)) for programs in (old_programs, new_programs))
         Client(old_programs, directory).run("keygen", "cluster.key")
-        nodes = [stack.enter_context(Node(old_programs, directory, number, "--expect", "3", *joins)) for number in range(3)]
-        roll(nodes, old, new)
+        nodes = [
+            stack.enter_context(Node(old_programs, directory, number, "--expect", "3", "--http", console_address(number), *joins))
+            for number in range(3)
+        ]
+        roll(nodes, old, new, wheel)
 
 
 def main() -> None:
@@ -134,16 +144,22 @@ def main() -> None:
     source.add_argument("commit", nargs="?", metavar="COMMIT", help="the old release, which is built")
     source.add_argument("--old", type=program_directory, metavar="DIR", help="built programs, instead of COMMIT")
     parser.add_argument("--new", type=program_directory, metavar="DIR", help="built programs, instead of the working tree")
+    parser.add_argument("--old-python", type=Path, metavar="DIR", help="with --old: that release's clients/python/src")
     options = parser.parse_args()
     require_root()
     try:
         old = options.old or build(export(options.commit))
         new = options.new or build(REPOSITORY)
+        wheel = options.old_python
+        if options.commit and (sources := export(options.commit) / "clients/python/src").exists():
+            wheel = sources
+        if wheel and not load.PYTHON.exists():
+            subprocess.run([REPOSITORY / "scripts/test-python", "--install-only"], check=True, timeout=BUILD_TIMEOUT)
     except (OSError, subprocess.SubprocessError) as error:
         sys.exit(f"cannot build the programs: {error}")
     # The script restarts without a network, and must not build again there.
-    sys.argv[1:] = ["--old", str(old), "--new", str(new)]
-    run_isolated(lambda: run(old, new))
+    sys.argv[1:] = ["--old", str(old), "--new", str(new), *(["--old-python", str(wheel.resolve())] if wheel else [])]
+    run_isolated(lambda: run(old, new, wheel))
 
 
 if __name__ == "__main__":

@@ -8,8 +8,9 @@ import threading
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
-from release_cluster import TIMEOUT, Client, Failure, is_ready, until
+from release_cluster import REPOSITORY, TIMEOUT, Client, Failure, is_ready, until
 
 # Answers with its pod's name and a token of this process, which it also appends to its volume.
 SERVER = """
@@ -26,6 +27,18 @@ while True:
         pass
 """
 LEAF = "sed s/^/done-/"
+#: Has the libraries that the Python client needs.
+PYTHON = REPOSITORY / ".build/pytest/bin/python"
+PYTHON_USER = """
+import sys, coterie
+with coterie.connect(sys.argv[1], token=open("cluster.key").read().strip()) as cluster:
+    with coterie.Executor(2, cluster=cluster) as pool:
+        print(*pool.map(lambda number: number * number, range(5)))
+    print(cluster.submit("tr a-z A-Z", input="a\\nb\\n", lines=1).result().decode(), end="")
+    cluster.queue("python").put("job")
+    with cluster.queue("python").reserve() as job:
+        print(job.body.decode())
+"""
 
 
 def expect_lines(what: str, found: Iterable[str], wanted: Iterable[str]) -> None:
@@ -108,6 +121,17 @@ def check_scatter(client: Client, other: Client, label: str, *, other_can_fetch:
         expect_state(client, endless, "cancelled")
     reader = other if other_can_fetch else client
     expect_lines(f"detached scatter {label}", reader.run("gather", "result", job).splitlines(), wanted)
+
+
+def check_python(client: Client, package: Path, url: str) -> None:
+    """An executor, a job and a queue, with the Python client in `package`."""
+    done = subprocess.run(
+        [PYTHON, "-c", PYTHON_USER, url], env={"PYTHONPATH": str(package)}, cwd=client.directory,
+        capture_output=True, text=True, timeout=TIMEOUT, check=False,
+    )
+    if done.returncode != 0:
+        raise Failure(f"the Python client failed through {url}: {done.stderr}")
+    expect_lines(f"the Python client through {url}", done.stdout.splitlines(), ["0 1 4 9 16", "A", "B", "job"])
 
 
 def expect_state(client: Client, job: str, state: str) -> None:
