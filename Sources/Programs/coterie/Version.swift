@@ -1,8 +1,7 @@
 import CPlatform
 
-/// The version of this program, defined only here. `scripts/release` changes it, and `scripts/package` asks the program
-/// for it.
-let programVersion = "0.1.0"
+/// The project's version. `scripts/lib/version.py` copies it into the wheel, the examples and the manual.
+let programVersion = "0.3.0"
 
 /// The output of `coterie version` and `coterie --version`.
 var versionText: String { "coterie \(programVersion)\(programCommit.map { " (\($0))" } ?? "")" }
