@@ -11,17 +11,25 @@ public struct CommandKey: Sendable {
     let session: SessionID
     let first: UInt64
     private(set) var sequence: UInt64
+    let fingerprint: UInt64
 
     /// - Parameters:
     ///   - name: names the session. It must contain a secret of the caller, because whoever knows it gets the answers.
     ///   - number: counts the session's requests. It frees the answers to all lower numbers.
-    public init(name: [UInt8], number: UInt32) throws(SecurityError) {
+    ///   - request: what is asked. The cluster refuses a different request under the same name and number.
+    public init(name: [UInt8], number: UInt32, request: [UInt8]) throws(SecurityError) {
+        // With the name in it, the hash tells a reader of the log nothing about a secret in the request.
+        fingerprint = (UInt64(try ContentHasher.digest(of: name + request).digits.prefix(16), radix: 16) ?? 0) | 1
         let digits = try ContentHasher.digest(of: name).digits
         session = SessionID(
             high: UInt64(digits.prefix(16), radix: 16) ?? 0, low: UInt64(digits.suffix(16), radix: 16) ?? 0)
         first = UInt64(number) * CommandKey.span + 1
         sequence = first
     }
+
+    static let reused = CoterieError(
+        .conflict, "the Idempotency-Key was used for a different request, or a higher number has been used since",
+        hint: "give each request a key of its own; in CLIENT/N, N must rise with every request")
 
     /// The key of a later command of the same request.
     public func advanced(by count: Int) -> CommandKey {

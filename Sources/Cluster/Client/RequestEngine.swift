@@ -374,13 +374,11 @@ final class RequestEngine {
             let session = sessions.all[ticket.session]
             // A wait counts from the call, however often the request is sent.
             let wait = request.waitUntil.map { max(.zero, $0 - loop.now) }
-            return ClientRequest.command(
-                ClientCommand(
-                    session: request.key?.session ?? session.id, sequence: request.key?.sequence ?? ticket.sequence,
-                    firstOutstanding: request.key?.first ?? session.firstOutstanding,
-                    wait: wait,
-                    command: command)
-            ).encoded
+            var sent = ClientCommand(
+                session: request.key?.session ?? session.id, sequence: request.key?.sequence ?? ticket.sequence,
+                firstOutstanding: request.key?.first ?? session.firstOutstanding, wait: wait, command: command)
+            sent.fingerprint = request.key?.fingerprint ?? 0
+            return ClientRequest.command(sent).encoded
         }
     }
 
@@ -443,7 +441,7 @@ final class RequestEngine {
             if case .stale = result {
                 let error = CoterieError(
                     .outcomeUnknown, "it was applied, but the cluster has forgotten with what result")
-                return finish(request, .failure(error))
+                return finish(request, .failure(request.key == nil ? error : CommandKey.reused))
             }
             finish(request, .success(.state(result)))
         }

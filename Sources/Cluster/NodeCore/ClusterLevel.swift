@@ -58,8 +58,7 @@ extension NodeCore {
 
     /// Why the cluster does not take the command at its level; nil if it does. Because this node asks its own applied state, the
     /// entry that raised the level is committed before the command can reach any leader.
-    func levelRefusal(of command: StateCommand) -> CoterieError? {
-        let needed = command.neededLevel
+    func levelRefusal(needing needed: Int) -> CoterieError? {
         guard needed > state.level else { return nil }
         let behind = laggards(below: needed)
         if behind.isEmpty, !state.isLevelHeld {
@@ -110,7 +109,7 @@ extension NodeCore {
         if case .level(.raise(let level))? = payload.commands.first?.command, !state.isLevelHeld { needed = level }
         // A release that is older in earnest cannot even read newer commands. Tests lower the level of this one.
         if options.highestLevel < FeatureLevel.highest {
-            needed = payload.commands.reduce(needed) { max($0, $1.command.neededLevel) }
+            needed = payload.commands.reduce(needed) { max($0, $1.neededLevel) }
         }
         guard needed > options.highestLevel else { return payload }
         stopApplying(

@@ -23,13 +23,16 @@ extension NodeCore {
 
     /// Submits a command of the node itself, or of an operator's order.
     mutating func submit(_ command: StateCommand, origin: CommandOrigin = .own) {
-        if let refusal = levelRefusal(of: command) { return answer(origin, .failure(refusal)) }
+        if let refusal = levelRefusal(needing: command.neededLevel) { return answer(origin, .failure(refusal)) }
         router.submit(command, origin: origin, now: now)
         performRouted()
     }
 
     mutating func submit(_ command: ClientCommand, origin: CommandOrigin) {
-        if let refusal = levelRefusal(of: command.command) { return answer(origin, .failure(refusal)) }
+        var command: ClientCommand = command
+        // During an upgrade, idempotency keys work without the check for a different request.
+        if command.fingerprint != 0, state.level < 3, usableLevel < 3 { command.fingerprint = 0 }
+        if let refusal = levelRefusal(needing: command.neededLevel) { return answer(origin, .failure(refusal)) }
         router.submit(command, origin: origin, now: now)
         performRouted()
     }
@@ -211,7 +214,8 @@ extension NodeCore {
             if case .failure(let error) = response, error.code == .noLeader { raftInput(.peerDoubted(from)) }
             if !answerOrder(id, response) { try router.receive(response, for: id, now: now) }
         case .forwardCancel:
-            let key = CommandKey(session: try SessionID(decoding: &reader), sequence: try reader.varint())
+            var key = CommandKey(session: try SessionID(decoding: &reader), sequence: try reader.varint())
+            if !reader.isAtEnd { key.fingerprint = try reader.u64() }
             router.cancel(key, from: from, id)
         case .readIndex:
             reconciler.willConfirmRead(of: from, now: now)

@@ -142,7 +142,7 @@ struct ReplicatedState: Sendable {
             return (.done, false)
         }
         let session = sessions.find(command.session)
-        switch sessions.verdict(session, sequence: command.sequence) {
+        switch sessions.verdict(session, of: command) {
         case .stale: return (.stale, true)
         case .replay(let reply):
             var reader = ByteReader(reply)
@@ -178,7 +178,7 @@ struct ReplicatedState: Sendable {
         if !(command.wait != nil && result.isEmptyHanded) {
             sessions.record(
                 command.session, at: session, sequence: command.sequence, firstOutstanding: command.firstOutstanding,
-                reply: result.encoded, milliseconds: milliseconds)
+                reply: result.encoded, milliseconds: milliseconds, fingerprint: command.fingerprint)
         }
         return (result, false)
     }
@@ -186,7 +186,7 @@ struct ReplicatedState: Sendable {
     /// The reply that the command got before, if its session still has it. Saves another round through the log.
     func earlierReply(to command: ClientCommand) -> StateResult? {
         if case .endSession = command.command { return nil }
-        switch sessions.verdict(command.session, sequence: command.sequence) {
+        switch sessions.verdict(sessions.find(command.session), of: command) {
         case .new: return nil
         case .stale: return .stale
         case .replay(let reply):
@@ -213,6 +213,7 @@ struct ReplicatedState: Sendable {
         case credentials = 1
         case migratedPods = 2
         case scatterJobs = 8
+        case fingerprints = 9
     }
 
     var encoded: [UInt8] {
@@ -257,6 +258,14 @@ struct ReplicatedState: Sendable {
             writer.u8(LaterPart.scatterJobs.rawValue)
             scatter.encode(into: &writer)
         }
+        if case let fingerprints = sessions.fingerprints, !fingerprints.isEmpty {
+            writer.u8(LaterPart.fingerprints.rawValue)
+            writer.count(fingerprints.count)
+            for (id, value) in fingerprints {
+                id.encode(into: &writer)
+                writer.u64(value)
+            }
+        }
         try visit(writer.take())
     }
 
@@ -289,6 +298,7 @@ struct ReplicatedState: Sendable {
             case .credentials: credentials = try CredentialMachine(decoding: &reader)
             case .migratedPods: lastMigratedUID = try reader.varint()
             case .scatterJobs: scatter = try ScatterJobMachine(decoding: &reader)
+            case .fingerprints: try sessions.decodeFingerprints(from: &reader)
             case nil: throw .invalid(at: at, what: "part of the state")
             }
         }

@@ -23,7 +23,7 @@ struct SessionTable: Sendable {
         case new
         /// The command was applied before, with this reply.
         case replay([UInt8])
-        /// The command was applied before, and the client has acknowledged the reply.
+        /// The command was applied before, and the client has acknowledged the reply; or its identity belongs to another request.
         case stale
     }
 
@@ -34,6 +34,8 @@ struct SessionTable: Sendable {
         var replies: [(sequence: UInt64, reply: [UInt8])]
         /// Total size of all replies.
         var bytes = 0
+        /// Of the request that begins at `firstOutstanding`; 0 if it has none. See ``ClientCommand/fingerprint``.
+        var fingerprint: UInt64 = 0
 
         mutating func record(
             _ sequence: UInt64, _ firstOutstanding: UInt64, _ reply: [UInt8], _ milliseconds: UInt64
@@ -75,7 +77,14 @@ struct SessionTable: Sendable {
 
     func find(_ id: SessionID) -> Place? { sessions.index(forKey: id).map { Place(index: $0) } }
 
-    func verdict(_ id: SessionID, sequence: UInt64) -> Verdict { verdict(find(id), sequence: sequence) }
+    func verdict(_ place: Place?, of command: ClientCommand) -> Verdict {
+        if command.fingerprint != 0, let place {
+            let session: Session = sessions.values[place.index]
+            let isSameNumber: Bool = session.firstOutstanding == command.firstOutstanding
+            if isSameNumber, session.fingerprint != 0, session.fingerprint != command.fingerprint { return .stale }
+        }
+        return verdict(place, sequence: command.sequence)
+    }
 
     func verdict(_ place: Place?, sequence: UInt64) -> Verdict {
         guard let place else { return .new }
@@ -94,7 +103,7 @@ struct SessionTable: Sendable {
     /// `place` is the result of ``find(_:)``; the table must not have changed since.
     mutating func record(
         _ id: SessionID, at place: Place?, sequence: UInt64, firstOutstanding: UInt64, reply: [UInt8],
-        milliseconds: UInt64
+        milliseconds: UInt64, fingerprint: UInt64 = 0
     ) {
         if place == nil {
             if sessions.count >= SessionTable.sessionLimit { evictOldest() }
@@ -103,6 +112,7 @@ struct SessionTable: Sendable {
         // Modify the session in place: removing and reinserting it would cost two more lookups.
         guard let index = place?.index ?? sessions.index(forKey: id) else { return }
         sessions.values[index].record(sequence, firstOutstanding, reply, milliseconds)
+        sessions.values[index].fingerprint = fingerprint
     }
 
     /// Drops the session's replies, but remembers for a while that the session has ended. Otherwise a delayed copy of
@@ -139,6 +149,18 @@ struct SessionTable: Sendable {
                 writer.varint(sequence)
                 writer.slice(reply)
             }
+        }
+    }
+
+    /// They follow the sessions as a part of their own, which snapshots below feature level 3 lack.
+    var fingerprints: [(id: SessionID, value: UInt64)] {
+        sessions.compactMap { $1.fingerprint == 0 ? nil : ($0, $1.fingerprint) }.sorted { $0.id < $1.id }
+    }
+
+    mutating func decodeFingerprints(from reader: inout ByteReader) throws(WireError) {
+        for _ in 0..<(try reader.count(max: SessionTable.sessionLimit, itemBytes: 24)) {
+            let (id, value): (SessionID, UInt64) = (try SessionID(decoding: &reader), try reader.u64())
+            sessions[id]?.fingerprint = value
         }
     }
 

@@ -48,7 +48,8 @@ public enum StateResult: Sendable {
     indirect case scheduling(SchedulingResult)
     indirect case credential(CredentialResult)
     case done
-    /// The client sent a command again after it had acknowledged the reply. A client error; nothing was applied.
+    /// The client sent a command again after it had acknowledged the reply, or used its identity for another request. A
+    /// client error; nothing was applied.
     case stale
 }
 
@@ -62,6 +63,12 @@ public struct ClientCommand: Sendable {
     /// How long a reserve or acquire may wait if it finds nothing; nil: answer at once.
     public var wait: TimeSpan?
     public var command: StateCommand
+    /// A hash of the request behind a command whose identity the caller chose; otherwise 0. All commands of a session
+    /// with the same ``firstOutstanding`` must have the same one. In the log from feature level 3 on.
+    public var fingerprint: UInt64 = 0
+
+    /// Precedes a fingerprint, in the place of the command's kind.
+    private static let fingerprintTag: UInt8 = 128
 
     public init(
         session: SessionID, sequence: UInt64, firstOutstanding: UInt64, wait: TimeSpan? = nil, command: StateCommand
@@ -126,8 +133,12 @@ extension StateCommand {
     }
 
     public init(decoding reader: inout ByteReader) throws(WireError) {
-        let at = reader.position
-        switch try reader.u8() {
+        try self.init(kind: try reader.u8(), decoding: &reader)
+    }
+
+    fileprivate init(kind: UInt8, decoding reader: inout ByteReader) throws(WireError) {
+        let at = reader.position - 1
+        switch kind {
         case 1: self = .queue(try QueueCommand(decoding: &reader))
         case 2: self = .lease(try LeaseCommand(decoding: &reader))
         case 3: self = .scheduling(try SchedulingCommand(decoding: &reader))
@@ -187,6 +198,10 @@ extension ClientCommand {
         writer.varint(sequence)
         writer.varint(firstOutstanding)
         writer.optional(wait) { $0.i64($1.nanoseconds) }
+        if fingerprint != 0 {
+            writer.u8(ClientCommand.fingerprintTag)
+            writer.u64(fingerprint)
+        }
         command.encode(into: &writer)
     }
 
@@ -195,7 +210,9 @@ extension ClientCommand {
         sequence = try reader.varint()
         firstOutstanding = try reader.varint()
         wait = try reader.optional { (r: inout ByteReader) throws(WireError) in TimeSpan(nanoseconds: try r.i64()) }
-        command = try StateCommand(decoding: &reader)
+        var kind: UInt8 = try reader.u8()
+        if kind == ClientCommand.fingerprintTag { (fingerprint, kind) = (try reader.u64(), try reader.u8()) }
+        command = try StateCommand(kind: kind, decoding: &reader)
     }
 }
 

@@ -1,13 +1,14 @@
 // Feature levels: which commands and formats the log of a cluster may contain. During an upgrade two releases run side by side,
 // and the log keeps to what both can apply. See docs/internals/raft.md, "Feature levels".
 import Queues
+import ScatterJobs
 import Scheduling
 import Wire
 
 public enum FeatureLevel {
     /// The highest level whose log this release can apply. A release that writes something new into the log raises this number,
     /// and names the new commands in ``StateCommand/neededLevel``. Releases before the first level count as level 0.
-    public static let highest = 2
+    public static let highest = 3
     /// The largest number that is accepted from outside.
     public static let limit = 10_000
 }
@@ -24,7 +25,8 @@ extension StateCommand {
     /// The lowest feature level at which the log may contain this command.
     public var neededLevel: Int {
         switch self {
-        case .scheduling(.reportVolumes), .scatter: 2
+        case .scatter(let command): command.neededLevel
+        case .scheduling(.reportVolumes): 2
         case .scheduling(.nodeSilent): 2
         case .scheduling(.setPodNetwork): 2
         case .scheduling(.workload(.apply(let seed))) where seed.template.needsLevel2: 2
@@ -47,6 +49,10 @@ extension StateCommand {
         case .queue, .lease, .scheduling, .tick, .endSession: 0
         }
     }
+}
+
+extension ClientCommand {
+    public var neededLevel: Int { max(command.neededLevel, fingerprint == 0 ? 0 : 3) }
 }
 
 // MARK: - Codec

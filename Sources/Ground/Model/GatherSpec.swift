@@ -97,7 +97,10 @@ public struct ScatterGatherSpec: Hashable, Sendable {
     public var shardsAreFiles = false
     /// Parameters such as `seed=1..5`, with one shard for each combination. The sharder is ``Sharder/index(_:)``.
     public var grid: [String] = []
+    /// The number of lines at the start of each result that the output has only once. Nil if the user has not said.
+    public var outputHeader: Int?
 
+    public static let outputHeaderLimit = 10_000
     public static let copyLimit = 7
     public static let parallelLimit = 1_000
     public static let shardLimit = 1_000_000

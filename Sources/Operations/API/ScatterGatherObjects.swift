@@ -80,7 +80,7 @@ extension ScatterGatherSpec {
         let plain = ScatterGatherSpec(name: name, leaf: leaf, sharder: sharder)
         let isPlain =
             copies == 0 && keep == plain.keep && environment.isEmpty && setup == nil && resources == plain.resources
-            && !streamLeaf && !shardsAreFiles && grid.isEmpty
+            && !streamLeaf && !shardsAreFiles && grid.isEmpty && outputHeader == nil
         guard needsMore || !isPlain else { return }
         throw CoterieError(
             .conflict, "an option of this scatter job needs feature level 2",

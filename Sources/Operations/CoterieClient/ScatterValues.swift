@@ -77,6 +77,9 @@ public struct ScatterOptions: Hashable, Sendable {
     public var okExit: Set<UInt8> = []
     /// The share of shards that must succeed, from 0 to 1.
     public var minSuccess: Double = 1
+    /// The number of lines at the start of each result that the output has only once; 0 keeps all lines. If nil, only a
+    /// header that repeats the input's column names is recognised.
+    public var outputHeader: Int?
     /// Results come as they are finished, instead of in the order of the shards.
     public var unordered = false
     /// What one leaf reserves and may use: thousandths of a core, and bytes. 0 means no limit.
@@ -106,6 +109,7 @@ public struct ScatterOptions: Hashable, Sendable {
         (spec.parallel, spec.sharesSlots) = (parallel ?? spec.parallel, parallel == nil)
         (spec.setup, spec.environment, spec.okExit) = (setup, environment, okExit.sorted().map { Int32($0) })
         spec.resources = ResourceAmounts(memoryBytes: min(memory, 1 << 50), cpuMilli: UInt64(milliCPUs))
+        spec.outputHeader = outputHeader
         spec.keep = keep.map { TimeSpan($0) } ?? spec.keep
         if case .files = input { spec.shardsAreFiles = true }
         return spec

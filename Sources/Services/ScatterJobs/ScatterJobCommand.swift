@@ -1,4 +1,4 @@
-// The commands that change scatter jobs. All need feature level 2.
+// The commands that change scatter jobs.
 import Model
 import Wire
 
@@ -122,6 +122,14 @@ public struct ScatterJobCommand: TaggedRecord, Sendable {
         field(1, &id)
         field(2, &key)
         field(3, &action)
+    }
+
+    /// The lowest feature level at which the log may contain this command.
+    public var neededLevel: Int {
+        switch action {
+        case .create(let job) where job.spec.outputHeader != nil: 3
+        default: 2
+        }
     }
 
     /// What a client must be allowed in order to send this.

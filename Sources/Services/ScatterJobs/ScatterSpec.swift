@@ -32,6 +32,7 @@ extension ScatterGatherSpec: TaggedRecord {
         field(23, &streamFrames)
         field(24, &shardsAreFiles)
         field(25, &grid)
+        field(26, &outputHeader)
     }
 
     /// The specification as the cluster keeps it.
@@ -54,6 +55,9 @@ extension ScatterGatherSpec: TaggedRecord {
         if !(0...ScatterGatherSpec.retryLimit).contains(retries) { return "retries is out of range" }
         if !(0...ScatterGatherSpec.copyLimit).contains(copies) { return "copies is out of range" }
         if !(0...1).contains(minSuccess) { return "the share that must succeed is from 0 to 1" }
+        if !(0...ScatterGatherSpec.outputHeaderLimit).contains(outputHeader ?? 0) {
+            return "the output's header has 0 to \(ScatterGatherSpec.outputHeaderLimit) lines"
+        }
         if unordered && merge != nil { return "unordered results cannot be merged" }
         if let count = sharder.fixedCount, !(1...ScatterGatherSpec.shardLimit).contains(count) {
             return "a job has 1 to \(ScatterGatherSpec.shardLimit) shards"

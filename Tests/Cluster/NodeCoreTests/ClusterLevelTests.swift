@@ -124,8 +124,8 @@ import Wire
         #expect(trio.isDone(done))
         // The first moments of a cluster: the client asks again by itself.
         let core = try LineageTests.core(member: false)
-        #expect(core.levelRefusal(of: revoke)?.code == .noLeader)
-        #expect(core.levelRefusal(of: .tick) == nil)
+        #expect(core.levelRefusal(needing: revoke.neededLevel)?.code == .noLeader)
+        #expect(core.levelRefusal(needing: StateCommand.tick.neededLevel) == nil)
     }
 
     @Test(arguments: [1, 2]) func aRevocationNeedsLevelTwo(level: Int) throws {

@@ -350,13 +350,18 @@ private struct Alone {
         table.encode(into: &writer)
         #expect(writer.bytes.count < SessionTable.replyBytesLimit + (1 << 20))
         // Commands whose replies were forgotten are stale, never new.
-        #expect(table.verdict(session, sequence: 1) == .stale && table.verdict(session, sequence: 16) == .stale)
-        #expect(table.verdict(session, sequence: 20) == .replay(reply) && table.verdict(session, sequence: 21) == .new)
+        #expect(
+            table.verdict(table.find(session), sequence: 1) == .stale
+                && table.verdict(table.find(session), sequence: 16) == .stale)
+        #expect(
+            table.verdict(table.find(session), sequence: 20) == .replay(reply)
+                && table.verdict(table.find(session), sequence: 21) == .new)
         // A single reply is kept even if it is larger than the limit.
         let large = [UInt8](repeating: 2, count: SessionTable.replyBytesLimit + 1)
         table.record(
             session, at: table.find(session), sequence: 21, firstOutstanding: 1, reply: large, milliseconds: 1)
         #expect(
-            table.verdict(session, sequence: 21) == .replay(large) && table.verdict(session, sequence: 20) == .stale)
+            table.verdict(table.find(session), sequence: 21) == .replay(large)
+                && table.verdict(table.find(session), sequence: 20) == .stale)
     }
 }

@@ -42,6 +42,26 @@ import Wire
         #expect(state.earlierReply(to: StateTests.put(1))?.encoded == first[0].result.encoded)
     }
 
+    @Test func anotherRequestUnderTheSameIdentityIsRefusedAlsoAfterASnapshot() throws {
+        func put(_ sequence: UInt64, first: UInt64, fingerprint: UInt64) -> ClientCommand {
+            var command = StateTests.put(sequence, first: first)
+            command.fingerprint = fingerprint
+            return command
+        }
+        var state = ReplicatedState()
+        let payload = LogPayload(milliseconds: 1, commands: [put(1, first: 1, fingerprint: 7)])
+        let first = state.apply(try LogPayload(decoding: payload.encoded), index: 1)
+        state = try ReplicatedState(decoding: state.encoded)
+        for other in [put(1, first: 1, fingerprint: 9), put(2, first: 1, fingerprint: 9)] {
+            #expect(other.neededLevel == 3)
+            #expect(StateTests.apply(&state, other, index: 2)[0].result.encoded == StateResult.stale.encoded)
+        }
+        #expect(state.earlierReply(to: put(1, first: 1, fingerprint: 7))?.encoded == first[0].result.encoded)
+        #expect(state.queues.readyCount("t") == 1)
+        _ = StateTests.apply(&state, put(9, first: 9, fingerprint: 9), index: 3)
+        #expect(state.queues.readyCount("t") == 2)
+    }
+
     @Test func `pieces of a state are the state`() throws {
         var state = ReplicatedState()
         let jobs = (0..<3_000).map { NewJob(tube: "t", body: [UInt8](repeating: UInt8($0 % 251), count: 1_000)) }

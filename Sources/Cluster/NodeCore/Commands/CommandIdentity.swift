@@ -10,13 +10,18 @@ import Wire
 struct CommandKey: Hashable, Sendable {
     var session: SessionID
     var sequence: UInt64
+    /// Keeps two different requests under one idempotency key from sharing an answer while both are under way.
+    var fingerprint: UInt64
 
-    init(session: SessionID, sequence: UInt64) {
+    init(session: SessionID, sequence: UInt64, fingerprint: UInt64 = 0) {
         self.session = session
         self.sequence = sequence
+        self.fingerprint = fingerprint
     }
 
-    init(_ command: ClientCommand) { self.init(session: command.session, sequence: command.sequence) }
+    init(_ command: ClientCommand) {
+        self.init(session: command.session, sequence: command.sequence, fingerprint: command.fingerprint)
+    }
 }
 
 /// The party at this node that gets the result of an owned command.

@@ -112,6 +112,7 @@ struct CommandRouter: Sendable {
                 writer.u64(gone.id)
                 gone.key.session.encode(into: &writer)
                 writer.varint(gone.key.sequence)
+                if gone.key.fingerprint != 0 { writer.u64(gone.key.fingerprint) }
                 effects.append(.send(.forwardCancel, writer.bytes, to: leader))
             } else {
                 leading.cancel(gone.key, .here(gone.id))

@@ -73,26 +73,29 @@ final class Call {
         }
         parameters = .object(members)
         try Schema.object(operation.parameters).check(parameters, at: "")
-        if operation.method != "GET" { key = try idempotencyKey() }
-        guard case .json(let schema) = operation.body else { return }
+        guard case .json(let schema) = operation.body else { return try setKey(body: []) }
         let bytes = try await exchange.readAll(limit: Call.jsonLimit)
         do { body = bytes.isEmpty ? .object([]) : try JSONValue(parsing: bytes) } catch {
             throw CoterieError(.badInput, "the body has \(error)")
         }
         try schema.check(body, at: "")
+        try setKey(body: body.sortingKeys.utf8)
     }
 
-    private func idempotencyKey() throws -> CommandKey? {
+    /// Reads the `Idempotency-Key`. An operation that reads its body by itself calls this again.
+    func setKey(body: @autoclosure () -> [UInt8]) throws {
         let request = exchange.request
-        guard let text = request.header("idempotency-key"), !text.isEmpty else { return nil }
+        guard operation.method != "GET", let text = request.header("idempotency-key"), !text.isEmpty else { return }
         guard text.utf8.count <= Limits.nameBytes else {
             throw CoterieError(.badInput, "Idempotency-Key is longer than \(Limits.nameBytes) bytes")
         }
+        let route: String = "\(request.method) \(request.path)"
+        let asked: [UInt8] = Array("\n\(route)\n\(parameters.sortingKeys.text())\n".utf8) + body()
         if let slash = text.lastIndex(of: "/"), let number = UInt32(text[slash...].dropFirst()) {
-            return try CommandKey(name: Array("\(caller.token)\n\(text[..<slash])".utf8), number: number)
+            key = try CommandKey(name: Array("\(caller.token)\n\(text[..<slash])".utf8), number: number, request: asked)
+        } else {
+            key = try CommandKey(name: Array("\(caller.token)\n\(text)\n\(route)".utf8), number: 0, request: asked)
         }
-        return try CommandKey(
-            name: Array("\(caller.token)\n\(text)\n\(request.method) \(request.path)".utf8), number: 0)
     }
 
     private func response(to error: CoterieError) async -> HTTPResponse {
@@ -100,6 +103,18 @@ final class Call {
         var response = HTTPResponse(error)
         if error.code == .tooLarge { response.status = 413 }
         return response
+    }
+}
+
+extension JSONValue {
+    /// A client may write the members of a repeated request in another order.
+    fileprivate var sortingKeys: JSONValue {
+        switch self {
+        case .array(let items): .array(items.map(\.sortingKeys))
+        case .object(let members):
+            .object(members.sorted { $0.key < $1.key }.map { .init($0.key, $0.value.sortingKeys) })
+        default: self
+        }
     }
 }
 

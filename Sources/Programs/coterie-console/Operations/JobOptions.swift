@@ -26,6 +26,7 @@ enum JobOptions {
     private static let data: [Field] = [
         .optional("env", .strings), .optional("nodeSelector", .strings), .optional("files", .strings),
         .optional("input", .string), .optional("open", .boolean),
+        .optional("outputHeader", .range(0, ScatterGatherSpec.outputHeaderLimit)),
     ]
 
     /// - Parameter options: checked by ``schema``.
@@ -55,6 +56,7 @@ enum JobOptions {
         spec.resources = ResourceAmounts(
             memoryBytes: options.number("memoryBytes") ?? 0, cpuMilli: options.number("cpuMilli") ?? 0)
         (spec.environment, spec.nodeSelector) = (options.strings("env"), options.strings("nodeSelector"))
+        spec.outputHeader = options.count("outputHeader")
         spec.image = options.string("image") ?? spec.image
         spec.files = options.strings("files").mapValues { Array($0.utf8) }
         spec.input = options.string("input").map { Array($0.utf8) }

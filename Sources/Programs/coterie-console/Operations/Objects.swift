@@ -39,7 +39,9 @@ extension Call {
     fileprivate static let claimTimeout = TimeSpan.seconds(60)
 
     fileprivate func withManifests(_ use: ([ManifestFile]) async throws -> JSONValue) async throws -> JSONValue {
-        let file = ManifestFile(name: "body", text: try await exchange.readAll(limit: Limits.manifestBytes))
+        let text: [UInt8] = try await exchange.readAll(limit: Limits.manifestBytes)
+        try setKey(body: text)
+        let file = ManifestFile(name: "body", text: text)
         do { return try await use([file]) } catch let failure as ManifestFailure {
             throw CoterieError(.badInput, failure.description)
         }

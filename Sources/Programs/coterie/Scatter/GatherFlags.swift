@@ -49,6 +49,12 @@ struct GatherFlags: ParsableArguments {
         help: ArgumentHelp("The share of shards that must succeed, 0 to 1 (default 1).", valueName: "share"),
         transform: parseShare)
     var minSuccess: Double?
+    @Option(
+        help: ArgumentHelp(
+            "Number of lines at the start of each result that the output has only once; 0 keeps all lines.",
+            valueName: "number"),
+        transform: parseNumber(in: 0...ScatterGatherSpec.outputHeaderLimit))
+    var outputHeader: Int?
     @Flag(help: "Results as they come.") var unordered = false
     @Flag(help: "Start the leaf once, and pass it many shards: a line of output for each line of input.")
     var streamLeaf = false
@@ -87,7 +93,7 @@ struct GatherFlags: ParsableArguments {
             streamLeaf: streamLeaf)
         (spec.parallel, spec.sharesSlots) = (parallel ?? spec.parallel, parallel == nil)
         (spec.okExit, spec.streamFrames, spec.setup) = (okExit?.codes ?? [], frames, setup)
-        (spec.copies, spec.keep) = (copies ?? 0, keep ?? spec.keep)
+        (spec.copies, spec.keep, spec.outputHeader) = (copies ?? 0, keep ?? spec.keep, outputHeader)
         spec.environment = try parsePairs(env.filter { $0.contains("=") }, for: "--env")
         for name in env where !name.contains("=") {
             guard let value = environment(name) else {
