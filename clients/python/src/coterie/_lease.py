@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import threading
 import time
 from collections.abc import Callable
@@ -14,18 +15,27 @@ def now() -> float:
     return time.clock_gettime(time.CLOCK_BOOTTIME) if hasattr(time, "CLOCK_BOOTTIME") else time.monotonic()
 
 
+def is_in_time(sent: float, ttl: float) -> bool:
+    # The last eighth allows for clocks that run at different rates.
+    return now() < sent + ttl * 7 / 8
+
+
 class Lease:
     """`renew` gets a timeout, and returns False if the lease is lost. `sent` is when the request that granted the lease was sent."""
 
     def __init__(self, renew: Callable[[float], bool], ttl: float, sent: float) -> None:
         self._renew, self._ttl, self._sent = renew, ttl, sent
-        self._has_ended = threading.Event()
+        self._has_ended, self._process = threading.Event(), os.getpid()
         threading.Thread(target=self._keep, name="coterie-lease", daemon=True).start()
 
     @property
     def is_held(self) -> bool:
-        # The last eighth allows for clocks that run at different rates.
-        return not self._has_ended.is_set() and now() < self._sent + self._ttl * 7 / 8
+        return not self._has_ended.is_set() and is_in_time(self._sent, self._ttl)
+
+    @property
+    def is_inherited(self) -> bool:
+        """A forked child that leaves its parent's `with` block must not end the parent's lease."""
+        return self._process != os.getpid()
 
     def end(self) -> None:
         self._has_ended.set()

@@ -28,6 +28,8 @@ class Lock:
         return self
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        if self._lease and self._lease.is_inherited:
+            return
         try:
             self.release()
         except CoterieError:

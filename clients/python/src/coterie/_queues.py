@@ -7,10 +7,12 @@ from collections.abc import Iterable, Iterator
 from typing import Any
 
 from ._errors import CoterieError, LeaseLost
-from ._lease import Lease, now
+from ._lease import Lease, is_in_time, now
 from ._transport import Transport, milliseconds, segment, waits
 
 _DEFAULT_PRIORITY = 1024
+#: As in `coterie work`, a job that has failed waits for a second, and twice as long after each further attempt, up to this.
+_MAX_BACKOFF_SECONDS = 300
 
 
 class Queue:
@@ -60,7 +62,7 @@ def _job(body: str | bytes, priority: int, delay: float, ttr: float) -> dict[str
 
 
 class Reservation:
-    """A reserved job. A `with` block renews it, then marks it done, or releases it if the block raises an exception."""
+    """A reserved job. A `with` block renews it, then marks it done, or releases it with a backoff if the block raises an exception."""
 
     def __init__(self, transport: Transport, job: dict[str, Any]) -> None:
         self.id: int = job["id"]
@@ -78,13 +80,22 @@ class Reservation:
         return self
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
-        if self._has_ended:
+        if self._has_ended or self._lease and self._lease.is_inherited:
             return
+        # Ctrl-C or an exit is not the job's fault.
+        delay = min(2 ** min(max(0, self.attempts - 1), 16), _MAX_BACKOFF_SECONDS) if kind and issubclass(kind, Exception) else 0
         try:
-            self.done() if kind is None else self.release()
+            self.done() if kind is None else self.release(delay)
         except CoterieError:
             if kind is None:
                 raise
+
+    @property
+    def is_held(self) -> bool:
+        """Ask before each piece of work: a job whose reservation cannot be renewed in time goes to another worker."""
+        if self._lease:
+            return self._lease.is_held
+        return not self._has_ended and is_in_time(self._received, self._job["ttrMilliseconds"] / 1000)
 
     @property
     def text(self) -> str:
