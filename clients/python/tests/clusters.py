@@ -31,6 +31,12 @@ def until(probe: Callable[[], object]) -> None:
         time.sleep(0.05)
 
 
+def write(directory: Path, files: dict[str, str]) -> None:
+    for name, text in files.items():
+        (directory / name).parent.mkdir(parents=True, exist_ok=True)
+        (directory / name).write_text(text)
+
+
 class LocalCluster:
     def __init__(self, directory: Path) -> None:
         self.directory = directory
@@ -75,7 +81,7 @@ class LocalCluster:
     def script(self, directory: Path, text: str, library: Path = CLIENT / "src") -> str:
         with self.start_script(directory, text, library) as process:
             output, errors = process.communicate(timeout=TIMEOUT)
-        assert (process.returncode, errors) == (0, "")
+        assert (process.returncode, errors) == (0, ""), errors
         return output
 
 

@@ -1,3 +1,7 @@
+import os
+import shutil
+import sysconfig
+import tempfile
 from collections.abc import Iterator
 
 import pytest
@@ -22,3 +26,23 @@ def cluster(local: LocalCluster) -> Iterator[coterie.Cluster]:
 def pool(cluster: coterie.Cluster) -> Iterator[coterie.Executor]:
     with coterie.Executor(2, cluster=cluster) as pool:
         yield pool
+
+
+@pytest.fixture(scope="session")
+def installed() -> Iterator[dict[str, str]]:
+    """Stands for scikit-learn and Dask on the nodes. Root's pods cannot read its home, and an installation for each worker is slow."""
+
+    def link_or_copy(source: str, target: str) -> None:
+        try:
+            os.link(source, target)
+        except OSError:
+            shutil.copy2(source, target)
+
+    if os.geteuid() != 0:
+        yield {}  # An ordinary user's workers find this virtual environment by themselves.
+        return
+    # A pod has its own /tmp and /var/tmp.
+    with tempfile.TemporaryDirectory(prefix="coterie-", dir="/opt") as directory:
+        unused = shutil.ignore_patterns("tests", "pip", "setuptools", "pygments", "_pytest", "IPython", "jedi")
+        shutil.copytree(sysconfig.get_path("platlib"), directory, ignore=unused, copy_function=link_or_copy, dirs_exist_ok=True)
+        yield {"PYTHONPATH": directory}

@@ -7,16 +7,9 @@ import zipfile
 from pathlib import Path
 
 import pytest
-from clusters import CLIENT, TIMEOUT, LocalCluster
+from clusters import CLIENT, TIMEOUT, LocalCluster, write
 
 import coterie
-from coterie._archive import Link, project_tree
-
-
-def write(directory: Path, files: dict[str, str]) -> None:
-    for name, text in files.items():
-        (directory / name).parent.mkdir(parents=True, exist_ok=True)
-        (directory / name).write_text(text)
 
 
 def test_own_modules_and_main(local: LocalCluster, tmp_path: Path) -> None:
@@ -77,24 +70,6 @@ def test_another_python_version_is_explained(cluster: coterie.Cluster, tmp_path:
     with coterie.Executor(1, cluster=cluster, workdir=tmp_path, python="./old-python") as pool:
         with pytest.raises(coterie.JobFailed, match=message):
             list(pool.map(abs, range(100), timeout=TIMEOUT))
-
-
-def test_a_workdir_has_the_files_that_git_would_add(tmp_path: Path) -> None:
-    names = ["a.log", "keep.log", "build/x", "src/build", "src/top", "top", "src/deep/b.log", "src/é.tmp", "src/c.log", "c.tmp"]
-    write(tmp_path, dict.fromkeys(names, "") | {".gitignore": "*.log\n!keep.log\nbuild/\n/top\n", "src/.gitignore": "*.tmp\n!c.log\n"})
-    subprocess.run(["git", "init", "--quiet"], cwd=tmp_path, check=True, timeout=TIMEOUT)
-    for root in (tmp_path, tmp_path / "src"):
-        listed = subprocess.check_output(["git", "ls-files", "-zo", "--exclude-per-directory=.gitignore"], cwd=root, timeout=TIMEOUT)
-        assert {name for name in project_tree(root, []) if (root / name).is_file()} == set(listed.decode().split("\0")[:-1])
-
-
-def test_keys_and_outward_links_stay_behind(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
-    write(tmp_path, {"shop.txt": "coterie-credential-v1:abc", "secret": "0f" * 32 + "\n", "a.sha256": "0f" * 32, "env/pyvenv.cfg": ""})
-    (tmp_path / "out").symlink_to(tmp_path.parent)
-    (tmp_path / "in").symlink_to(tmp_path / "a.sha256")
-    assert project_tree(tmp_path, []) == {"a.sha256": tmp_path / "a.sha256", "in": Link("a.sha256")}
-    assert len(caplog.records) == 3
-    assert "secret" in project_tree(tmp_path, [tmp_path / "secret"])
 
 
 @pytest.mark.parametrize("source", ["wheel", "git"])

@@ -207,3 +207,9 @@ def test_results_of_another_credential_are_not_unpickled(cluster: coterie.Cluste
         with coterie.Executor(1, cluster=ours) as pool, pytest.raises(coterie.CoterieError) as caught:
             pool.submit(int).result(TIMEOUT)
     assert caught.value.code == "notAllowed"
+
+
+def test_workers_agree_on_hashes(cluster: coterie.Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(_lane, "MAX_SHARDS", 1)
+    with coterie.Executor(1, cluster=cluster) as pool:
+        assert len(set(pool.map(hash, ["text"] * 2))) == 1

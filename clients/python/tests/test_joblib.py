@@ -1,39 +1,16 @@
 import os
-import shutil
-import sysconfig
-import tempfile
-from collections.abc import Iterator
+from pathlib import Path
 from typing import Any
 
 import joblib
 import pytest
-from clusters import local_cluster
+from clusters import LocalCluster, local_cluster
 from sklearn.datasets import load_digits
 from sklearn.model_selection import GridSearchCV
 from sklearn.svm import SVC
 
 import coterie
 import coterie.joblib
-
-
-@pytest.fixture
-def installed() -> Iterator[dict[str, str]]:
-    """Stands for scikit-learn on the nodes. Root's pods cannot read its home, and an installation for each worker is slow."""
-
-    def link_or_copy(source: str, target: str) -> None:
-        try:
-            os.link(source, target)
-        except OSError:
-            shutil.copy2(source, target)
-
-    if os.geteuid() != 0:
-        yield {}  # An ordinary user's workers find this virtual environment by themselves.
-        return
-    # A pod has its own /tmp and /var/tmp.
-    with tempfile.TemporaryDirectory(prefix="coterie-", dir="/opt") as directory:
-        unused = shutil.ignore_patterns("tests", "pip", "setuptools", "pygments", "_pytest")
-        shutil.copytree(sysconfig.get_path("platlib"), directory, ignore=unused, copy_function=link_or_copy, dirs_exist_ok=True)
-        yield {"PYTHONPATH": directory}
 
 
 def test_grid_search_survives_the_loss_of_the_clients_node(installed: dict[str, str], monkeypatch: pytest.MonkeyPatch) -> None:
@@ -66,3 +43,19 @@ def test_grid_search_survives_the_loss_of_the_clients_node(installed: dict[str, 
     for split in range(3):
         assert list(found.cv_results_[f"split{split}_test_accuracy"]) == list(expected.cv_results_[f"split{split}_test_accuracy"])
     assert (found.best_params_, set(found.cv_results_["mean_test_remote"])) == (expected.best_params_, {1.0})
+
+
+def test_a_loop_runs_its_initializer(local: LocalCluster, installed: dict[str, str], tmp_path: Path) -> None:
+    script = f"""
+        import coterie.joblib, joblib
+
+        TABLE = {{}}
+
+        def load(rate):
+            TABLE["eur"] = rate
+
+        with joblib.parallel_config(backend="coterie", env={installed}):
+            for rate in (7, 8):
+                print(joblib.Parallel(2, initializer=load, initargs=[rate])(joblib.delayed(lambda: TABLE.get("eur"))() for _ in "abc"))
+    """
+    assert local.script(tmp_path, script) == "[7, 7, 7]\n[8, 8, 8]\n"

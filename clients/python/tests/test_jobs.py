@@ -1,5 +1,8 @@
+import io
 import random
+from collections.abc import Callable
 from pathlib import Path
+from typing import Any
 
 import pytest
 from clusters import TIMEOUT, LocalCluster
@@ -53,3 +56,38 @@ def test_timeout_and_cancel(cluster: coterie.Cluster) -> None:
     job.cancel()
     with pytest.raises(coterie.JobFailed, match="was cancelled"):
         job.result(TIMEOUT)
+
+
+def test_only_complete_reads_of_own_unnamed_jobs_are_acknowledged(cluster: coterie.Cluster) -> None:
+    def is_collected(read: Callable[[coterie.Job], object], **options: Any) -> bool:
+        job = cluster.submit("echo", index=2, **options)
+        job.wait(TIMEOUT)
+        read(job)
+        return bool(job.status()["collected"])
+
+    assert is_collected(coterie.Job.result)
+    assert is_collected(coterie.Job.result_bytes, merge="cat")
+    assert is_collected(lambda job: list(job.results()))
+    assert not is_collected(lambda job: list(job.results()), merge="cat")
+    assert not is_collected(lambda job: (next(job.results()), cluster.job(job.id).result()))
+    assert not is_collected(coterie.Job.result, name="named")
+    assert not is_collected(coterie.Job.result, keep=60)
+
+
+def test_warnings_about_the_input_are_shown(cluster: coterie.Cluster) -> None:
+    with pytest.warns(coterie.JobWarning, match="UTF-16") as caught:
+        cluster.submit("cat", input="a\nb\n".encode("utf-16"), lines=1)
+    assert caught[0].filename == __file__
+
+
+def test_a_file_at_its_end_is_refused(cluster: coterie.Cluster) -> None:
+    file = io.BytesIO()
+    file.write(b"not rewound")
+    with pytest.raises(ValueError, match="seek"):
+        cluster.submit("cat", input=file)
+
+
+def test_csv_has_one_header(cluster: coterie.Cluster) -> None:
+    table = 'name,note\nada,"two\nlines"\ngrace,x\n'
+    job = cluster.submit("cat", input=table, csv=True, lines=1, keep=60)
+    assert (job.result(TIMEOUT), [result.text for result in job.results()][1]) == (table, "name,note\ngrace,x\n")

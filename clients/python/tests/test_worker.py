@@ -1,6 +1,7 @@
 """The worker alone, so that the tests choose which calls share a batch."""
 
 import ctypes
+import fcntl
 import os
 import pickle
 import subprocess
@@ -10,13 +11,14 @@ from collections.abc import Callable
 from pathlib import Path
 
 import cloudpickle
-from clusters import CLIENT, TIMEOUT
+from clusters import CLIENT, TIMEOUT, until
 
+from coterie._packing import Packer
 from coterie._protocol import FRAME, INITIALIZER, PRINTED_BYTES, Batch, Kind, Reply, decode_outcomes, encode
 
 
 def batch(*functions: Callable[[], object], budget: float = TIMEOUT, call_timeout: float | None = None, room: int = 1 << 20) -> Batch:
-    return Batch([(cloudpickle.dumps(function), pickle.dumps(((), {}))) for function in functions], budget, call_timeout, room)
+    return Batch([(b"", cloudpickle.dumps(function), pickle.dumps(((), {}))) for function in functions], budget, call_timeout, room)
 
 
 def run(directory: Path, *batches: Batch) -> list[Reply]:
@@ -49,10 +51,24 @@ def test_a_call_that_runs_too_long_is_killed(tmp_path: Path) -> None:
     assert list(map(values, replies)) == [["TIMED_OUT"], [3]]
 
 
+def test_a_timeout_and_the_end_of_the_worker_kill_the_programs_of_calls(tmp_path: Path) -> None:
+    """Each program inherits a lock, which the next call can take only when that program has ended."""
+
+    def start() -> None:
+        with open("lock", "w") as file:
+            fcntl.flock(file, fcntl.LOCK_EX)
+            subprocess.run("sleep 300 &", shell=True, pass_fds=[file.fileno()])
+
+    replies = run(tmp_path, batch(start), batch(lambda: time.sleep(3600), call_timeout=0.1), batch(start, call_timeout=30))
+    assert list(map(values, replies)) == [[None], ["TIMED_OUT"], [None]]
+    with open(tmp_path / "lock") as file:
+        until(lambda: subprocess.run(["flock", "--nonblock", "0"], stdin=file).returncode == 0)
+
+
 def test_a_failed_initializer_fails_every_call(tmp_path: Path) -> None:
     (tmp_path / INITIALIZER).parent.mkdir()
-    for initializer, kind in (((int, ["text"]), "RAISED"), ((os._exit, [1]), "CRASHED")):
-        (tmp_path / INITIALIZER).write_bytes(pickle.dumps(initializer))
+    for initializer, kind in (((int, ("text",)), "RAISED"), ((os._exit, (1,)), "CRASHED")):
+        (tmp_path / INITIALIZER).write_bytes(encode(Packer().initializer(*initializer)))
         assert list(map(values, run(tmp_path, batch(int), batch(int)))) == [[kind], [kind]]
 
 

@@ -5,7 +5,7 @@ with coterie.Executor() as pool:
 """
 
 from ._cluster import Cluster, connect
-from ._errors import CoterieError, JobFailed, LeaseLost, RemoteError, VersionWarning, WorkerCrashed
+from ._errors import CoterieError, JobFailed, JobWarning, LeaseLost, RemoteError, VersionWarning, WorkerCrashed
 from ._executor import Executor
 from ._jobs import Job, ShardResult
 from ._locks import Lock
@@ -19,6 +19,7 @@ __all__ = [
     "Executor",
     "Job",
     "JobFailed",
+    "JobWarning",
     "LeaseLost",
     "Lock",
     "Queue",

@@ -3,47 +3,78 @@
 from __future__ import annotations
 
 import io
-import logging
 import os
 import re
 import tarfile
 import tempfile
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from decimal import Decimal
 from pathlib import Path
 from typing import IO, TYPE_CHECKING
+
+from ._errors import log
+from ._git import listed_paths
 
 if TYPE_CHECKING:
     from pathspec import GitIgnoreSpec
 
 StrPath = str | os.PathLike[str]
-log = logging.getLogger("coterie")
 
 
 @dataclass(frozen=True)
 class Link:
     target: str
+    mtime_ns: int = field(default=0, compare=False)
 
 
+@dataclass(frozen=True)
+class Content:
+    """A file as it was when it was read."""
+
+    data: bytes = field(repr=False)
+    mode: int = 0o644
+    mtime_ns: int = field(default=0, compare=False)
+
+    @staticmethod
+    def of(path: Path) -> Content:
+        with path.open("rb") as file:
+            data, status = file.read(), os.fstat(file.fileno())
+        return Content(data, status.st_mode & 0o777, status.st_mtime_ns)
+
+
+Source = Path | Content | Link
 #: The source of each path in the leaves' working directory.
-Tree = dict[str, Path | bytes | Link]
+Tree = dict[str, Source]
 
 
 def project_tree(workdir: StrPath | None, files: Iterable[StrPath]) -> Tree:
     if isinstance(files, str | os.PathLike):
         raise TypeError("files must be a list of paths")
-    tree: Tree = {}
-    if workdir is not None:
-        root = Path(workdir).resolve(strict=True)
-        tree.update(_walk(root, root, _outer_rules(root)))
+    root = None if workdir is None else Path(workdir).resolve(strict=True)
+    tree: Tree = dict(_walk(root, root, listed_paths(root) or _outer_rules(root))) if root else {}
     for path in map(Path, files):
         source = path.resolve(strict=True)
         place = Path(path.name.removesuffix("..")) if path.anchor or ".." in path.parts else path
-        if source.is_dir():
-            tree.update(((place / name).as_posix(), item) for name, item in _walk(source, source, None))
-        elif tree.setdefault(place.as_posix(), source) != source:
-            raise ValueError(f"two shipped files are named {place}: rename one, or ship their folders")
+        is_linked = any(isinstance(tree.get(part.as_posix()), Link) for part in (place, *place.parents))
+        if root and is_linked and source.is_relative_to(root) and (root / place).resolve() == source:
+            place = source.relative_to(root)  # The shipped link leads there.
+        if place.name:
+            add_file(tree, place.as_posix(), source if source.is_file() or source.is_dir() else Content.of(source))
+        for name, item in _walk(source, source, None) if source.is_dir() else ():
+            add_file(tree, (place / name).as_posix(), item)
     return tree
+
+
+def _is_directory(source: Source) -> bool:
+    return isinstance(source, Path) and source.is_dir()
+
+
+def add_file(tree: Tree, name: str, source: Source) -> None:
+    """Directories of the same name are merged. Nothing else may share a name, which `pack` also checks for parents."""
+    known = tree.setdefault(name, source)
+    if known != source and not (_is_directory(known) and _is_directory(source)):
+        raise ValueError(f"two shipped files are named {name}: rename one, or ship their folders")
 
 
 _Rules = list[tuple[Path, "GitIgnoreSpec"]]
@@ -74,7 +105,7 @@ def _is_ignored(path: Path, rules: _Rules) -> bool:
     return False
 
 
-def _is_key(path: Path) -> bool:
+def is_key(path: Path) -> bool:
     if path.name in ("cluster.key", "console.key"):
         return True
     with path.open("rb") as file:
@@ -83,17 +114,27 @@ def _is_key(path: Path) -> bool:
     return start.startswith((b"CTKR\x01", b"coterie-credential-v1:")) or not is_checksum and bool(re.fullmatch(rb"[0-9a-fA-F]{64}", start))
 
 
-def _walk(root: Path, directory: Path, rules: _Rules | None) -> Iterator[tuple[str, Path | Link]]:
-    if rules is not None:
-        rules = rules + _rules_in(directory)
+def _selection_in(directory: Path, outer: set[Path] | _Rules | None) -> set[Path] | _Rules | None:
+    """A submodule or nested repository has only its own rules."""
+    if outer is None or not os.path.exists(directory / ".git"):
+        return outer
+    listed = listed_paths(directory)
+    return listed | outer if listed and isinstance(outer, set) else listed or []
+
+
+def _walk(root: Path, directory: Path, selection: set[Path] | _Rules | None) -> Iterator[tuple[str, Path | Link]]:
+    """`selection` is what git has listed, or the ignore rules of the directories above, or None for everything."""
+    if isinstance(selection, list):
+        selection = selection + _rules_in(directory)
     for path in sorted(directory.iterdir()):
         name = path.relative_to(root).as_posix()
-        if path.name in (".git", "__pycache__") or rules and _is_ignored(path, rules):
+        is_ignored = path not in selection if isinstance(selection, set) else selection and _is_ignored(path, selection)
+        if is_ignored or path.name in (".git", "__pycache__"):
             continue
         if path.is_symlink():
             target = Path(os.path.realpath(path))
             if target.is_relative_to(root):
-                yield name, Link(Path(os.path.relpath(target, directory)).as_posix())
+                yield name, Link(Path(os.path.relpath(target, directory)).as_posix(), path.lstat().st_mtime_ns)
             else:
                 log.warning("coterie: left out %s: the link leads out of the folder (name it in files= instead)", path)
         elif path.is_dir():
@@ -101,40 +142,50 @@ def _walk(root: Path, directory: Path, rules: _Rules | None) -> Iterator[tuple[s
                 log.warning("coterie: left out %s: it is a node's data directory (add it to .gitignore)", path)
             elif not (path / "pyvenv.cfg").exists():  # A virtual environment cannot be moved.
                 yield name, path
-                yield from _walk(root, path, rules)
+                yield from _walk(root, path, _selection_in(path, selection))
         elif not path.is_file():
             log.warning("coterie: left out %s: it is a socket, a pipe or a device", path)
-        elif _is_key(path):
+        elif is_key(path):
             log.warning("coterie: left out %s: it looks like a Coterie key (name it in files= to ship it anyway)", path)
         else:
             yield name, path
 
 
 def pack(tree: Tree) -> IO[bytes]:
-    """A temporary tar file. It has no times or owners, so that the cluster recognizes files that it already has."""
+    """A temporary tar file. Unchanged files give the same bytes, so that the cluster recognizes an archive that it has."""
+    for parent in {name[:end] for name in tree for end, character in enumerate(name) if character == "/"}:
+        if parent in tree and not _is_directory(tree[parent]):
+            raise ValueError(f"a shipped file and a shipped folder are both named {parent}: rename one")
     file = tempfile.TemporaryFile()
     try:
-        with tarfile.open(fileobj=file, mode="w") as archive:
+        with tarfile.open(fileobj=file, mode="w", format=tarfile.PAX_FORMAT) as archive:
             for name, source in sorted(tree.items()):
                 _add(archive, tarfile.TarInfo(name), source)
     except BaseException:
         file.close()
         raise
+    file.seek(0)
     return file
 
 
-def _add(archive: tarfile.TarFile, entry: tarfile.TarInfo, source: Path | bytes | Link) -> None:
+def _add(archive: tarfile.TarFile, entry: tarfile.TarInfo, source: Source) -> None:
+    def add(mode: int, mtime_ns: int, file: IO[bytes] | None = None) -> None:
+        entry.mode, entry.mtime = mode & 0o777, mtime_ns // 10**9
+        if mtime_ns % 10**9:
+            entry.pax_headers = {"mtime": format(Decimal(f"{mtime_ns}e-9"), "f")}
+        archive.addfile(entry, file)
+
     if isinstance(source, Link):
         entry.type, entry.linkname = tarfile.SYMTYPE, source.target
-        archive.addfile(entry)
-    elif isinstance(source, bytes):
-        entry.size = len(source)
-        archive.addfile(entry, io.BytesIO(source))
+        add(0o777, source.mtime_ns)
+    elif isinstance(source, Content):
+        entry.size = len(source.data)
+        add(source.mode, source.mtime_ns, io.BytesIO(source.data))
     elif source.is_dir():
-        entry.type, entry.mode = tarfile.DIRTYPE, 0o755
-        archive.addfile(entry)
+        entry.type, status = tarfile.DIRTYPE, source.stat()
+        add(status.st_mode, status.st_mtime_ns)
     else:
         with source.open("rb") as file:
             status = os.fstat(file.fileno())
-            entry.size, entry.mode = status.st_size, status.st_mode & 0o777
-            archive.addfile(entry, file)
+            entry.size = status.st_size
+            add(status.st_mode, status.st_mtime_ns, file)

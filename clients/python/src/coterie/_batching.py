@@ -8,6 +8,8 @@ from concurrent.futures import Future
 from dataclasses import dataclass
 from typing import Any
 
+from ._modules import Code
+
 #: A batch should take about this long: enough to hide a durable round trip, and little enough to keep the workers evenly loaded.
 TARGET_SECONDS = 0.1
 MAX_CALLS = 2048
@@ -25,6 +27,9 @@ class Call:
     key: Hashable
     function: bytes
     arguments: bytes
+    definitions: bytes = b""
+    #: The user's modules when it was submitted. A batch has one version of them.
+    code: Code | None = None
     #: Its future is running, so it can no longer be cancelled.
     was_sent: bool = False
     #: It gets a batch of its own.
@@ -33,12 +38,12 @@ class Call:
 
     @property
     def size(self) -> int:
-        return len(self.function) + len(self.arguments)
+        return len(self.definitions) + len(self.function) + len(self.arguments)
 
 
 def target_seconds(call: Call) -> float:
     """A large function, which travels with every batch, is worth a longer batch."""
-    return TARGET_SECONDS + len(call.function) / _BYTES_PER_SECOND
+    return TARGET_SECONDS + (len(call.definitions) + len(call.function)) / _BYTES_PER_SECOND
 
 
 class Backlog:
@@ -78,8 +83,10 @@ class Backlog:
             call = self._calls[0]
             seconds += self._seconds.get(call.key, float("inf"))
             if batch:
-                size += len(call.arguments) if call.function is batch[-1].function else call.size
-                if call.is_alone or batch[0].is_alone or seconds > target_seconds(batch[0]) or size > MAX_BYTES:
+                last = batch[-1]
+                size += len(call.arguments) + len(call.function) * (call.function is not last.function)
+                size += len(call.definitions) * (call.definitions is not last.definitions)
+                if call.is_alone or last.is_alone or call.code is not last.code or seconds > target_seconds(batch[0]) or size > MAX_BYTES:
                     break
             self._calls.popleft()
             if call.was_sent or call.future.set_running_or_notify_cancel():

@@ -7,10 +7,10 @@ import pickle
 import sys
 import time
 import traceback
-from collections.abc import Callable, Iterator
-from typing import Any
+from collections.abc import Iterator
 
-from ._pickling import dumps
+from . import _definitions
+from ._pickling import dumps, load_parts
 from ._protocol import INITIALIZER, Batch, Kind, Outcome, Raised, encode
 
 
@@ -57,34 +57,47 @@ def _describe(error: BaseException) -> bytes:
     )
 
 
-def _globals_of(function: object) -> dict[str, Any]:
-    """Also looks into a `functools.partial`."""
-    found: dict[str, Any] = getattr(getattr(function, "func", function), "__globals__", {})
-    return found
+def _run(function: bytes, arguments: bytes) -> object:
+    """Each call gets its own copy of the callable, which it may change."""
+    callable_, (args, kwargs) = load_parts(function + arguments, 2)
+    return callable_(*args, **kwargs)
+
+
+def _call(definitions: bytes, function: bytes, arguments: bytes) -> bytes:
+    _definitions.install(definitions)
+    value = _run(function, arguments)
+    try:
+        return dumps(value)
+    except Exception as error:
+        raise pickle.PicklingError(f"cannot pickle the result, of type {type(value).__qualname__}: {error}") from None
+
+
+def _initialize() -> None:
+    with open(INITIALIZER, "rb") as file:
+        definitions, function, arguments = pickle.load(file)
+    with _definitions.initializing(definitions):
+        _run(function, arguments)
 
 
 class CallRunner:
     def __init__(self) -> None:
         """Runs the initializer. If that fails, every call fails with its exception."""
-        #: Each unpickled function of `__main__` has its own globals, so those that the initializer has set are copied.
-        self._main_globals: dict[str, Any] = {}
         self._module_count = 0
         self._reported: set[str] = set()
         self._failure: bytes | None = None
         try:
             if os.path.exists(INITIALIZER):
-                self._initialize()
+                _initialize()
         except BaseException as error:
             self._failure = _describe(error)
 
     def run(self, batch: Batch) -> Iterator[bytes]:
         """The encoded outcomes of at least one call."""
-        functions: dict[bytes, Callable[..., object]] = {}
         began = last = time.monotonic()
         room = batch.room
-        for function, arguments in batch.calls:
+        for call in batch.calls:
             try:
-                kind, payload = (Kind.RAISED, self._failure) if self._failure else (Kind.VALUE, self._call(function, arguments, functions))
+                kind, payload = (Kind.RAISED, self._failure) if self._failure else (Kind.VALUE, _call(*call))
             except BaseException as error:
                 kind, payload = Kind.RAISED, _describe(error)
             if len(payload) > room:
@@ -96,27 +109,6 @@ class CallRunner:
             # The next result should still fit, so the batch ends long before the reply is full.
             if now - began > batch.budget or room < batch.room * 7 // 8:
                 return
-
-    def _call(self, function: bytes, arguments: bytes, functions: dict[bytes, Callable[..., object]]) -> bytes:
-        if function not in functions:
-            functions[function] = pickle.loads(function)
-            if (names := _globals_of(functions[function])).get("__name__") == "__main__":
-                names.update(self._main_globals)
-        args, kwargs = pickle.loads(arguments)
-        value = functions[function](*args, **kwargs)
-        try:
-            return dumps(value)
-        except Exception as error:
-            raise pickle.PicklingError(f"cannot pickle the result, of type {type(value).__qualname__}: {error}") from None
-
-    def _initialize(self) -> None:
-        with open(INITIALIZER, "rb") as file:
-            initializer, args = pickle.load(file)
-        names = _globals_of(initializer)
-        before = dict(names)
-        initializer(*args)
-        if names.get("__name__") == "__main__":
-            self._main_globals = {name: value for name, value in names.items() if name not in before or before[name] is not value}
 
     def new_versions(self) -> dict[str, str]:
         """The versions of the packages that were imported since the last call."""

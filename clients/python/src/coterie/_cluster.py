@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-import contextlib
-import os
+import warnings
 from collections.abc import Iterable, Mapping, Sequence
-from typing import IO
 
 from . import _discovery
-from ._archive import StrPath, log, project_tree
+from ._archive import StrPath, project_tree
+from ._errors import JobWarning
 from ._jobs import Job, duration, job_path, opening, placement
 from ._locks import Lock
 from ._queues import Queue
 from ._transport import Transport
+from ._upload import Input, upload_of
 
 
 def connect(
@@ -32,7 +32,7 @@ def connect(
 
 
 class Cluster:
-    """Made by `connect`. Threads can share it, and it fails over between nodes."""
+    """Made by `connect`. Threads and forked processes can share it, and it fails over between nodes."""
 
     def __init__(self, transport: Transport) -> None:
         self._transport = transport
@@ -59,12 +59,16 @@ class Cluster:
         self,
         command: str,
         *,
-        input: str | bytes | os.PathLike[str] | None = None,
+        input: Input | None = None,
         lines: int | None = None,
         shards: int | None = None,
         args: Iterable[object] | None = None,
         grid: Sequence[str] | None = None,
         index: int | None = None,
+        decompress: bool | None = None,
+        csv: bool = False,
+        header: int | None = None,
+        output_header: int | None = None,
         merge: str | None = None,
         workdir: StrPath | None = None,
         files: Iterable[StrPath] = (),
@@ -87,32 +91,40 @@ class Cluster:
         """Starts a shell command as a scatter job, and returns once the cluster has stored its files and input.
 
         The command runs once, or for each shard that one of `lines`, `shards`, `args`, `grid` and `index` makes. `input` is data,
-        or a `pathlib.Path` to read. The options are those of `coterie scatter`, with times in seconds and `memory` in bytes.
+        a `pathlib.Path`, an open file, or an iterable of pieces of data. The options are those of `coterie scatter`, with times in
+        seconds and `memory` in bytes. Without `name` and `keep`, the cluster may remove results that have been read completely.
         """
         if args is not None:
-            if input is not None or isinstance(args, str | bytes):
-                raise ValueError("args must be a list, and cannot be combined with input")
+            if input is not None or csv or isinstance(args, str | bytes):
+                raise ValueError("args must be a list, and cannot be combined with input or csv")
             words = [str(word) for word in args]
             if any("\0" in word for word in words):
                 raise ValueError("an argument cannot contain a zero byte")
             input = "".join(f"{word}\0" for word in words)
         sharder = {"lines": lines, "shards": shards, "args": None if args is None else True, "grid": grid and list(grid), "index": index}
-        if all(value is None for value in sharder.values()):
+        has_sharder = any(value is not None for value in sharder.values())
+        if not has_sharder:
             sharder["shards" if input else "index"] = 1
         options = placement(image, on, cpus, memory, parallel) | sharder
         options |= {"leaf": command, "merge": merge, "setup": setup, "env": dict(env or {}), "name": name, "copies": copies}
-        options |= {"retries": retries, "okExit": ok_exit and list(ok_exit), "minSuccess": min_success}
+        options |= {"retries": retries, "okExit": ok_exit and list(ok_exit), "minSuccess": min_success, "outputHeader": output_header}
         options |= {"shardTimeout": duration(shard_timeout), "deadline": duration(deadline), "keep": duration(keep)}
-        with contextlib.ExitStack() as stack:
-            data: bytes | IO[bytes]
-            if isinstance(input, os.PathLike):
-                data = stack.enter_context(open(input, "rb"))
-            else:
-                data = input.encode("utf-8", "surrogateescape") if isinstance(input, str) else input or b""
-            job = stack.enter_context(opening(self._transport, options, project_tree(workdir, files)))
-            answer = self._transport.call("PUT", f"{job_path(job.id)}/input", data, query=None if args is None else {"records": "nul"})
-        for warning in answer["warnings"]:
-            log.warning("coterie: job %s: %s", job.id, warning)
+        query: dict[str, str | int] = {"records": "nul"} if args is not None else {"records": "csv"} if csv else {}
+        if header is not None:
+            query["header"] = header
+        if decompress is not None:
+            query["decompress"] = int(decompress)
+        tree = project_tree(workdir, files)
+        with upload_of(b"" if input is None else input) as upload, opening(self._transport, options, tree) as job:
+            answer = self._transport.call("PUT", f"{job_path(job.id)}/input", upload, query=query)
+            notes = job._warnings + answer["warnings"]
+            if answer.get("compression") and not has_sharder and decompress is None:
+                remedy = "pass decompress=True, or decompress=False if that is intended"
+                notes.append(f"the input is compressed with {answer['compression']}, and the command gets it so ({remedy})")
+            # A warning that is turned into an error discards the job.
+            for warning in notes:
+                warnings.warn(f"job {job.id}: {warning}", JobWarning, stacklevel=2)
+        job._acknowledges = name is None and keep is None
         return job
 
     def job(self, id: str) -> Job:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import os
+import secrets
 import shlex
 import site
 import sys
@@ -13,8 +14,8 @@ from pathlib import Path
 
 import cloudpickle
 
-from ._archive import StrPath, Tree, project_tree
-from ._modules import OwnModules, code_files
+from ._archive import Content, StrPath, Tree, add_file, project_tree
+from ._modules import Code, OwnModules, code_files
 from ._protocol import DIRECTORY, INITIALIZER
 
 _THREAD_VARIABLES = ("OMP_NUM_THREADS", "OPENBLAS_NUM_THREADS", "MKL_NUM_THREADS", "NUMEXPR_NUM_THREADS", "NUMBA_NUM_THREADS")
@@ -60,13 +61,13 @@ def _requirement_files(requirements: StrPath | Iterable[StrPath]) -> Tree:
     for line in map(str, requirements):
         if line.endswith((".whl", ".tar.gz")) and "://" not in line and not line.lstrip().startswith("#"):
             source, line = (base / line).resolve(strict=True), f"./{DIRECTORY}/wheels/{Path(line).name}"
-            tree[line.removeprefix("./")] = source
+            add_file(tree, line.removeprefix("./"), source)
         lines.append(line)
     if not lines:
         return {}
     if wheel := _pip_wheel():
         tree[f"{DIRECTORY}/pip.whl"] = wheel
-    return tree | {f"{DIRECTORY}/requirements.txt": "\n".join(lines).encode()}
+    return tree | {f"{DIRECTORY}/requirements.txt": Content("\n".join(lines).encode())}
 
 
 class Environment:
@@ -81,12 +82,15 @@ class Environment:
         cpus: float,
         initializer: bytes | None,
     ) -> None:
-        self.modules = OwnModules()
         self._workdir = None if workdir is None else Path(workdir).resolve()
+        self.modules = OwnModules(self._workdir)
         installed = _requirement_files(requirements)
-        self._tree = project_tree(workdir, files) | installed
+        self._tree = project_tree(workdir, files)
+        if any(name.partition("/")[0] == DIRECTORY for name in self._tree):
+            raise ValueError(f"{DIRECTORY} cannot be shipped, because the executor keeps its own files there: rename or ignore it")
+        self._tree |= installed
         if initializer is not None:
-            self._tree[INITIALIZER] = initializer
+            self._tree[INITIALIZER] = Content(initializer)
         version = "{}.{}".format(*sys.version_info)
         # On the client's own machine, or with a shared file system, its interpreter brings its virtual environment along.
         candidates = [python] if python else [sys.executable or "python", f"python{version}", "python3", "python"]
@@ -95,26 +99,36 @@ class Environment:
         self.variables = {
             **dict.fromkeys(_THREAD_VARIABLES, str(math.ceil(cpus))),
             "PYTHONUSERBASE": site.getuserbase(),
+            # Forked workers agree on the hash of a string, and code that partitions data relies on it.
+            "PYTHONHASHSEED": os.environ.get("PYTHONHASHSEED", "").replace("random", "") or str(secrets.randbits(32)),
             # A leaf that is busy with a long call must not hold batches that an idle leaf could run.
             "COTERIE_STREAM_WINDOW": "1",
             **env,
         }
 
-    def tree(self) -> Tree:
-        """The files of a job that starts now."""
-        places = self.modules.places | {"coterie": [Path(__file__).parent], "cloudpickle": [Path(cloudpickle.__file__).parent]}
+    def tree(self, code: Code) -> Tree:
+        """The files of a job that runs this version of the user's modules."""
         tree = dict(self._tree)
-        # A module within the working directory is imported from there, so that it finds its data files.
-        search = set()
-        for name, paths in places.items():
-            for path in paths:
-                tree.update((f"{DIRECTORY}/lib/{place}", file) for place, file in code_files(name, path))
-                if self._workdir and (parent := path.parent.resolve()).is_relative_to(self._workdir):
-                    search.add(parent.relative_to(self._workdir).as_posix())
+        tree.update((f"{DIRECTORY}/lib/{place}", content) for place, (_, content) in code.files.items())
+        for name, file in (("coterie", __file__), ("cloudpickle", cloudpickle.__file__)):
+            tree.update((f"{DIRECTORY}/lib/{place}", path) for place, path in code_files(name, Path(file).parent))
+        # A module within the working directory is imported from there, so that it finds the files around it.
+        parents = (self._in_workdir(path.parent) for paths in code.places.values() for path in paths)
+        search = {parent for parent in parents if parent is not None}
+        for place, (path, content) in code.files.items():
+            package = self._in_workdir(path.parents[place.count("/") - 1]) if "/" in place else None
+            target = self._in_workdir(path)
+            is_shipped = target in tree or package in tree or path.suffix == ".pyc"
+            if target and is_shipped and tree.get(target) in (None, path.resolve()):
+                tree[target] = content
         python_path = ":".join(f'"$PWD"/{shlex.quote(place)}' for place in [*sorted(search), f"{DIRECTORY}/lib", f"{DIRECTORY}/site"])
-        tree[f"{DIRECTORY}/setup"] = self._setup.encode()
-        tree[f"{DIRECTORY}/worker"] = (
+        tree[f"{DIRECTORY}/setup"] = Content(self._setup.encode())
+        tree[f"{DIRECTORY}/worker"] = Content(
             f'export PYTHONPATH={python_path}${{PYTHONPATH:+:$PYTHONPATH}} PATH="$PWD/{DIRECTORY}/site/bin:$PATH"\n'
-            f'IFS= read -r python <{DIRECTORY}/python\nexec "$python" -u -m coterie._worker\n'
-        ).encode()
+            f'IFS= read -r python <{DIRECTORY}/python\nexec "$python" -u -m coterie._worker\n'.encode()
+        )
         return tree
+
+    def _in_workdir(self, path: Path) -> str | None:
+        path = path.resolve()
+        return path.relative_to(self._workdir).as_posix() if self._workdir and path.is_relative_to(self._workdir) else None

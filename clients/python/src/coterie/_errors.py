@@ -1,9 +1,13 @@
-"""The exceptions and warnings of this package."""
+"""The exceptions, warnings and logger of this package."""
 
 from __future__ import annotations
 
+import logging
 import textwrap
+from concurrent.futures import BrokenExecutor
 from typing import Any
+
+log = logging.getLogger("coterie")
 
 
 class CoterieError(Exception):
@@ -40,8 +44,8 @@ class LeaseLost(CoterieError):
     __module__ = "coterie"
 
 
-class WorkerCrashed(Exception):
-    """A call ended its process, for example with `os._exit` or a segmentation fault."""
+class WorkerCrashed(BrokenExecutor):
+    """A call ended its process, for example with `os._exit` or a segmentation fault. The executor remains usable."""
 
     __module__ = "coterie"
 
@@ -59,4 +63,8 @@ class RemoteTraceback(Exception):
 
 
 class VersionWarning(UserWarning):
-    """A node has another version of a package than this process."""
+    """A worker has another version of a package or module than this process."""
+
+
+class JobWarning(UserWarning):
+    """A job may not give the result that was meant, for example because its input is compressed."""

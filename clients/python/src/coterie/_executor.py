@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import atexit
 import concurrent.futures
+import functools
 import itertools
+import os
 import pickle
 import sys
 import threading
 import time
 from collections import defaultdict, deque
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
-from concurrent.futures import CancelledError, Future
+from concurrent.futures import BrokenExecutor, CancelledError, Future
 from typing import Any, ParamSpec, TypeVar
 
 from . import _outcomes
@@ -22,7 +24,8 @@ from ._environment import Environment
 from ._errors import WorkerCrashed
 from ._jobs import ShardResult, placement
 from ._lane import RESULT_THREAD, Lane
-from ._pickling import dumps
+from ._modules import Code
+from ._packing import PackedFunction, Packer
 from ._progress import Progress
 from ._protocol import FRAME, STREAM_BYTES, Batch, Kind, Reply, decode_outcomes, encode
 
@@ -37,6 +40,27 @@ _MAX_BYTES = (4 << 30) - (8 << 20)
 _COLLECT_SECONDS = 0.01
 
 _active: set[Executor] = set()
+
+
+def _check_process(owner: int) -> None:
+    if owner != os.getpid():
+        raise BrokenExecutor(f"the executor belongs to process {owner}, and does not work after a fork: create one in this process")
+
+
+class _Future(Future[T]):
+    """Raises in a forked child, where no thread would ever finish it."""
+
+    process: int
+
+    def result(self, timeout: float | None = None) -> T:
+        if self.process != os.getpid() and not self.done():
+            _check_process(self.process)
+        return super().result(timeout)
+
+    def exception(self, timeout: float | None = None) -> BaseException | None:
+        if self.process != os.getpid() and not self.done():
+            _check_process(self.process)
+        return super().exception(timeout)
 
 
 @atexit.register
@@ -70,7 +94,7 @@ class Executor(concurrent.futures.Executor):
         requirements: lines of a pip requirements file and paths of wheels, or the path of such a file. Each worker installs them.
         image: the workers' root file system, instead of the host's.
         python: the interpreter on the nodes.
-        workdir: a project to ship as the working directory, except what `.gitignore` lists.
+        workdir: a project to ship as the working directory, except what git ignores.
         files: more files and folders to ship.
         env: environment variables for the workers.
         initializer: called with `initargs` once in each worker process, before its first call.
@@ -105,7 +129,8 @@ class Executor(concurrent.futures.Executor):
         for name, value in (("max_workers", max_workers), ("call_timeout", call_timeout), ("idle_timeout", idle_timeout), ("cpus", cpus)):
             if value is not None and value <= 0:
                 raise ValueError(f"{name} must be greater than 0")
-        start = None if initializer is None else dumps((initializer, tuple(initargs)))
+        self._process, self._packer = os.getpid(), Packer()
+        start = None if initializer is None else encode(self._packer.initializer(initializer, tuple(initargs)))
         self._environment = Environment(
             workdir=workdir, files=files, requirements=requirements, python=python, env=env or {}, cpus=cpus or 1, initializer=start
         )
@@ -117,7 +142,9 @@ class Executor(concurrent.futures.Executor):
         self._backlog = Backlog()
         self._lanes: list[Lane] = []
         self._workers = max_workers or 1
-        self._last_function = b""
+        #: The version of the user's modules that the open lanes run.
+        self._code: Code | None = None
+        self._last_function = self._last_definitions = b""
         self._warned: set[str] = set()
         self._has_replies = self._is_shut_down = self._is_terminated = False
         self._has_finished = threading.Event()
@@ -125,9 +152,15 @@ class Executor(concurrent.futures.Executor):
 
     def start(self) -> int:
         """Starts the workers now instead of with the first call, waits until one is ready, and returns how many there are."""
+        _check_process(self._process)
         if not self._has_replies:
             self.submit(int).result()
         return self._workers
+
+    @property
+    def _max_workers(self) -> int:
+        """Dask reads this attribute of the standard executors, and submits that many calls at a time."""
+        return self._workers if self._options["parallel"] or self._is_shut_down else self.start()
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
         self.terminate_workers() if kind is not None and not issubclass(kind, Exception) else self.shutdown()
@@ -190,6 +223,8 @@ class Executor(concurrent.futures.Executor):
 
     def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:
         """Takes no more calls, and stops the workers after the last one. Ctrl-C during the wait stops them at once."""
+        if self._process != os.getpid():
+            return  # The workers are the parent's.
         with self._lock:
             self._is_shut_down = True
             calls = self._backlog.take_all() if cancel_futures else []
@@ -207,35 +242,42 @@ class Executor(concurrent.futures.Executor):
 
     def terminate_workers(self) -> None:
         """Cancels all calls, kills those that run, and shuts the executor down."""
+        if self._process != os.getpid():
+            return
         with self._lock:
             self._is_shut_down = self._is_terminated = True
             for lane in self._lanes:
                 lane.stop(CancelledError("the executor was terminated"))
         self.shutdown(cancel_futures=True)
 
-    def _pickle_function(self, fn: Callable[..., object]) -> bytes | Exception:
+    def _pickle_function(self, fn: Callable[..., object]) -> PackedFunction | Exception:
+        _check_process(self._process)
         try:
-            function = dumps(fn)
+            packed = PackedFunction(self._packer, fn)
         except Exception as error:
             return error
         # Calls that share the object share one copy in their batch.
-        if function == (last := self._last_function):
-            return last
-        self._last_function = function
-        return function
+        if packed.function == (last := self._last_function):
+            packed.function = last
+        if packed.definitions == (last := self._last_definitions):
+            packed.definitions = last
+        self._last_function, self._last_definitions = packed.function, packed.definitions
+        return packed
 
     def _submit_all(
-        self, fn: Callable[..., T], function: bytes | Exception, arguments: Iterable[tuple[tuple[object, ...], dict[str, Any]]]
+        self, fn: Callable[..., T], function: PackedFunction | Exception, arguments: Iterable[tuple[tuple[object, ...], dict[str, Any]]]
     ) -> list[Future[T]]:
+        _check_process(self._process)
         futures: list[Future[T]] = []
         calls, key = [], _cost_key(fn)
         for item in arguments:
-            future: Future[T] = Future()
+            future: _Future[T] = _Future()
+            future.process = self._process
             futures.append(future)
             try:
                 if isinstance(function, Exception):
                     raise function.with_traceback(None)
-                call = Call(future, key, function, dumps(item))
+                call = Call(future, key, function.function, *function.call(item))
                 if call.size > _MAX_BYTES:
                     raise ValueError("the pickled call exceeds 4 GiB: ship the data with files=")
                 calls.append(call)
@@ -246,10 +288,9 @@ class Executor(concurrent.futures.Executor):
         with self._lock:
             if self._is_shut_down:
                 raise RuntimeError("cannot schedule new futures after shutdown")
-            if self._environment.modules.refresh():
-                # A job's files are fixed, so a module that was imported since needs a new job.
-                for lane in self._lanes:
-                    lane.close()
+            code = self._environment.modules.snapshot()
+            for call in calls:
+                call.code = code
             self._backlog.add(calls)
         self._dispatch()
         return futures
@@ -282,14 +323,21 @@ class Executor(concurrent.futures.Executor):
 
     def _send(self, calls: list[Call]) -> None:
         is_single = calls[0].has_large_result or calls[0].size > STREAM_BYTES
+        code = calls[0].code
+        assert code is not None
+        if not is_single and code is not self._code:
+            # A job's files are fixed, so a module that was imported or reloaded since needs a new job.
+            self._code = code
+            for old in self._lanes:
+                old.close()
         lane = None if is_single else next((lane for lane in self._lanes if lane.is_open), None)
         if lane is None:
-            transport, tree = self._cluster._transport, self._environment.tree
+            transport, tree = self._cluster._transport, functools.partial(self._environment.tree, code)
             lane = Lane(self, self._lock, transport, self._options, tree, self._idle_timeout, is_single)
             self._lanes.append(lane)
-        pairs = [(call.function, call.arguments) for call in calls]
+        parts = [(call.definitions, call.function, call.arguments) for call in calls]
         budget, room = 3 * target_seconds(calls[0]), _MAX_BYTES if is_single else STREAM_BYTES
-        lane.send(calls, encode(Batch(pairs, budget, self._call_timeout, room)))
+        lane.send(calls, encode(Batch(parts, budget, self._call_timeout, room)))
 
     def _on_workers(self, count: int) -> None:
         self._workers = max(1, count)

@@ -3,19 +3,20 @@
 from __future__ import annotations
 
 import contextlib
-import hashlib
 import io
 import json
 import secrets
 import tarfile
+import warnings
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
 from ._archive import Tree, pack
-from ._errors import CoterieError, JobFailed
+from ._errors import CoterieError, JobFailed, JobWarning, log
 from ._protocol import FRAME
 from ._transport import Transport, error_from, milliseconds, segment, waits
+from ._upload import Upload
 
 #: A larger archive is offered by its digest before it is sent.
 _OFFERED_BYTES = 1 << 20
@@ -40,10 +41,14 @@ class ShardResult:
     @property
     def files(self) -> dict[str, bytes]:
         """The regular files that the command wrote into `$COTERIE_OUT`, by relative path."""
-        if not self._archive:
-            return {}
-        with tarfile.open(fileobj=io.BytesIO(self._archive), mode="r:") as archive:
-            return {entry.name: file.read() for entry in archive if entry.isfile() and (file := archive.extractfile(entry))}
+        return _unpack(self._archive)
+
+
+def _unpack(data: bytes) -> dict[str, bytes]:
+    if not data:
+        return {}
+    with tarfile.open(fileobj=io.BytesIO(data), mode="r:") as archive:
+        return {entry.name: file.read() for entry in archive if entry.isfile() and (file := archive.extractfile(entry))}
 
 
 class _Reader:
@@ -85,13 +90,13 @@ class ResultStream:
                 yield None
                 continue
             head = json.loads(reader.read(size))
+            if "end" not in head and "shard" not in head:
+                raise error_from(head)
+            if self.run not in (None, head.get("end", head)["run"]):
+                raise CoterieError("conflict", "the job was retried while its results were read", "read them again")
             if "end" in head:
                 self.end, self.removed = head["end"], head["removed"]
                 return
-            if "shard" not in head:
-                raise error_from(head)
-            if self.run not in (None, head["run"]):
-                raise CoterieError("conflict", "the job was retried while its results were read", "read them again")
             stderr, output, files = (reader.read(head[key]) for key in ("stderrBytes", "outputBytes", "filesBytes"))
             self.position, self.run = head["position"], head["run"]
             is_done, text = head["state"] == "done", stderr.decode("utf-8", "replace")
@@ -104,6 +109,11 @@ class Job:
     def __init__(self, transport: Transport, id: str) -> None:
         self.id = id
         self._transport, self._path = transport, job_path(id)
+        #: Whether a complete read lets the cluster remove the results when it needs room.
+        self._acknowledges = False
+        self._has_read_output = self._has_read_merge_files = False
+        #: What the cluster had to say about its options when this client created it.
+        self._warnings: list[str] = []
 
     def __repr__(self) -> str:
         return f"<coterie.Job {self.id}>"
@@ -126,24 +136,62 @@ class Job:
 
     def result(self, timeout: float | None = None) -> str:
         """Waits for the output of the merge, or of all shards. Raises `JobFailed` if the job did not succeed."""
-        return self.result_bytes(timeout).decode("utf-8", "surrogateescape")
+        return self._output(timeout).decode("utf-8", "surrogateescape")
 
     def result_bytes(self, timeout: float | None = None) -> bytes:
+        return self._output(timeout)
+
+    def merge_files(self, timeout: float | None = None) -> dict[str, bytes]:
+        """Waits for the regular files that the merge wrote into `$COTERIE_OUT`, by relative path."""
+        status = self._await_success(timeout)
+        files = _unpack(self._transport.download(f"{self._path}/shards/merge/files")[0])
+        self._has_read_merge_files = True
+        if self._has_read_output:
+            self._acknowledge(status)
+        return files
+
+    def _await_success(self, timeout: float | None) -> dict[str, Any]:
         if (status := self.wait(timeout))["state"] not in ("succeeded", "partial"):
             raise JobFailed(status)
-        return self._transport.download(f"{self._path}/output")
+        return status
+
+    def _output(self, timeout: float | None) -> bytes:
+        status = self._await_success(timeout)
+        output, notes = self._transport.download(f"{self._path}/output")
+        for note in notes:
+            warnings.warn(f"job {self.id}: {note}", JobWarning, stacklevel=3)
+        self._has_read_output = True
+        self._acknowledge(status)
+        return output
+
+    def _acknowledge(self, status: dict[str, Any]) -> None:
+        if not self._acknowledges or status["state"] != "succeeded" or status["collected"]:
+            return
+        try:
+            if status["merge"] is None or self._has_read_merge_files or not self._merge_has_files():
+                self._transport.call("POST", f"{self._path}/acknowledge", {"position": 0, "run": status["run"], "whole": True}, timeout=0)
+        except CoterieError as error:
+            log.warning("coterie: job %s keeps its results, because they could not be acknowledged: %s", self.id, error)
+
+    def _merge_has_files(self) -> bool:
+        return any(self._transport.stream(f"{self._path}/shards/merge/files", dict, lambda chunks: chunks))
 
     def results(self) -> Iterator[ShardResult]:
         """Each shard's result as soon as it is stored, failed ones included. Raises `JobFailed` at the end if the job did not succeed."""
-        stream, seen = ResultStream(self._transport, self._path, only_mine=False), set()
+        stream, seen, done = ResultStream(self._transport, self._path, only_mine=False), set(), 0
         for result in stream:
             if result and result.shard not in seen:
                 seen.add(result.shard)
+                done += result.ok
                 yield result
         if stream.end["state"] not in ("succeeded", "partial"):
             raise JobFailed(stream.end)
         if stream.removed:
             raise CoterieError("notFound", f"{stream.removed} results of job {self.id} were delivered before, and have been removed")
+        if (missing := stream.end["shards"]["successful"] - done) > 0:
+            raise CoterieError("notFound", f"{missing} results of job {self.id} are lost", "submit the job again")
+        if stream.end["merge"] is None:  # Otherwise the merge's output has not been read.
+            self._acknowledge(stream.end)
 
     def cancel(self) -> None:
         self._transport.call("POST", f"{self._path}/cancel", once=True)
@@ -176,16 +224,15 @@ def opening(transport: Transport, options: Mapping[str, object], tree: Tree) -> 
     """Creates a job and ships its files. The caller sends its input; if that fails, the job is discarded."""
     with pack(tree) as archive:
         body = {"name": f"python-{secrets.token_hex(6)}"} | {key: value for key, value in options.items() if value is not None}
-        job = Job(transport, transport.call("POST", "/v1/gathers", body | {"open": True}, once=True)["id"])
+        document = transport.call("POST", "/v1/gathers", body | {"open": True}, once=True)
+        job = Job(transport, document["id"])
+        job._warnings = document.get("warnings", [])
         try:
             if tree:
-                archive.seek(0)
-                digest = hashlib.sha256()
-                while chunk := archive.read(1 << 20):
-                    digest.update(chunk)
-                path, query = f"{job_path(job.id)}/files", {"sha256": digest.hexdigest()}
-                if archive.tell() < _OFFERED_BYTES or not _is_stored(transport, path, query):
-                    transport.call("PUT", path, archive, query=query)
+                upload = Upload(archive)
+                path, query = f"{job_path(job.id)}/files", {"sha256": upload.sha256.hex()}
+                if upload.size < _OFFERED_BYTES or not _is_stored(transport, path, query):
+                    transport.call("PUT", path, upload, query=query)
             yield job
         except BaseException:
             discard(job)

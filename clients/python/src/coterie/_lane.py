@@ -8,9 +8,9 @@ import time
 from collections.abc import Callable, Mapping
 from typing import Protocol
 
-from ._archive import Tree, log
+from ._archive import Content, Tree
 from ._batching import Call
-from ._errors import CoterieError, JobFailed
+from ._errors import CoterieError, JobFailed, log
 from ._jobs import Job, ResultStream, ShardResult, discard, job_path, opening
 from ._protocol import DIRECTORY, FRAME, STREAM_BYTES
 from ._transport import Transport
@@ -122,7 +122,7 @@ class Lane:
         tree = self._tree()
         if self.is_single:
             with self._changed:
-                tree[f"{DIRECTORY}/batch"] = self._outbox.pop()
+                tree[f"{DIRECTORY}/batch"] = Content(self._outbox.pop())
             options |= {"leaf": f"{options['leaf']} <{DIRECTORY}/batch", "index": 1}
         else:
             options |= {"streamLeaf": True, "frames": True, "unordered": True}

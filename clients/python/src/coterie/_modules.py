@@ -1,25 +1,71 @@
-"""Finds the source of the user's own modules, which pickles refer to by name. Installed packages are not shipped."""
+"""Keeps a snapshot of the user's own modules, which pickles refer to by name. Installed packages are not shipped."""
 
 from __future__ import annotations
 
+import contextlib
 import os
 import sys
 import sysconfig
+import warnings
 from collections.abc import Iterator
+from dataclasses import dataclass, field
 from pathlib import Path
 
+from ._archive import Content, is_key
+from ._errors import JobWarning, VersionWarning, log
+from ._sources import Loaded, is_current, loaded_code
+
 _CODE = (".py", ".so")
+#: The most data that is shipped with one package.
+DATA_BYTES = 32 << 20
+_DATA_FILES = 10_000
+
+
+@dataclass(frozen=True)
+class Code:
+    """A snapshot."""
+
+    #: The files or directories of each top-level module.
+    places: dict[str, list[Path]] = field(default_factory=dict)
+    #: The path and content of each file, by its path below a directory of `sys.path`.
+    files: dict[str, tuple[Path, Content]] = field(default_factory=dict)
+
+
+def _is_private(directory: Path) -> bool:
+    return directory.name == "__pycache__" or any(os.path.exists(directory / mark) for mark in ("pyvenv.cfg", "keys/keyring"))
+
+
+def _package_files(path: Path, is_data: bool) -> Iterator[Path]:
+    """The code of a package, or the rest except hidden files."""
+    for directory, children, names in os.walk(path):
+        wanted = [child for child in children if (not child.startswith(".") if is_data else child.isidentifier())]
+        children[:] = sorted(child for child in wanted if not _is_private(Path(directory, child)))
+        is_importable = all(part.isidentifier() for part in Path(directory).relative_to(path).parts)
+        for file in (Path(directory, name) for name in sorted(names) if not name.startswith(".")):
+            if is_data != (is_importable and file.name.endswith(_CODE)) and os.path.isfile(file) and os.access(file, os.R_OK):
+                yield file
 
 
 def code_files(name: str, path: Path) -> Iterator[tuple[str, Path]]:
     """The code of a module or package, by its path below a directory of `sys.path`."""
     if path.is_file() and os.access(path, os.R_OK):
         yield path.name, path
-    for directory, children, files in os.walk(path):
-        children[:] = [child for child in children if child.isidentifier() and not Path(directory, child, "pyvenv.cfg").exists()]
-        for file in (Path(directory, file) for file in files if file.endswith(_CODE)):
-            if os.access(file, os.R_OK):
-                yield (name / file.relative_to(path)).as_posix(), file
+    for file in _package_files(path, is_data=False):
+        yield (name / file.relative_to(path)).as_posix(), file
+
+
+def _data_files(name: str, path: Path) -> dict[str, Path] | None:
+    """None if there is too much."""
+    files, size = {}, 0
+    for file in _package_files(path, is_data=True):
+        if is_key(file):
+            log.warning("coterie: left out %s: it looks like a Coterie key", file)
+            continue
+        files[(name / file.relative_to(path)).as_posix()] = file
+        size += file.stat().st_size
+        if size > DATA_BYTES or len(files) > _DATA_FILES:
+            return None
+    return files
 
 
 def _is_own(path: Path) -> bool:
@@ -51,20 +97,89 @@ def _beside_main() -> dict[str, list[Path]]:
     }
 
 
-class OwnModules:
-    def __init__(self) -> None:
-        #: The files or directories of each top-level module.
-        self.places = _beside_main()
-        self._seen = {"__main__", "coterie"}
-        self._module_count = 0
+def _import_mark() -> tuple[int, str]:
+    """Changes with each import."""
+    while True:
+        with contextlib.suppress(RuntimeError):  # Another thread imports.
+            return len(sys.modules), next(reversed(sys.modules))
 
-    def refresh(self) -> bool:
-        """Whether modules of the user's have been imported that were not known."""
-        if len(sys.modules) == self._module_count:
-            return False
-        self._module_count = len(sys.modules)
-        names = {name for name in list(sys.modules) if "." not in name} - self._seen
-        self._seen |= names
-        new = {name: places for name in names if (places := _imported(name)) and places != self.places.get(name)}
-        self.places = self.places | new
-        return bool(new)
+
+class OwnModules:
+    def __init__(self, workdir: Path | None) -> None:
+        self._workdir = workdir
+        self._code = Code()
+        self._places = _beside_main()
+        #: The files of each top-level module, as they were on the disk when it was first seen or last reloaded.
+        self._on_disk: dict[str, dict[str, tuple[Path, Content]]] = {}
+        self._without_data: set[str] = set()
+        self._loaded: dict[str, Loaded] = {}
+        #: The specification of each top-level module that has been examined, which a reload replaces.
+        self._specs: dict[str, object] = {}
+        self._imports: tuple[int, str] | None = None
+
+    def snapshot(self) -> Code:
+        """The same object until a module is imported or reloaded that changes it."""
+        imports = _import_mark()
+        outdated = [name for name, loaded in self._loaded.items() if not is_current(loaded)]
+        if imports == self._imports and not outdated:
+            return self._code
+        for name in outdated:
+            del self._loaded[name]
+            self._on_disk.pop(name.partition(".")[0], None)
+        self._find_places()
+        for name in self._places.keys() - self._on_disk.keys():
+            self._on_disk[name] = self._read(name)
+        files = {place: file for package in self._on_disk.values() for place, file in package.items()} | self._loaded_files()
+        if files != self._code.files:
+            self._code = Code(dict(self._places), files)
+        self._imports = imports
+        for name in self._without_data & sys.modules.keys():
+            self._without_data.remove(name)
+            limit = f"more than {DATA_BYTES >> 20} MiB or {_DATA_FILES:,} files of data"
+            warnings.warn(f"the package {name} has {limit}, so workers get only its code: pass workdir=", JobWarning, stacklevel=1)
+        return self._code
+
+    def _find_places(self) -> None:
+        for name, module in sys.modules.copy().items():
+            if "." in name or name in ("__main__", "coterie"):
+                continue
+            if (spec := getattr(module, "__dict__", {}).get("__spec__")) is not self._specs.get(name):
+                self._specs[name] = spec
+                if (places := _imported(name)) and places != self._places.get(name):
+                    self._places[name] = places
+                    self._on_disk.pop(name, None)
+
+    def _read(self, name: str) -> dict[str, tuple[Path, Content]]:
+        paths: dict[str, Path] = {}
+        for path in reversed(self._places[name]):  # The first part of a namespace package wins.
+            data = _data_files(name, path)
+            if data is None and not (self._workdir and path.resolve().is_relative_to(self._workdir)):
+                self._without_data.add(name)
+            paths |= dict(code_files(name, path)) | (data or {})
+        files = {}
+        for place, path in paths.items():
+            with contextlib.suppress(FileNotFoundError):
+                files[place] = path, Content.of(path)
+        return files
+
+    def _loaded_files(self) -> dict[str, tuple[Path, Content]]:
+        files = {}
+        for name, module in sys.modules.copy().items():
+            top = name.partition(".")[0]
+            names = getattr(module, "__dict__", {}) if top in self._places else {}
+            if (spec := names.get("__spec__")) is None or spec.name != name or not (spec.origin or "").endswith(".py"):
+                continue
+            path = Path(spec.origin).absolute()
+            root = next((root for root in self._places[top] if path.is_relative_to(root)), None)
+            if root is None:
+                continue
+            place = path.name if path == root else (top / path.relative_to(root)).as_posix()
+            is_new, loaded = name not in self._loaded, loaded_code(spec, names)
+            if is_new and loaded.difference:
+                change = f"{path} has changed since it was imported, so workers get another version of {loaded.difference}"
+                warnings.warn(f"{change}: reload the module {name}", VersionWarning, stacklevel=1)
+            self._loaded[name], files[place] = loaded, (path, loaded.source)
+            if loaded.bytecode:
+                cache = f"__pycache__/{path.stem}.{sys.implementation.cache_tag}.pyc"
+                files[(Path(place).parent / cache).as_posix()] = path.parent / cache, loaded.bytecode
+        return files

@@ -3,11 +3,30 @@
 from __future__ import annotations
 
 import io
+import pickle
+import weakref
 from collections import ChainMap
 from collections.abc import Callable
-from types import CodeType
+from types import CodeType, FunctionType
+from typing import Any
 
 import cloudpickle
+
+#: The client's classes that are pickled by value, by their tokens. In a worker, its copies of them.
+classes: weakref.WeakValueDictionary[int, type] = weakref.WeakValueDictionary()
+#: Only in a worker. It returns these classes as tokens, because a copy would overwrite the attributes of the client's class.
+tokens: weakref.WeakKeyDictionary[type, int] = weakref.WeakKeyDictionary()
+
+#: Most functions in a pickle are from these modules, and cloudpickle is slow to find that they can be imported.
+_HELPERS = {__name__, "coterie._definitions", "cloudpickle.cloudpickle"}
+_DISK_SHUFFLE = (
+    "Dask would shuffle through a directory that the workers do not share, and lose rows. "
+    'Call dask.config.set({"dataframe.shuffle.method": "tasks"}) before you build the computation'
+)
+
+
+def class_of(token: int) -> type:
+    return classes[token]
 
 
 def _make_code(constructor: Callable[..., CodeType], args: tuple[object, ...], filename: str) -> CodeType:
@@ -18,11 +37,33 @@ def _reduce_code(code: CodeType) -> tuple[object, ...]:
     return _make_code, (*cloudpickle.Pickler.dispatch_table[CodeType](code), code.co_filename)
 
 
-class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]
+class Pickler(cloudpickle.Pickler):  # type: ignore[misc]
     dispatch_table = ChainMap({CodeType: _reduce_code}, cloudpickle.Pickler.dispatch_table)
+
+    def reducer_override(self, obj: Any) -> Any:
+        kind = type(obj)
+        if kind is FunctionType and obj.__module__ in _HELPERS and "." not in obj.__qualname__:
+            return NotImplemented
+        if kind.__module__ == "partd.file":
+            raise pickle.PicklingError(_DISK_SHUFFLE)
+        if issubclass(kind, type) and obj in tokens:
+            return class_of, (tokens[obj],)
+        return super().reducer_override(obj)
+
+
+def reduce_function(reduced: tuple[Any, ...], namespace: object) -> tuple[tuple[Any, ...], dict[str, object]]:
+    """Takes the globals out of what cloudpickle makes of a function, and gives it `namespace` instead."""
+    make, (code, _, *rest), (attributes, slots), *others = reduced
+    return (make, (code, namespace, *rest), (attributes, slots | {"__globals__": {}}), *others), slots["__globals__"]
 
 
 def dumps(value: object) -> bytes:
     file = io.BytesIO()
-    _Pickler(file).dump(value)
+    Pickler(file).dump(value)
     return file.getvalue()
+
+
+def load_parts(data: bytes, count: int) -> list[Any]:
+    """Values that were pickled one after another, with one memo."""
+    unpickler = pickle.Unpickler(io.BytesIO(data))
+    return [unpickler.load() for _ in range(count)]

@@ -24,9 +24,17 @@ FRAME = struct.Struct(">I")
 _OUTCOME = struct.Struct(">BdQ")
 
 
+class PickledCall(NamedTuple):
+    #: The globals and classes that the other two need and cannot import.
+    definitions: bytes
+    function: bytes
+    #: `(args, kwargs)`, which may refer to objects in `function`.
+    arguments: bytes
+
+
 class Batch(NamedTuple):
-    #: A pickled function and its pickled `(args, kwargs)` for each call.
-    calls: list[tuple[bytes, bytes]]
+    #: Each is a `PickledCall`, as a plain tuple, which is faster to pickle.
+    calls: list[tuple[bytes, bytes, bytes]]
     #: No call starts after this many seconds. The client sends the others again, so that idle workers get them.
     budget: float
     call_timeout: float | None
@@ -70,7 +78,7 @@ class Reply(NamedTuple):
     versions: dict[str, str]
 
 
-def encode(message: Batch | Raised | Reply) -> bytes:
+def encode(message: Batch | PickledCall | Raised | Reply) -> bytes:
     return pickle.dumps(message, pickle.HIGHEST_PROTOCOL)
 
 

@@ -7,14 +7,14 @@ import json
 import os
 import secrets
 import ssl
-import threading
 import time
 from collections.abc import Callable, Iterator, Mapping
-from typing import IO, TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 from urllib.parse import quote
 
 from ._discovery import Endpoint, host_of, is_safe_url
 from ._errors import CoterieError
+from ._upload import Upload
 
 # A worker imports this package if the user's modules do, and has no httpx.
 if TYPE_CHECKING:
@@ -54,16 +54,29 @@ def error_from(document: Any) -> CoterieError:
     return CoterieError(document["error"]["code"], document["error"]["message"], document["error"].get("hint"))
 
 
-class _Keys(threading.local):
-    """Numbered keys let the cluster forget the answers to a thread's earlier requests."""
+class _Session:
+    """What belongs to one process: a forked child must use neither its parent's connections nor its idempotency keys."""
 
-    process, client, count = 0, "", 0
+    def __init__(self, tls: ssl.SSLContext, parent: _Session | None) -> None:
+        import httpx
 
-    def next(self) -> str:
-        if self.process != os.getpid():
-            self.process, self.client = os.getpid(), secrets.token_hex(12)
-        self.count += 1
-        return f"{self.client}/{self.count}"
+        self.process = os.getpid()
+        # Unlike a client, a bare transport logs no requests, and ignores proxies, which would see the token of a plain HTTP request.
+        self.connections = httpx.HTTPTransport(verify=tls, limits=httpx.Limits(max_connections=None, keepalive_expiry=30))
+        # Never closed or collected, because one of the parent's threads may have held its locks.
+        self._parent = parent
+        self._idle_keys: list[tuple[str, int]] = []
+
+    @contextlib.contextmanager
+    def key(self) -> Iterator[str]:
+        """Numbered keys let the cluster forget earlier answers, so each series serves one request at a time."""
+        try:
+            client, count = self._idle_keys.pop()
+        except IndexError:
+            client, count = secrets.token_hex(12), 1
+        yield f"{client}/{count}"
+        # Not after an error: that request may still arrive.
+        self._idle_keys.append((client, count + 1))
 
 
 def _tls(endpoint: Endpoint) -> ssl.SSLContext:
@@ -78,32 +91,26 @@ def _tls(endpoint: Endpoint) -> ssl.SSLContext:
     return context
 
 
-def _chunks(file: IO[bytes]) -> Iterator[bytes]:
-    file.seek(0)
-    while chunk := file.read(1 << 20):
-        yield chunk
-
-
 class Transport:
-    """Thread-safe."""
+    """Safe across threads and forks."""
 
     def __init__(self, endpoint: Endpoint, timeout: float) -> None:
-        import httpx
-
         self.timeout = timeout
         self.url = endpoint.urls[0]
-        self._endpoint, self._urls, self._keys = endpoint, list(endpoint.urls), _Keys()
+        self._endpoint, self._urls, self._tls = endpoint, list(endpoint.urls), _tls(endpoint)
         self._members_due = 0.0
-        # Proxies of the environment are ignored, because they would see the token of a plain HTTP request.
-        self._client = httpx.Client(
-            headers={"Authorization": f"Bearer {endpoint.token}"},
-            verify=_tls(endpoint),
-            trust_env=False,
-            limits=httpx.Limits(max_connections=None, keepalive_expiry=30),
-        )
+        self._last_session = _Session(self._tls, None)
+        self._is_closed = False
+
+    @property
+    def _session(self) -> _Session:
+        if self._last_session.process != os.getpid():
+            self._last_session = _Session(self._tls, self._last_session)
+        return self._last_session
 
     def close(self) -> None:
-        self._client.close()
+        self._is_closed = True
+        self._session.connections.close()
 
     def learn_members(self) -> None:
         """Asks each known node at most once."""
@@ -121,7 +128,7 @@ class Transport:
         self,
         method: str,
         path: str,
-        body: Mapping[str, object] | bytes | IO[bytes] = b"",
+        body: Mapping[str, object] | bytes | Upload = b"",
         *,
         query: Mapping[str, str | int] | None = None,
         once: bool = False,
@@ -130,7 +137,6 @@ class Transport:
     ) -> Any:
         """The JSON answer. `once` adds an idempotency key, and `wait` is how long the node may hold the request."""
         content = json.dumps(body).encode() if isinstance(body, Mapping) else body
-        headers = {"Idempotency-Key": self._keys.next()} if once else {}
 
         def parse(response: httpx.Response) -> Iterator[Any]:
             try:
@@ -138,12 +144,20 @@ class Transport:
             except ValueError:
                 raise CoterieError("failed", f"{response.url} did not answer with JSON", "is it a Coterie node?") from None
 
-        (answer,) = self._exchange(method, path, lambda: query, content, headers, parse, wait, timeout)
+        with self._session.key() if once else contextlib.nullcontext() as key:
+            (answer,) = self._exchange(method, path, lambda: query, content, {"Idempotency-Key": key} if key else {}, parse, wait, timeout)
         return answer
 
-    def download(self, path: str) -> bytes:
-        (data,) = self._exchange("GET", path, lambda: None, b"", {}, lambda response: iter([response.read()]), 0, None)
-        return data
+    def download(self, path: str) -> tuple[bytes, list[str]]:
+        """The whole body, and the warnings that came with it. A body that was cut is requested again."""
+
+        def parse(response: httpx.Response) -> Iterator[tuple[bytes, list[str]]]:
+            if "Content-Length" not in response.headers and "Transfer-Encoding" not in response.headers:
+                raise CoterieError("failed", f"{response.url} sent no length, so its answer may be cut", "let the proxy use HTTP/1.1")
+            yield response.read(), response.headers.get_list("Coterie-Warning")
+
+        (answer,) = self._exchange("GET", path, lambda: None, b"", {}, parse, 0, None)
+        return answer
 
     def stream(
         self, path: str, query: Callable[[], Mapping[str, str | int]], parse: Callable[[Iterator[bytes]], Iterator[T]]
@@ -156,7 +170,7 @@ class Transport:
         method: str,
         path: str,
         query: Callable[[], Mapping[str, str | int] | None],
-        content: bytes | IO[bytes],
+        content: bytes | Upload,
         headers: dict[str, str],
         parse: Callable[[httpx.Response], Iterator[T]],
         wait: float,
@@ -167,24 +181,32 @@ class Transport:
         if time.monotonic() > self._members_due:
             with contextlib.suppress(CoterieError):  # The request itself reports an outage.
                 self.learn_members()
-        size = len(content) if isinstance(content, bytes) else content.seek(0, os.SEEK_END)
-        if not isinstance(content, bytes):
-            headers = headers | {"Content-Length": str(size)}
+        headers = headers | {"Authorization": f"Bearer {self._endpoint.token}"}
+        size, headers = (len(content), headers) if isinstance(content, bytes) else (content.size, headers | content.headers)
         silence = min(_SILENCE_SECONDS, timeout or _SILENCE_SECONDS)
         limits = httpx.Timeout(silence + wait + size / _STORED_BYTES_PER_SECOND, connect=min(silence, _CONNECT_SECONDS))
         failures: dict[str, CoterieError] = {}
         deadline, pause = 0.0, 0.02
         while True:
-            url = self.url
+            if self._is_closed:
+                raise RuntimeError("the connection to the cluster has been closed")
+            url, session = self.url, self._session
+            body = content if isinstance(content, bytes) else content.chunks()
+            request = httpx.Request(method, url + path, params=query(), content=body, headers=headers)
+            request.extensions["timeout"] = limits.as_dict()
             try:
-                body = content if isinstance(content, bytes) else _chunks(content)
-                with self._client.stream(method, url + path, params=query(), content=body, headers=headers, timeout=limits) as response:
+                with contextlib.closing(session.connections.handle_request(request)) as response:
+                    response.request = request
                     if not response.is_success:
                         raise _error_of(response)
                     for item in parse(response):
                         yield item
                         failures.clear()
-                    return
+                        if session.process != os.getpid():
+                            break
+                    else:
+                        return
+                continue  # A forked child resumes on a connection of its own.
             except httpx.TransportError as error:
                 failure = CoterieError("noCluster", f"{url}: {str(error) or type(error).__name__}")
             except CoterieError as error:

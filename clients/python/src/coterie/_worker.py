@@ -1,7 +1,7 @@
 """The leaf command of an executor: reads batches as frames from standard input, and writes a reply to each.
 
 Calls run in a child process, which appends each outcome to a file. If the child dies, the outcomes so far are kept, only the call
-that was running fails, and the next batch gets a new child.
+that was running fails, the programs that it has started are killed, and the next batch gets a new child.
 """
 
 from __future__ import annotations
@@ -59,14 +59,44 @@ class _Spool:
         return b"[%d bytes of output omitted]\n%b" % (omitted, data) if omitted else data
 
 
+class _Group:
+    """A process group for the child and the programs that its calls start.
+
+    A signal to the worker's own group does not reach it, so its leader does nothing but kill it when the worker has ended.
+    """
+
+    def __init__(self) -> None:
+        watched, self.lifeline = os.pipe()
+        self.id = os.fork()
+        if self.id == 0:
+            try:
+                os.setpgid(0, 0)
+                os.dup2(watched, 0)
+                os.closerange(1, self.lifeline + 1)
+                os.read(0, 1)
+                os.killpg(0, signal.SIGKILL)
+            finally:
+                os._exit(1)
+        os.close(watched)
+        os.setpgid(self.id, self.id)
+
+    def kill(self) -> None:
+        os.killpg(self.id, signal.SIGKILL)
+        os.close(self.lifeline)
+        os.waitpid(self.id, 0)
+
+
 class _Child:
     def __init__(self, outcomes: _Spool, stdout: _Spool, stderr: _Spool) -> None:
+        self._group = _Group()
         self._outcomes = outcomes
         self._status: int | None = None
         self._has_timed_out = False
         (their_input, our_output), (our_input, their_output) = os.pipe(), os.pipe()
         self._pid = os.fork()
         if self._pid == 0:
+            os.setpgid(0, self._group.id)
+            os.close(self._group.lifeline)
             os.close(our_input)
             os.close(our_output)
             os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
@@ -99,6 +129,7 @@ class _Child:
             pid, status = os.waitpid(self._pid, 0 if wait else os.WNOHANG)
             if pid:
                 self._status = os.waitstatus_to_exitcode(status)
+                self._group.kill()
         return self._status is not None
 
     def _await_answer(self, call_timeout: float | None) -> bytes | None:

@@ -11,7 +11,7 @@ Further keywords of `parallel_config` are options of the `Executor` that each pa
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from concurrent.futures import Future
 from typing import Any
 
@@ -34,6 +34,8 @@ class CoterieBackend(ParallelBackendBase):  # type: ignore[misc]
             raise ValueError(f"pass {', '.join(options)} to the executor, not to the backend")
         self._executor, self._owns_executor, self._options = executor, executor is None, options
         self._workers = _ASSUMED_WORKERS
+        #: The initializer of the loop that has started the executor.
+        self._start: dict[str, Any] = {}
         #: The parallel loops that use the executor.
         self._loops = 0
         self._futures: set[Future[Any]] = set()
@@ -45,13 +47,23 @@ class CoterieBackend(ParallelBackendBase):  # type: ignore[misc]
         # With 1, joblib would run the loop in this process.
         return n_jobs if n_jobs is not None and n_jobs > 0 else max(2, self._workers)
 
-    def configure(self, n_jobs: int | None = -1, parallel: object = None, **_: object) -> int:
+    def configure(
+        self,
+        n_jobs: int | None = -1,
+        parallel: object = None,
+        initializer: Callable[..., object] | None = None,
+        initargs: Iterable[object] = (),
+        **_: object,
+    ) -> int:
         if self.effective_n_jobs(n_jobs) == 1:
             return 1
         with self._lock:
+            start: dict[str, Any] = {"initializer": initializer, "initargs": initargs} if initializer else {}
             if self._executor is None:
                 options: dict[str, Any] = {"max_workers": n_jobs if n_jobs and n_jobs > 0 else None}
-                self._executor = Executor(**options | self._options)
+                self._executor, self._start = Executor(**options | self._options | start), start
+            elif any(value is not self._start.get(name) for name, value in start.items()):
+                raise ValueError("this loop uses workers that have started already: pass the initializer to their executor")
             self._loops += 1
         try:
             self._workers = self._executor.start()

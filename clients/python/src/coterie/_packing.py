@@ -1,0 +1,186 @@
+"""Pickles calls in the client, in the parts that a process pool also tells apart.
+
+The callable and its arguments are copied for each call. The globals and classes that they use but cannot import are their
+definitions, which a worker keeps: see `_definitions`.
+"""
+
+from __future__ import annotations
+
+import io
+import operator
+import pickle
+import random
+import sys
+from collections.abc import Callable, Sequence
+from types import BuiltinFunctionType, FunctionType, ModuleType
+from typing import Any
+
+from . import _definitions
+from ._pickling import Pickler, class_of, classes, reduce_function
+from ._protocol import PickledCall
+
+#: A part that leaves the memo alone.
+_NOTHING = pickle.dumps((), pickle.HIGHEST_PROTOCOL)
+_BASIC_GLOBALS = ("__name__", "__package__", "__path__", "__file__")
+_WITHOUT_STATE = (type, FunctionType, BuiltinFunctionType, ModuleType, str, bytes, int, float, type(None))
+#: A global, by the token of its namespace and its name, or a class, by its token and "".
+_Need = tuple[int, str]
+
+
+class _Deferred:
+    """Unpickles as the result of a call."""
+
+    def __init__(self, function: Callable[..., object], *args: object) -> None:
+        self._reduced = function, args
+
+    def __reduce__(self) -> tuple[object, ...]:
+        return self._reduced
+
+
+class Packer:
+    """One for each executor, whose workers it tells objects apart for."""
+
+    def __init__(self) -> None:
+        self._objects: dict[int, Any] = {}
+        #: The objects among the initializer's globals. Later definitions refer to the worker's copies, which it may have filled.
+        self._anchors: list[object] = []
+
+    def token(self, value: object) -> int:
+        self._objects[id(value)] = value
+        return id(value)
+
+    def namespace(self, names: dict[str, Any]) -> _Deferred:
+        return _Deferred(_definitions.namespace, self.token(names), {name: names[name] for name in _BASIC_GLOBALS if name in names})
+
+    def initializer(self, function: Callable[..., object], args: tuple[object, ...]) -> PickledCall:
+        pickler = _CallPickler(self)
+        parts = pickler.part(function), pickler.part((args, {}))
+        return PickledCall(self.definitions(pickler.needs, is_initializer=True), *parts)
+
+    def definitions(self, needs: dict[_Need, object], is_initializer: bool = False) -> bytes:
+        if not needs:
+            return b""
+        pickler = _DefinitionPickler(self)
+        anchors = pickler.refer_to(self._anchors) if self._anchors else _NOTHING
+        roots = [
+            _Deferred(_definitions.set_globals, self.namespace(self._objects[token]), {name: value}) if name else value
+            for (token, name), value in needs.items()
+        ]
+        values = pickler.part(roots)
+        if not is_initializer:
+            return anchors + values + _NOTHING
+        used = [*needs.values(), *pickler.used_globals]
+        self._anchors = list({id(value): value for value in used if not isinstance(value, _WITHOUT_STATE)}.values())
+        return anchors + values + pickler.part(self._anchors)
+
+
+class PackedFunction:
+    """A callable as it is now, for any number of calls."""
+
+    def __init__(self, packer: Packer, function: Callable[..., object]) -> None:
+        self._packer, self._pickler = packer, _CallPickler(packer)
+        self.function = self._pickler.part(function)
+        self.definitions = packer.definitions(self._pickler.needs)
+        self._extended: dict[frozenset[_Need], bytes] = {}
+
+    def call(self, arguments: tuple[tuple[object, ...], dict[str, Any]]) -> tuple[bytes, bytes]:
+        """The pickled arguments, and the definitions of the whole call."""
+        pickler, needs = _CallPickler(self._packer), self._pickler.needs
+        # An argument that is also a part of the callable remains one.
+        pickler.memo = self._pickler.memo
+        data, definitions = pickler.part(arguments), self.definitions
+        if pickler.needs and (more := frozenset(pickler.needs.keys() - needs.keys())):
+            if more not in self._extended:
+                self._extended[more] = self._packer.definitions(needs | pickler.needs)
+            definitions = self._extended[more]
+        return data, definitions
+
+
+class _PartPickler(Pickler):
+    """Its parts share a memo, so `load_parts` must read them together."""
+
+    memo: Any
+
+    def __init__(self, packer: Packer) -> None:
+        self._packer, self._file = packer, io.BytesIO()
+        super().__init__(self._file)
+
+    def part(self, value: object) -> bytes:
+        self.dump(value)
+        data = self._file.getvalue()
+        self._file.seek(0)
+        self._file.truncate()
+        return data
+
+    def reducer_override(self, obj: Any) -> Any:
+        if type(obj) is object:
+            return _definitions.sentinel, (self._packer.token(obj),)
+        if obj is vars(random)["_inst"]:  # After `from random import random`, copies would all give the same numbers.
+            return getattr, (random, "_inst")
+        reduced = super().reducer_override(obj)
+        if reduced is NotImplemented or len(reduced) < 6:
+            return reduced
+        if isinstance(obj, FunctionType):
+            return self._reduce_function(obj, *reduce_function(reduced, self._packer.namespace(obj.__globals__)))
+        classes[self._packer.token(obj)] = obj
+        return self._reduce_class(obj, reduced)
+
+    def _reduce_function(self, function: FunctionType, reduced: tuple[Any, ...], used_globals: dict[str, object]) -> tuple[Any, ...]:
+        raise NotImplementedError
+
+    def _reduce_class(self, kind: type, reduced: tuple[Any, ...]) -> tuple[Any, ...]:
+        raise NotImplementedError
+
+
+class _CallPickler(_PartPickler):
+    """Refers to definitions, and lists them in `needs`."""
+
+    def __init__(self, packer: Packer) -> None:
+        super().__init__(packer)
+        self.needs: dict[_Need, object] = {}
+
+    def reducer_override(self, obj: Any) -> Any:
+        # The usual case, in which cloudpickle's work would be thrown away.
+        is_main = type(obj) is FunctionType and obj.__module__ == "__main__"
+        return is_main and self._by_name(obj) or super().reducer_override(obj)
+
+    def _by_name(self, function: FunctionType) -> tuple[Any, ...] | None:
+        # A decorator's wrapper has the globals of the decorator's module.
+        for names in (function.__globals__, getattr(sys.modules.get(function.__module__), "__dict__", {})):
+            if names.get(function.__qualname__) is function:
+                self.needs[self._packer.token(names), function.__qualname__] = function
+                return operator.getitem, (self._packer.namespace(names), function.__qualname__)
+        return None
+
+    def _reduce_function(self, function: FunctionType, reduced: tuple[Any, ...], used_globals: dict[str, object]) -> tuple[Any, ...]:
+        if reference := self._by_name(function):
+            return reference
+        self.needs.update(((id(function.__globals__), name), value) for name, value in used_globals.items())
+        return reduced
+
+    def _reduce_class(self, kind: type, reduced: tuple[Any, ...]) -> tuple[Any, ...]:
+        self.needs[id(kind), ""] = kind
+        return class_of, (id(kind),)
+
+
+class _DefinitionPickler(_PartPickler):
+    def __init__(self, packer: Packer) -> None:
+        super().__init__(packer)
+        self.used_globals: list[object] = []
+
+    def refer_to(self, anchors: Sequence[object]) -> bytes:
+        """The first part. It makes the later ones refer to the worker's anchors wherever they contain these objects."""
+        references = [_Deferred(_definitions.anchor, index) for index in range(len(anchors))]
+        data, memo = self.part(references), self.memo.copy()
+        for reference, value in zip(references, anchors, strict=True):
+            if id(value) not in memo:
+                memo[id(value)] = memo.pop(id(reference))[0], value
+        self.memo = memo
+        return data
+
+    def _reduce_function(self, function: FunctionType, reduced: tuple[Any, ...], used_globals: dict[str, object]) -> tuple[Any, ...]:
+        self.used_globals += used_globals.values()
+        return *reduced[:2], (reduced[5], reduced[2], used_globals), None, None, _definitions.set_function_state
+
+    def _reduce_class(self, kind: type, reduced: tuple[Any, ...]) -> tuple[Any, ...]:
+        return *reduced[:2], (reduced[5], reduced[2], id(kind)), None, None, _definitions.set_class_state
