@@ -230,8 +230,10 @@ def test_what_a_process_pool_cannot_run(local: LocalCluster, tmp_path: Path) -> 
             FACTORS[0] = RATE = 2
             futures.append(pool.submit(cached))
             futures[1].result()
-            CACHE = {"value": 3}
-            print(*(future.result() for future in [*futures, pool.submit(cached)]))
+            print(*(future.result() for future in futures))
+            before = [pool.submit(lambda n: CACHE.setdefault("last", n), n).result() for n in (1, 2)]
+            CACHE = {}
+            print(before, pool.submit(lambda n: CACHE.setdefault("last", n), 3).result())
             try:
                 with joblib.parallel_config(backend="coterie", executor=pool):
                     joblib.Parallel(initializer=load)([joblib.delayed(int)()])
@@ -240,6 +242,7 @@ def test_what_a_process_pool_cannot_run(local: LocalCluster, tmp_path: Path) -> 
     """
     assert local.script(tmp_path, script).splitlines() == [
         "{1} 7 14",
-        "(1, 1, 7) (1, 2, 7) (3, 2, 7)",
+        "(1, 1, 7) (2, 2, 7)",
+        "[1, 1] 3",
         "this loop uses workers that have started already: pass the initializer to their executor",
     ]

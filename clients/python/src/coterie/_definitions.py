@@ -1,7 +1,8 @@
 """A worker's copy of the globals and classes that cannot be imported, such as those of a script or a notebook.
 
 As in a process pool, all calls of a worker process share them, and see what the initializer and earlier calls have changed.
-Unlike there, a value that the client has changed since replaces the worker's, unless the initializer has set it.
+Unlike there, the client can change them. The worker then drops what calls have changed, which may be derived from the old values,
+and keeps only what the initializer has set.
 
 Pickles refer to the functions here. A token stands for an object of the client, which keeps that object alive.
 """
@@ -98,7 +99,7 @@ class _State:
         self.anchors: list[object] = []
         #: The user's modules that the initializer has imported.
         self.modules: dict[str, dict[str, Any]] = {}
-        self.installed, self.installations = b"", 0
+        self.installed, self.installations, self.generation = b"", 0, 0
         #: During an installation: the variables so far, and the worker's own values of those that it has changed.
         self.arrived: dict[_Key, _Variable] = {}
         self.changed: dict[_Key, object] = {}
@@ -158,24 +159,27 @@ def install(definitions: bytes) -> list[object]:
         _state.installed = definitions or _state.installed  # The next comparison is then one of identity.
         return []
     _state.installed = b""
-    is_whole = False
+    generation = None
     try:
-        _, _, anchors = load_parts(definitions, 3)
-        is_whole = True
+        _, _, (generation, anchors) = load_parts(definitions, 3)
     finally:
         arrived, changed, _state.arrived, _state.changed = _state.arrived, _state.changed, {}, {}
-        _settle(arrived, changed, is_whole)
+        _settle(arrived, changed, generation)
     _state.installed = definitions
     return list(anchors)
 
 
-def _settle(arrived: dict[_Key, _Variable], changed: dict[_Key, object], is_whole: bool) -> None:
-    """The variables hold the client's values. Puts back the worker's where only the worker has changed them."""
+def _settle(arrived: dict[_Key, _Variable], changed: dict[_Key, object], generation: int | None) -> None:
+    """The variables hold the client's values. Puts back those of the worker that it keeps. `generation` is None after an error."""
     _state.installations += 1
-    for key in [key for key in changed if arrived[key].is_initialized or not is_whole]:
+    for key in [key for key in changed if arrived[key].is_initialized or generation is None]:
         arrived.pop(key).set(changed.pop(key))
     inspected = {key: _inspect(variable.value) for key, variable in arrived.items()}
     same = {key for key, (fingerprint, _) in inspected.items() if fingerprint and fingerprint == arrived[key].fingerprint}
+    if generation is not None and (generation != _state.generation or any(arrived[key].fingerprint for key in arrived.keys() - same)):
+        _state.generation, same = generation, set()
+        for variable in _state.variables.values():
+            variable.fingerprint = None
     kept = same & changed.keys()
     for group in _sharing({key: _mutable_parts(pickler) for key, (_, pickler) in inspected.items()} if kept else {}):
         if group <= same and len({arrived[key].installation for key in group}) == 1:
@@ -217,6 +221,9 @@ def initializing(definitions: bytes) -> Iterator[None]:
     for variable in received + [variable for variable in variables() if id(variable) not in before]:
         variable.is_initialized = variable.has_changed()
     _state.anchors = anchors
+    for variable in received:
+        if not variable.is_initialized:
+            variable.fingerprint = _inspect(variable.value)[0]  # It depends on the anchors.
     # A lambda of such a module must see the same globals as its other functions.
     for name, module in list(sys.modules.items()):
         file = getattr(module, "__dict__", {}).get("__file__") or ""

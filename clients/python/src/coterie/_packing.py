@@ -22,7 +22,7 @@ from ._protocol import PickledCall
 #: A part that leaves the memo alone.
 _NOTHING = pickle.dumps((), pickle.HIGHEST_PROTOCOL)
 _BASIC_GLOBALS = ("__name__", "__package__", "__path__", "__file__")
-_WITHOUT_STATE = (type, FunctionType, BuiltinFunctionType, ModuleType, str, bytes, int, float, type(None))
+_ATOMS = (BuiltinFunctionType, ModuleType, str, bytes, int, float, type(None))
 #: A global, by the token of its namespace and its name, or a class, by its token and "".
 _Need = tuple[int, str]
 
@@ -44,6 +44,9 @@ class Packer:
         self._objects: dict[int, Any] = {}
         #: The objects among the initializer's globals. Later definitions refer to the worker's copies, which it may have filled.
         self._anchors: list[object] = []
+        #: Rises when a global is bound to another object, even an equal one, as when a notebook's cell `cache = {}` runs again.
+        self._generation = 0
+        self._identities: dict[_Need, int] = {}
 
     def token(self, value: object) -> int:
         self._objects[id(value)] = value
@@ -67,11 +70,13 @@ class Packer:
             for (token, name), value in needs.items()
         ]
         values = pickler.part(roots)
-        if not is_initializer:
-            return anchors + values + _NOTHING
-        used = [*needs.values(), *pickler.used_globals]
-        self._anchors = list({id(value): value for value in used if not isinstance(value, _WITHOUT_STATE)}.values())
-        return anchors + values + pickler.part(self._anchors)
+        used = {need: value for need, value in (needs | pickler.used_globals).items() if not isinstance(value, _ATOMS)}
+        if any(self._identities.get(need, id(value)) != id(value) for need, value in used.items()):
+            self._generation += 1
+        self._identities.update((need, id(value)) for need, value in used.items())
+        if is_initializer:
+            self._anchors = list({id(value): value for value in used.values() if not isinstance(value, type | FunctionType)}.values())
+        return anchors + values + pickler.part((self._generation, self._anchors if is_initializer else ()))
 
 
 class PackedFunction:
@@ -166,7 +171,7 @@ class _CallPickler(_PartPickler):
 class _DefinitionPickler(_PartPickler):
     def __init__(self, packer: Packer) -> None:
         super().__init__(packer)
-        self.used_globals: list[object] = []
+        self.used_globals: dict[_Need, object] = {}
 
     def refer_to(self, anchors: Sequence[object]) -> bytes:
         """The first part. It makes the later ones refer to the worker's anchors wherever they contain these objects."""
@@ -179,7 +184,7 @@ class _DefinitionPickler(_PartPickler):
         return data
 
     def _reduce_function(self, function: FunctionType, reduced: tuple[Any, ...], used_globals: dict[str, object]) -> tuple[Any, ...]:
-        self.used_globals += used_globals.values()
+        self.used_globals.update(((id(function.__globals__), name), value) for name, value in used_globals.items())
         return *reduced[:2], (reduced[5], reduced[2], used_globals), None, None, _definitions.set_function_state
 
     def _reduce_class(self, kind: type, reduced: tuple[Any, ...]) -> tuple[Any, ...]:
