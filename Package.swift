@@ -273,6 +273,7 @@ let wholeTests: [Target] = [
         name: "TestSupport",
         dependencies: ["CPlatform", "Model", "Wire", "EventLoop", "Leases", "Queues", "Client", "Linearizability"],
         path: "Tests/TestSupport"),
+    .executableTarget(name: "differential-driver", dependencies: ["CoterieClient"], path: "Tests/Differential/Driver"),
     .testTarget(name: "ArchitectureTests"),
     .testTarget(
         name: "IntegrationTests",

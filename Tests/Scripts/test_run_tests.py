@@ -25,6 +25,11 @@ echo '<testsuites><testsuite><testcase name="a"/><testcase name="b"><skipped/></
 <testcase name="c"><failure/></testcase><testcase name="d"><error/></testcase></testsuite></testsuites>' > "$2"
 exit 1
 """
+DIFFERENTIAL = """#!/bin/sh
+for report; do :; done
+echo '<testsuite><testcase name="a"><failure/></testcase></testsuite>' > "$report"
+exit 1
+"""
 PASS, FAIL, SKIP, CRASH = ["testEnded"], ["issueRecorded", "issueRecorded", "testEnded"], ["testSkipped"], ["testStarted"]
 
 
@@ -40,7 +45,7 @@ def run(tests, code=0, strict=False, expected_skips="", arguments=()):
             (root / name).mkdir()
         (root / "Tests/expected-skips.txt").write_text(expected_skips)
         (root / "events").write_text("".join(json.dumps({"payload": record}) + "\n" for record in records))
-        for name, text in (("program", PROGRAM), ("scripts/test-python", PYTEST)):
+        for name, text in (("program", PROGRAM), ("scripts/test-python", PYTEST), ("scripts/differential", DIFFERENTIAL)):
             (root / name).write_text(text)
             (root / name).chmod(0o755)
         done = subprocess.run([sys.executable, RUNNER, "./program", *arguments], cwd=root, stdout=subprocess.PIPE, text=True,
@@ -64,8 +69,8 @@ class Summary(unittest.TestCase):
     def test_a_failure_after_the_last_test_counts(self):
         self.assertEqual(run([PASS], code=23), (1, "1 passed, 1 failed, 0 skipped"))
 
-    def test_the_python_clients_tests_count_too(self):
-        self.assertEqual(run([PASS], arguments=["--python"]), (1, "2 passed, 2 failed, 1 skipped"))
+    def test_the_tests_in_python_count_too(self):
+        self.assertEqual(run([PASS], arguments=["--python"]), (1, "2 passed, 3 failed, 1 skipped"))
 
     def test_a_filter_must_match(self):
         self.assertEqual(run([], arguments=["--filter", "typo"]), (1, "0 passed, 1 failed, 0 skipped"))

@@ -24,6 +24,7 @@ from tally import Tally
 OWN_NETWORK = ["unshare", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh"]
 INTEGRATION = "IntegrationTests."
 PYTHON = "Python client"
+DIFFERENTIAL = "Differential test"
 LOG = Path(".build/test.log")
 EXPECTED_SKIPS = Path("Tests/expected-skips.txt")
 QUICK = Path("Tests/quick.txt")
@@ -86,7 +87,7 @@ def run(group: str, command: list[str], shows_output: bool) -> Report:
         # Within a process, one test after another: many of them run programs and measure deadlines.
         flags = ["--no-parallel", "--event-stream-version", "0", "--event-stream-output-path"]
         read: Callable[[Iterable[str]], list[Outcome]] = outcomes
-        if group == PYTHON:
+        if group in (PYTHON, DIFFERENTIAL):
             flags, read = ["--junit-xml"], pytest_outcomes
         process = subprocess.Popen([*command, *flags, events.name], stdout=None if shows_output else file, stderr=subprocess.STDOUT)
         _, status, usage = os.wait4(process.pid, 0)
@@ -140,7 +141,12 @@ def run_selection(options: argparse.Namespace) -> list[Report]:
     if options.quick:
         return run_groups({group: program + words for group, words in quick_groups().items()}, processors)
     is_isolated = subprocess.run([*OWN_NETWORK, "true"], capture_output=True, timeout=60, check=False).returncode == 0
-    commands = {PYTHON: ["env", f"COTERIE_BINARIES={Path(options.program).parent}", "scripts/test-python"]} if options.python else {}
+    programs = str(Path(options.program).parent)
+    commands = {}
+    if options.python:
+        commands[PYTHON] = ["env", f"COTERIE_BINARIES={programs}", "scripts/test-python"]
+        # Two cases at a time, because other groups run beside it.
+        commands[DIFFERENTIAL] = ["scripts/differential", "--programs", programs, "--parallel", "2"]
     commands |= {group: program + words for group, words in all_groups(program).items()}
     prefix = OWN_NETWORK if is_isolated else []
     return run_groups({group: prefix + command for group, command in commands.items()}, 2 * processors if is_isolated else 1)

@@ -1,0 +1,97 @@
+// The Swift client of the differential test: differential-driver submit|output|results|retry ID [NAME=VALUE…]
+// Exits with 1 if the job has failed, and with 2 after any other error. Warnings go to standard error.
+import CoterieClient
+import Glibc
+
+struct Arguments {
+    let pairs: [String]
+
+    func all(_ name: String) -> [String] {
+        let prefix: [UInt8] = Array("\(name)=".utf8)
+        return pairs.filter { $0.utf8.starts(with: prefix) }.map {
+            String(decoding: $0.utf8.dropFirst(prefix.count), as: UTF8.self)
+        }
+    }
+
+    subscript(name: String) -> String? { all(name).first }
+
+    func number(_ name: String) -> Int? { self[name].flatMap { Int($0) } }
+
+    func options(name: String) -> ScatterOptions {
+        var options = ScatterOptions(
+            name: name, merge: self["merge"], setup: self["setup"], workdir: self["workdir"], files: all("file"),
+            parallel: number("parallel"), retries: number("retries") ?? 3)
+        for variable in all("env") {
+            let parts: [Substring] = variable.split(separator: "=", maxSplits: 1, omittingEmptySubsequences: false)
+            options.environment[String(parts[0])] = String(parts[1])
+        }
+        options.okExit = Set(all("okExit").compactMap { UInt8($0) })
+        options.minSuccess = self["minSuccess"].flatMap { Double($0) } ?? 1
+        options.unordered = self["unordered"] != nil
+        options.memory = UInt64(number("memoryBytes") ?? 0)
+        return options
+    }
+
+    func input() throws -> ScatterInput {
+        let count: Int = number("count") ?? 0
+        let split: ScatterInput.Split
+        switch self["sharder"] {
+        case "args": return .arguments(all("item"))
+        case "files": return .files(all("item"))
+        case "index": return .count(count)
+        case "lines": split = .lines(count)
+        case "shards": split = .shards(count)
+        default: split = .bytes(count)
+        }
+        let format: ScatterInput.Format = self["format"] == "csv" ? .csv : .lines
+        if let path = self["path"] { return .file(path, split, format: format) }
+        return .data(try contents(of: self["data"] ?? ""), split, format: format)
+    }
+}
+
+struct UnreadableFile: Error { let path: String }
+
+func contents(of path: String) throws -> [UInt8] {
+    var info = stat()
+    guard stat(path, &info) == 0, let file = fopen(path, "r") else { throw UnreadableFile(path: path) }
+    defer { fclose(file) }
+    var bytes = [UInt8](repeating: 0, count: Int(info.st_size))
+    guard fread(&bytes, 1, bytes.count, file) == bytes.count else { throw UnreadableFile(path: path) }
+    return bytes
+}
+
+func send(_ bytes: [UInt8], to descriptor: Int32) {
+    var rest: ArraySlice<UInt8> = bytes[...]
+    while !rest.isEmpty {
+        let count: Int = rest.withUnsafeBytes { write(descriptor, $0.baseAddress, $0.count) }
+        guard count > 0 else { exit(2) }
+        rest = rest.dropFirst(count)
+    }
+}
+
+func say(_ text: String) { send(Array((text + "\n").utf8), to: 2) }
+
+func run(_ verb: String, id: String, _ arguments: Arguments) async throws {
+    let cluster = try await Cluster.connect()
+    switch verb {
+    case "submit":
+        let job = try await cluster.scatter(
+            arguments["leaf"] ?? "", over: try arguments.input(), options: arguments.options(name: id))
+        job.warnings.forEach(say)
+    case "retry": try await cluster.gather(id).retry(leaf: arguments["leaf"])
+    case "output": send(try await cluster.gather(id).output(), to: 1)
+    default: for try await result in try await cluster.gather(id).results { send(result.output, to: 1) }
+    }
+    await cluster.close()
+}
+
+let words: [String] = CommandLine.arguments
+guard words.count >= 3 else {
+    say("usage: differential-driver submit|output|results|retry ID [NAME=VALUE…]")
+    exit(2)
+}
+do { try await run(words[1], id: words[2], Arguments(pairs: Array(words.dropFirst(3)))) } catch {
+    say("\(error)")
+    let code = (error as? CoterieError)?.code
+    exit(code == .failed || code == .partial ? 1 : 2)
+}

@@ -1,0 +1,114 @@
+"""What a case consists of, and what comes out of running one."""
+
+import shlex
+from dataclasses import dataclass, field
+
+
+@dataclass
+class Input:
+    """The generator knows the records, so nothing in this test parses an input."""
+
+    #: `lines`, `csv`, `nul`, `lines:N` or `start:PREFIX`, as the HTTP API names them.
+    format: str
+    #: Each with its terminator, which the last may lack.
+    records: list[bytes]
+    header: list[bytes] = field(default_factory=list)
+    #: For tables.
+    delimiter: str = ""
+    is_quoted: bool = False
+    #: `utf-8`, `utf-8-sig`, `utf-16`, `latin-1` or `binary`. The records of UTF-16 are kept in UTF-8.
+    encoding: str = "utf-8"
+    compression: str = ""
+    #: `truncated` compressed data, or an `incomplete` last record.
+    damage: str = ""
+    #: What the client is given.
+    data: bytes = b""
+
+    def __str__(self):
+        traits = [f"{len(self.records)} records ({self.format})", f"{len(self.header)} header lines" * bool(self.header)]
+        return ", ".join(filter(None, [*traits, self.encoding, self.compression, self.damage, f"{len(self.data)} bytes"]))
+
+
+@dataclass
+class Entry:
+    """A file, or a symbolic link if it has a `target`."""
+
+    path: str
+    content: bytes = b""
+    mode: int = 0o644
+    #: Seconds since 1970.
+    time: float = 1_700_000_000
+    target: str = ""
+
+
+@dataclass
+class Tree:
+    """The directory in which the client runs."""
+
+    entries: list[Entry] = field(default_factory=list)
+    is_workdir: bool = False
+    #: The paths of `--file`.
+    named: list[str] = field(default_factory=list)
+    #: Shell commands that make it a git repository.
+    git: list[str] = field(default_factory=list)
+    #: Whether the leaf depends only on the names and texts of the files, so that a manifest can hold them.
+    is_plain: bool = False
+
+    @property
+    def is_shipped(self):
+        return self.is_workdir or bool(self.named)
+
+
+@dataclass
+class Job:
+    leaf: str
+    #: `lines`, `shards`, `bytes` and `index` have a number, `grid` a dictionary of lists, and `files` a list of paths.
+    #: `args` and `auto` have no value.
+    sharder: str
+    value: object = None
+    input: Input | None = None
+    tree: Tree = field(default_factory=Tree)
+    #: How many lines of each result are a header, and whether its columns are the input's. This is the truth about the leaf.
+    result_header: int = 0
+    has_new_columns: bool = False
+    #: Further options, by their names in the HTTP API.
+    options: dict = field(default_factory=dict)
+    #: The client is asked to decompress; or the leaf expects the compressed bytes.
+    decompress: bool = False
+    wants_raw_input: bool = False
+    has_absolute_paths: bool = False
+
+    @property
+    def has_exact_cuts(self):
+        """Otherwise the manual leaves the cuts open, and the commands give the same output for all of them."""
+        return self.sharder not in ("shards", "bytes", "auto") or (self.sharder, self.value) == ("shards", 1)
+
+    @property
+    def axes(self):
+        def text(values):
+            return f"{values[0]}..{values[-1]}" if isinstance(values, range) else ",".join(v.replace(",", "\\,") for v in values)
+
+        return [f"{name}={text(values)}" for name, values in self.value.items()]
+
+    def __str__(self):
+        tree = self.tree
+        lines = [
+            f"leaf: {self.leaf}",
+            f"sharder: {self.sharder} {self.value or ''}" + " (absolute)" * self.has_absolute_paths + " (decompress)" * self.decompress,
+            self.input and f"input: {self.input}: {self.input.data[:100]!r}",
+            self.options and f"options: {self.options}",
+            tree.entries and f"files: {shlex.join(entry.path for entry in tree.entries)}; workdir: {tree.is_workdir}; named: {tree.named}",
+            tree.git and f"git: {'; '.join(tree.git)}",
+        ]
+        return "\n".join(filter(None, lines))
+
+
+@dataclass
+class Outcome:
+    #: `succeeded`, `failed` (the job ran) or `refused`.
+    state: str
+    #: None if the client has no way to get it.
+    output: bytes | None = None
+    files: dict[str, bytes] | None = None
+    #: Warnings, or the reason for a failure.
+    messages: list[str] = field(default_factory=list)

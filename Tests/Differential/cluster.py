@@ -1,0 +1,103 @@
+"""Three agents, each with its data on a tmpfs, and plain requests to their HTTP API."""
+
+import contextlib
+import http.client
+import json
+import subprocess
+import time
+from dataclasses import dataclass
+from pathlib import Path
+
+from release_cluster import TIMEOUT, Client, Failure, Node, until, workspace
+from upgrade_check import await_agreement, await_level
+
+NUMBERS = range(3)
+HTTP_PORTS = [7800 + number for number in NUMBERS]
+STREAM_PORTS = [int(Node.address_of(number).rpartition(":")[2]) for number in NUMBERS]
+DISK_SIZE = "2g"
+
+
+class Refusal(Exception):
+    """The cluster has answered with an error."""
+
+
+@dataclass
+class Site:
+    """What a process needs to use the cluster."""
+
+    programs: Path
+    directory: Path
+    python_client: Path
+    swift_driver: Path
+
+    @property
+    def key_file(self):
+        return self.directory / "cluster.key"
+
+    @property
+    def token(self):
+        return self.key_file.read_text().strip()
+
+    @property
+    def environment(self):
+        return {"PATH": "/usr/local/bin:/usr/bin:/bin", "HOME": str(self.directory), "LANG": "C.UTF-8", "GIT_CONFIG_NOSYSTEM": "1"}
+
+    def request(self, method, path, body=b"", headers=None, ports=HTTP_PORTS):
+        """Returns the body and the headers of the answer. Repeats the request at the next node, as the manual says."""
+        deadline = time.monotonic() + TIMEOUT
+        while time.monotonic() < deadline:
+            for port in ports:
+                with contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, timeout=TIMEOUT)) as connection:
+                    try:
+                        connection.request(method, path, body, {"Authorization": f"Bearer {self.token}", **(headers or {})})
+                        response = connection.getresponse()
+                        answer = response.read()
+                    except (OSError, http.client.HTTPException) as error:
+                        reason = error
+                        continue
+                if response.status < 300:
+                    return answer, response.headers
+                reason = f"{method} {path}: {response.status} {answer.decode(errors='replace').strip()}"
+                if response.status not in (503, 504):
+                    raise Refusal(reason)
+            time.sleep(0.1)
+        raise Failure(f"no node serves the request: {reason}")
+
+    def jobs(self):
+        return json.loads(self.request("GET", "/v1/gathers")[0])["gathers"]
+
+    def remove_job(self, name):
+        with contextlib.suppress(Refusal):
+            try:
+                self.request("DELETE", f"/v1/gathers/{name}")
+            except Refusal:
+                self.request("POST", f"/v1/gathers/{name}/cancel")
+                self.request("DELETE", f"/v1/gathers/{name}")
+
+
+def await_health(nodes):
+    await_agreement(nodes)
+    until("all nodes serve HTTP", lambda: all(is_ready(port) for port in HTTP_PORTS))
+
+
+def is_ready(port):
+    with contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, timeout=TIMEOUT)) as connection:
+        connection.request("GET", "/readyz")
+        return connection.getresponse().status == 200
+
+
+@contextlib.contextmanager
+def running(programs):
+    """Yields the directory and the nodes. Needs network and mount namespaces of its own."""
+    flags = ["--expect", "3", "--pods-on-exit", "end", *(word for number in NUMBERS for word in ("--join", Node.address_of(number)))]
+    with workspace("/var/tmp") as directory, contextlib.ExitStack() as stack:
+        Client(programs, directory).run("keygen", "cluster.key")
+        nodes = []
+        for number in NUMBERS:
+            (data := directory / f"n{number}").mkdir()
+            subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={DISK_SIZE},mode=755", "tmpfs", data], check=True, timeout=TIMEOUT)
+            stack.callback(subprocess.run, ["umount", "--lazy", data], timeout=TIMEOUT)
+            nodes.append(stack.enter_context(Node(programs, directory, number, *flags, "--http", f"127.0.0.1:{HTTP_PORTS[number]}")))
+        await_health(nodes)
+        await_level(nodes)
+        yield directory, nodes

@@ -1,0 +1,5 @@
+"""main.py edits this module."""
+
+
+def number():
+    return 1

@@ -1,0 +1,178 @@
+"""Runs a client's job with a fault. Each function returns the outcome, and whether the fault struck while the job was active."""
+
+import contextlib
+import os
+import select
+import shutil
+import signal
+import socket
+import subprocess
+import threading
+import time
+
+import cluster
+from release_cluster import TIMEOUT
+
+#: These affect all jobs, so their cases run alone.
+CLUSTER_WIDE = ("killed node", "node killed in upload", "full disk")
+#: How long a node stays down or full at most.
+OUTAGE_SECONDS = 2
+
+
+def none(client, nodes):
+    return client.run(client.job.leaf), False
+
+
+def retry(client, nodes):
+    """The first leaf fails some shards, and the retry corrects it."""
+    first = client.run(f"[ $((COTERIE_SHARD % {client.rng.randint(1, 4)})) != 0 ] || {{ echo partial; exit 65; }}; {client.job.leaf}")
+    if first.state == "succeeded":
+        return first, False
+    client.messages.clear()
+    return client.run_again(), True
+
+
+def killed_client(client, nodes):
+    client.submit(client.job.leaf)
+    if not (child := os.fork()):
+        try:
+            os.setpgid(0, 0)
+            client.follow()
+        finally:
+            os._exit(0)
+    os.setpgid(child, child)
+    time.sleep(client.rng.uniform(0.05, 0.5))
+    os.killpg(child, signal.SIGKILL)
+    _, status = os.waitpid(child, 0)
+    return client.read(), os.WIFSIGNALED(status)
+
+
+@contextlib.contextmanager
+def relay(client, action):
+    """Puts a relay before the client's first node. Part of the way through the upload, it calls `action`, and cuts the
+    connection if that returns true. Yields an event that is set then."""
+    size = len(client.job.input.data) if client.job.input else 0
+    remaining = int(size * client.rng.uniform(0.4, 0.95)) + client.rng.randint(1, 900)
+    piece, target, has_struck = client.rng.randint(1_000, 200_000), client.ports[0], threading.Event()
+
+    def forward(near):
+        nonlocal remaining
+        with contextlib.suppress(OSError), near, socket.create_connection(("127.0.0.1", target)) as far:
+            while True:
+                for source in select.select([near, far], [], [])[0]:
+                    is_counted = source is near and remaining > 0
+                    if not (data := source.recv(min(piece, remaining) if is_counted else 1 << 20)):
+                        return
+                    (far if source is near else near).sendall(data)
+                    remaining -= len(data) * is_counted
+                    if is_counted and remaining <= 0:
+                        has_struck.set()
+                        if action():
+                            return
+
+    def accept():
+        with contextlib.suppress(OSError):
+            while True:
+                threading.Thread(target=forward, args=[listener.accept()[0]], daemon=True).start()
+
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        client.ports = [listener.getsockname()[1], *client.ports[1:]]
+        threading.Thread(target=accept, daemon=True).start()
+        try:
+            yield has_struck
+        finally:
+            listener.shutdown(socket.SHUT_RDWR)
+
+
+def await_stored_part(client):
+    """Gives the cluster time to store some of a large input, so that the repeated upload has something to skip."""
+    deadline = time.monotonic() + 3 * bool(client.job.input and len(client.job.input.data) > 1 << 20)
+    while time.monotonic() < deadline and not any(job["id"] == client.name and job["shards"]["total"] for job in client.site.jobs()):
+        time.sleep(0.05)
+
+
+def broken_upload(client, nodes):
+    with relay(client, lambda: await_stored_part(client) or True) as has_struck:
+        return client.run(client.job.leaf), has_struck.is_set()
+
+
+@contextlib.contextmanager
+def outage(nodes, fault):
+    """Yields a function that starts `fault`, which ends with the block or after a while. The cluster is healthy afterwards."""
+    is_over, threads = threading.Event(), []
+
+    def start():
+        stack = contextlib.ExitStack()
+        stack.enter_context(fault)
+        threads.append(threading.Thread(target=lambda: (is_over.wait(OUTAGE_SECONDS), stack.close())))
+        threads[0].start()
+
+    try:
+        yield start
+    finally:
+        is_over.set()
+        for thread in threads:
+            thread.join()
+        cluster.await_health(nodes)
+
+
+@contextlib.contextmanager
+def dead(node):
+    node.process.kill()
+    node.process.wait()
+    yield
+    node.start(node.client.programs)
+
+
+@contextlib.contextmanager
+def full(node):
+    def resize(size):
+        subprocess.run(["mount", "-o", f"remount,size={size}", node.data], check=True, timeout=TIMEOUT)
+
+    resize(shutil.disk_usage(node.data).used + (16 << 20))
+    with contextlib.suppress(OSError), open(node.data / "filler", "wb", buffering=0) as filler:
+        while True:
+            filler.write(bytes(1 << 20))
+    yield
+    resize(cluster.DISK_SIZE)
+    (node.data / "filler").unlink()
+
+
+def node_killed_in_upload(client, nodes):
+    # Mostly the node that receives the upload.
+    node = nodes[type(client).ports.index(client.ports[0])] if client.rng.random() < 0.6 else client.rng.choice(nodes)
+    with outage(nodes, dead(node)) as start, relay(client, lambda: await_stored_part(client) or start()) as has_struck:
+        return client.run(client.job.leaf), has_struck.is_set()
+
+
+def while_running(site, nodes, fault, run):
+    """Starts `fault` once a shard runs."""
+    has_ended, has_struck = threading.Event(), threading.Event()
+
+    def watch():
+        while not has_ended.wait(0.05):
+            if any(job["state"] == "running" and job["shards"]["running"] + job["shards"]["successful"] for job in site.jobs()):
+                has_struck.set()
+                return start()
+
+    with outage(nodes, fault) as start:
+        (watcher := threading.Thread(target=watch)).start()
+        try:
+            return run(), has_struck.is_set()
+        finally:
+            has_ended.set()
+            watcher.join()
+
+
+def killed_node(client, nodes):
+    return while_running(client.site, nodes, dead(client.rng.choice(nodes)), lambda: client.run(client.job.leaf))
+
+
+def full_disk(client, nodes):
+    return while_running(client.site, nodes, full(client.rng.choice(nodes)), lambda: client.run(client.job.leaf))
+
+
+BY_NAME = {
+    "none": none, "retry": retry, "killed client": killed_client, "broken upload": broken_upload, "killed node": killed_node,
+    "node killed in upload": node_killed_in_upload, "full disk": full_disk,
+}

@@ -1,0 +1,110 @@
+"""Runs a job through the HTTP API, with nothing but its manual and the standard library."""
+
+import base64
+import hashlib
+import io
+import json
+import tarfile
+from urllib.parse import urlencode
+
+import reference
+from cases import Outcome
+from clients import Client, fits_in_document, has_plain_lines
+from cluster import HTTP_PORTS, Refusal
+from release_cluster import Failure
+
+
+def unpack(archive):
+    if not archive:
+        return {}
+    with tarfile.open(fileobj=io.BytesIO(archive)) as tar:
+        return {entry.name: tar.extractfile(entry).read() for entry in tar if entry.isfile()}
+
+
+class HTTP(Client):
+    ports = HTTP_PORTS
+
+    @staticmethod
+    def accepts(job):
+        return job.sharder not in ("auto", "files")
+
+    def request(self, method, path, body=b"", headers=None):
+        if isinstance(body, dict):
+            body, headers = json.dumps(body).encode(), {"Idempotency-Key": f"{self.name}-{path}"}
+        answer, headers = self.site.request(method, "/v1/gathers" + (path and f"/{self.name}/{path}"), body, headers, self.ports)
+        self.messages += headers.get_all("Coterie-Warning", [])
+        return answer
+
+    def submit(self, leaf):
+        job, rng = self.job, self.rng
+        options = self.options | {"name": self.name, "leaf": leaf}
+        if fits_in_document(job) and rng.random() < 0.3:
+            self.request("POST", "", options | {"files": self.texts} | ({"input": job.input.data.decode()} if job.input else {}))
+            return
+        self.request("POST", "", options | {"open": True})
+        if job.tree.is_shipped:
+            self.request("PUT", "files", self.archive())
+        is_plain = job.sharder == "lines" and has_plain_lines(job) and not job.input.compression and job.input.encoding != "utf-16"
+        if is_plain and rng.random() < 0.25:
+            self.send_shards()
+        else:
+            self.send_input()
+
+    def archive(self):
+        with tarfile.open(fileobj=(archive := io.BytesIO()), mode="w", format=tarfile.PAX_FORMAT) as tar:
+            for path in reference.shipped_paths(self.job.tree, self.project, self.site.environment):
+                tar.add(self.project / path, path)
+        return archive.getvalue()
+
+    def send_shards(self):
+        """In two requests that may overlap."""
+        frames = [len(shard).to_bytes(4, "big") + shard for shard, _, _ in reference.shards(self.job, self.project)]
+        first, end = sorted(self.rng.randint(0, len(frames)) for _ in range(2))
+        self.request("POST", "shards?first=0", b"".join(frames[:end]))
+        self.request("POST", f"shards?first={first}&end=1", b"".join(frames[first:]))
+
+    def send_input(self):
+        source, rng, headers = self.job.input, self.rng, {}
+        data = source.data if source else b""
+        path = "input?" + urlencode({"records": source.format, "header": len(source.header)} if source else {}).replace("+", "%20")
+        if rng.random() < 0.4:
+            headers["Content-Digest"] = f"sha-256=:{base64.b64encode(hashlib.sha256(data).digest()).decode()}:"
+        if source and source.compression == "gzip" and self.job.decompress and rng.random() < 0.5:
+            headers["Content-Encoding"] = "gzip"
+        elif self.job.decompress:
+            path += "&decompress=1"
+        cut = rng.randint(0, len(data))
+        # A list is sent with chunked transfer encoding.
+        self.messages += json.loads(self.request("PUT", path, rng.choice([data, [data[:cut], data[cut:]]]), headers))["warnings"]
+        if rng.random() < 0.2:
+            self.request("PUT", path, data, headers)
+        if source and not source.compression and (other := data.swapcase()) != data and rng.random() < 0.1:
+            try:
+                self.request("PUT", path, other)
+            except Refusal:
+                return
+            raise Failure("a second upload with other bytes was accepted")
+
+    def read(self):
+        stream, outputs, files = io.BytesIO(self.request("GET", "results")), [], {}
+        while True:
+            head = json.loads(stream.read(int.from_bytes(stream.read(4), "big")) or "{}")
+            if "end" in head:
+                break
+            if "shard" in head:
+                _, output, archive = (stream.read(head[key]) for key in ("stderrBytes", "outputBytes", "filesBytes"))
+                if head["state"] == "done":
+                    outputs.append(output)
+                    files |= unpack(archive)
+            elif head or stream.tell() == len(stream.getbuffer()):
+                return self.read()
+        is_joined = "merge" in self.job.options or self.job.input and self.job.input.header
+        if head["end"]["state"] not in ("succeeded", "partial"):
+            self.messages += [failure["error"] for failure in head["end"]["failures"]]
+            return Outcome("failed", None if is_joined else b"".join(outputs), files)
+        if "merge" in self.job.options:
+            files |= unpack(self.request("GET", "shards/merge/files"))
+        return Outcome("succeeded", self.request("GET", "output") if is_joined or self.rng.random() < 0.5 else b"".join(outputs), files)
+
+    def retry(self):
+        self.request("POST", "retry", {"leaf": self.job.leaf})

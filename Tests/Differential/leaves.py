@@ -1,0 +1,106 @@
+"""Generates leaf and merge commands. Each function fills them into a job that has its input and sharder."""
+
+import shlex
+
+import inputs
+
+#: These treat each line alone, so their output is the same wherever the input is cut.
+LINE_FILTERS = ["cat", "tr a-z A-Z", "sed 's/a/<&>/g'", "cut -b 2-9", "awk '{ print length($0) \":\" $0 }'", "awk 'length($0) % 2'"]
+SHARD_FILTERS = ["cksum", "wc -c", "sort", "head -n 1", "tac", 'echo "[$COTERIE_SHARD]"; cat', "od -An -tx1 | tail -n 2", "printf x"]
+SUM = "awk '{ s += $1 } END { print s + 0 }'"
+LIST_TEXTS = "find . -type f -exec cksum {} + | sort"
+LIST_FILES = f"find . -type f -printf '%p %m %Ts\\n' -o -type l -printf '%p -> %l\\n' | sort; {LIST_TEXTS}"
+
+
+def for_records(rng, job):
+    if job.has_exact_cuts and rng.random() < 0.5:
+        job.leaf = rng.choice(SHARD_FILTERS)
+    elif job.input.format == "nul":
+        job.leaf = rng.choice(["cat", "sed -z 's/^/>/'", "xargs -0r printf '<%s>\\n'"])
+    elif job.input.format == "lines:4":
+        job.leaf = rng.choice(["paste - - - -", "awk 'NR % 4 == 2'"])
+    elif job.input.format != "lines":
+        job.leaf = f"awk 'index($0, \"{job.input.format[6:]}\") == 1 {{ name = $0; next }} {{ print name, $0 }}'"
+    elif (draw := rng.random()) < 0.15:
+        job.leaf, job.options["okExit"] = f"grep -aF -e {shlex.quote(inputs.word(rng))}", [0, 1]
+    elif draw < 0.3:
+        job.leaf, job.options["merge"] = rng.choice([("wc -l", SUM), ("wc -c", SUM), ("sort", "sort")])
+    else:
+        job.leaf = " | ".join(rng.sample(LINE_FILTERS, rng.randint(1, 2)))
+
+
+def for_table(rng, job, columns):
+    """The results have the `same` header as the input, `fewer` of its columns, `new` ones, or `none`."""
+    source = job.input
+    lines, delimiter = len(source.header), source.delimiter
+    name = source.header[-1].decode("latin-1" if source.encoding == "latin-1" else "utf-8").split(delimiter)[1]
+    awk = f"awk -F '{delimiter}' -v OFS='{delimiter}'"
+    job.result_header, job.has_new_columns = {"same": lines, "none": 0}.get(columns, 1), columns == "new"
+    if source.is_quoted:
+        job.leaf = csv_program(delimiter, {
+            "same": "w.writerows([h] + [r for r in rows if r[0][-1] != '3'])",
+            "fewer": "w.writerows(r[:0:-1] for r in [h] + rows)",
+            "new": "w.writerows([h + ['size']] + [r + [len(r[2])] for r in rows])",
+            "none": f"[print(str(dict(zip(h[1:], r[1:{rng.choice([2, 2, 9])}]))).replace(chr(39), chr(34))) for r in rows]",
+        }[columns])
+    elif columns == "same":
+        job.leaf = rng.choice(["cat", f"{awk} 'NR <= {lines} || $1 % 3'", f"sed '1,{lines}!s/a/A/'", f"{awk} 'NR <= {lines} || $2 == \"DE\"'"])
+    elif columns == "fewer":
+        job.leaf = f"tail -n +{lines} | " + rng.choice([f"cut -d '{delimiter}' -f {rng.choice(['2', '1,2', '2-'])}", f"{awk} '{{ print $2, $1 }}'"])
+    elif columns == "new":
+        job.leaf, job.result_header = rng.choice([
+            (f"{awk} 'NR == {lines} {{ print $1, $2, \"twice\" }} NR > {lines} {{ print $1, $2, 2 * $1 }}'", 1),
+            (f"{awk} 'NR == 1 {{ print \"size\" }} NR > {lines} {{ print length($0) }}'", 1),
+            ("echo '##filtered=yes'; cat", lines + 1),
+        ])
+    else:
+        # Other formats often name a column in every record.
+        value = rng.choice(["$1", "$2", "$2", "$2"])
+        formats = [f'"{{\\"{name}\\": \\"" {value} "\\"}}"', f'"{name}", {value}', rng.choice([value, "$0"])]
+        job.leaf = f"{awk} 'NR > {lines} {{ print {rng.choice(formats)} }}'"
+        if job.has_exact_cuts and rng.random() < 0.15:
+            job.leaf = rng.choice(["wc -l", "cksum"])
+
+
+def csv_program(delimiter, statement):
+    streams = "[open(n, m, encoding='latin-1', newline='') for n, m in enumerate('rw')]"
+    program = (
+        f"import _csv; i, o = {streams}; h, *rows = _csv.reader(i, delimiter={delimiter!r}); "
+        f"w = _csv.writer(o, delimiter={delimiter!r}); {statement}; o.flush()"
+    )
+    return f"python3 -IS -c {shlex.quote(program)}"
+
+
+def for_parameters(rng, job):
+    """For shards that have no standard input."""
+    if job.sharder == "files":
+        job.leaf = 'cksum < "$1"' if job.has_absolute_paths else rng.choice(['cksum "./$1"', 'cat < "$1"'])
+    elif job.sharder == "grid":
+        job.leaf = "printf '<%s>' " + " ".join(f'"${name}"' for name in job.value) + "; echo"
+    elif job.sharder == "args":
+        job.leaf = rng.choice(["printf '<%s>\\n' \"$1\"", 'printf %s "$1" | cksum'])
+    else:
+        job.leaf = rng.choice(['echo "$COTERIE_SHARD of $COTERIE_SHARDS"', 'seq "$COTERIE_SHARD"'])
+
+
+def add_output_files(rng, job):
+    folder = rng.choice(['"$COTERIE_OUT"', '"$COTERIE_OUT/a b/ü"', '"$COTERIE_OUT/$COTERIE_SHARD"'])
+    job.leaf = f'mkdir -p {folder}; : > {folder}/"empty$COTERIE_SHARD"; ({job.leaf}) | tee {folder}/"part$COTERIE_SHARD"'
+
+
+def add_failure(rng, job):
+    """Some shards fail after they have written output: always, or only in their first attempt."""
+    condition = f"[ $((COTERIE_SHARD % 3)) = {rng.randrange(3)} ]"
+    ending = rng.choice(["exit 65", "exit 3", "kill -9 $$"])
+    job.options["retries"] = rng.choice([0, 1])
+    if rng.random() < 0.4:
+        condition, ending, job.options["retries"] = f'{condition} && [ "$COTERIE_ATTEMPT" = 1 ]', rng.choice(["exit 3", "kill -9 $$"]), 3
+    elif rng.random() < 0.4:
+        job.options["minSuccess"] = 0.6
+    job.leaf = f'if {condition}; then echo partial; echo why >&2; {ending}; fi; {job.leaf}'
+
+
+def add_merge(rng, job):
+    job.options["merge"] = rng.choice(["cat", "cksum", "sort", "cat -n", 'tee "$COTERIE_OUT/merged" | wc -l'])
+    if not (job.input and job.input.header) and job.has_exact_cuts and rng.random() < 0.2:
+        job.options |= {"merge": 'cd "$COTERIE_RESULTS" && ' + LIST_TEXTS, "mergeFiles": True}

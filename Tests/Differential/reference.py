@@ -1,0 +1,134 @@
+"""Runs a job's commands one after another. It shares no code with Coterie, and asks git which files a project has."""
+
+import itertools
+import os
+import shutil
+import subprocess
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from cases import Outcome
+
+
+@dataclass
+class Reference:
+    outcome: Outcome
+    #: The output of each shard that succeeded.
+    results: list[bytes] = field(default_factory=list)
+    has_failed_shards: bool = False
+    #: Files that leaves have left in their working directory.
+    discarded: set[str] = field(default_factory=set)
+
+
+def paths_below(directory):
+    return sorted(str(path.relative_to(directory)) for path in directory.rglob("*") if path.is_symlink() or path.is_file())
+
+
+def files_below(directory):
+    return {path: (directory / path).read_bytes() for path in paths_below(directory)}
+
+
+def listed_by_git(directory, environment):
+    git = ["git"]
+    if not (directory / ".git").exists():
+        git += [f"--git-dir={directory.parent}/empty.git", "--work-tree=."]
+        subprocess.run([*git, "init", "-q"], cwd=directory, env=environment, check=True, timeout=60)
+    listing = subprocess.check_output([*git, "ls-files", "-zco", "--exclude-standard"], cwd=directory, env=environment, timeout=60)
+    for path in map(os.fsdecode, listing.split(b"\0")[:-1]):
+        if (directory / path / ".git").exists():
+            yield from (str(Path(path, inner)) for inner in listed_by_git(directory / path, environment))
+        elif os.path.lexists(directory / path):
+            yield path
+
+
+def shipped_paths(tree, project, environment):
+    paths = set(listed_by_git(project, environment) if tree.is_workdir else [])
+    for named in tree.named:
+        paths |= {f"{named}/{path}" for path in paths_below(project / named)} if (project / named).is_dir() else {str(Path(named))}
+    return sorted(paths)
+
+
+def copy(paths, source, target):
+    target.mkdir(exist_ok=True)
+    for path in paths:
+        (target / path).parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy2(source / path, target / path, follow_symlinks=False)
+
+
+def argument(record, source):
+    return record.removesuffix(b"\0") if source.format == "nul" else record.removesuffix(b"\n").removesuffix(b"\r")
+
+
+def shards(job, project):
+    """The standard input, arguments and variables of each shard. Where the cuts are open, all input is one shard."""
+    source = job.input
+    if job.sharder == "index":
+        return [(b"", [], {})] * job.value
+    if job.sharder == "grid":
+        return [(b"", [], dict(zip(job.value, map(str, values), strict=True))) for values in itertools.product(*job.value.values())]
+    if job.sharder == "files":
+        return [(b"", [project / path if job.has_absolute_paths else path], {}) for path in job.value]
+    if job.sharder == "args":
+        return [(b"", [argument(record, source)], {}) for record in source.records]
+    if job.wants_raw_input:
+        return [(source.data, [], {})]
+    size = job.value if job.sharder == "lines" else len(source.records) or 1
+    parts = [b"".join(source.header + source.records[start:start + size]) for start in range(0, len(source.records), size)]
+    if not parts and (source.header or job.sharder == "shards"):
+        parts = [b"".join(source.header)]
+    # A byte order mark is no part of a header, but plain lines keep every byte.
+    if source.encoding == "utf-8-sig" and not source.header:
+        parts[0] = b"\xef\xbb\xbf" + parts[0]
+    return [(part, [], {}) for part in parts]
+
+
+def join(results, header_lines):
+    first, *others = [result for result in results if result] or [b""]
+    return first + b"".join(b"".join(result.split(b"\n", header_lines)[header_lines:]) for result in others)
+
+
+def run(job, project, scratch, environment):
+    options, numbers = job.options, itertools.count()
+    environment = environment | options.get("env", {})
+    shipped = shipped_paths(job.tree, project, environment)
+    prepared = scratch / "prepared"
+    copy(shipped, project, prepared)
+    if "setup" in options:
+        subprocess.run(["sh", "-c", options["setup"]], cwd=prepared, env=environment, check=True, timeout=60)
+    reference, files = Reference(Outcome("failed")), {}
+
+    def execute(command, stdin, arguments, variables, origin, paths):
+        """Returns the output, or None after a failure."""
+        work, out = (scratch / f"{name}{next(numbers)}" for name in ("work", "out"))
+        out.mkdir()
+        copy(paths, origin, work)
+        if job.sharder == "files" and not job.has_absolute_paths:
+            copy(arguments, project, work)
+        before = set(paths_below(work))
+        done = subprocess.run(
+            ["sh", "-c", command, "sh", *arguments], input=stdin, capture_output=True, cwd=work, timeout=120,
+            env=environment | variables | {"COTERIE_OUT": str(out)},
+        )
+        if done.returncode not in options.get("okExit", [0]):
+            return None
+        files.update(files_below(out))
+        reference.discarded |= set(paths_below(work)) - before
+        return done.stdout
+
+    parts = shards(job, project)
+    for number, (stdin, arguments, variables) in enumerate(parts):
+        for attempt in range(1, options.get("retries", 3) + 2):
+            counts = {"COTERIE_SHARD": str(number), "COTERIE_SHARDS": str(len(parts)), "COTERIE_ATTEMPT": str(attempt)}
+            if (result := execute(job.leaf, stdin, arguments, variables | counts, prepared, paths_below(prepared))) is not None:
+                reference.results.append(result)
+                break
+    reference.has_failed_shards = len(reference.results) < len(parts)
+    has_succeeded = len(reference.results) >= options.get("minSuccess", 1) * len(parts)
+    output = join(reference.results, job.result_header)
+    if "merge" in options:
+        (results := scratch / "results").mkdir()
+        for number, result in enumerate(reference.results if options.get("mergeFiles") else []):
+            (results / f"{number:06}").write_bytes(result)
+        output = execute(options["merge"], output, [], {"COTERIE_RESULTS": str(results)}, project, shipped) if has_succeeded else b""
+    reference.outcome = Outcome("succeeded" if has_succeeded else "failed", output, files)
+    return reference
