@@ -31,7 +31,7 @@ struct ReleaseFixture {
         }
         let agent = try bench.start([
             "agent", "--name", "n0", "--data", data, "--bind", "127.0.0.1:0", "--key", "cluster.key", "--pods-on-exit",
-            "end",
+            "end", "--log-retention", "3650d",
         ])
         do {
             let address: String = try await eventually("the agent is ready", within: 60) {

@@ -18,6 +18,14 @@ extension Integration {
 
         @Test func theTestRunnerCountsFailuresAndSkips() async throws { try await run("test_run_tests.py") }
 
+        @Test func theWheelAndTheExamplesHaveTheProgramsVersion() async throws {
+            try await withBench { bench in
+                let outcome = try await bench.run(
+                    program: try #require(Programs.python()), ["\(repository)/scripts/lib/version.py"])
+                #expect(outcome.code == 0, "these have another version: \(outcome)")
+            }
+        }
+
         @Test(.enabled(if: hasLinters, "the linters are missing: scripts/lint installs them"))
         func theLintChecksOnlyNewScripts() async throws { try await run("test_lint.py") }
     }

@@ -27,7 +27,7 @@ extension Integration {
             }
         }
 
-        @Test(arguments: ["3777284", "cf94399"], ["crashed", "restored", "saved.snap"])
+        @Test(arguments: ["3777284", "cf94399", "f179d1b"], ["crashed", "restored", "saved.snap"])
         func everythingIsThere(release: String, source: String) async throws {
             try await ReleaseFixture.open(release, source) { node in
                 try await expectRecordedAnswers(node, of: release)
@@ -36,7 +36,8 @@ extension Integration {
                 #expect(try await node.run("queue put mail --key order-17", input: "grüße").lines == ["5"])
                 try await node.run("queue put mail", input: String(repeating: "x", count: 101), code: 2)
                 // A restore skips the ids that the lost history may have issued.
-                let next = source == "saved.snap" ? 8 + 1 << 32 : 8
+                let skipsIDs = source == "saved.snap" || release == "f179d1b" && source == "restored"
+                let next = skipsIDs ? 8 + 1 << 32 : 8
                 #expect(try await node.run("queue put mail", input: "new").lines == ["\(next)"])
                 // A restore frees all leases, and makes a new node.
                 let isSameNode = source == "crashed"
@@ -45,7 +46,8 @@ extension Integration {
                 if isSameNode { #expect(status["cordoned"] == ["n0"]) }
                 #expect(status["learners"] == [])
                 if release != "3777284" {
-                    #expect(status["featureLevel"]?["cluster"] == 1 && status["featureLevel"]?["held"] == true)
+                    let level: JSONValue = release == "cf94399" ? 1 : 2
+                    #expect(status["featureLevel"]?["cluster"] == level && status["featureLevel"]?["held"] == true)
                     try await node.run("--address \(node.address) --key shop.key queue peek mail")
                     try await node.run("--address \(node.address) --key shop.key get pods", code: 5)
                     try await node.run("--address \(node.address) --key revoked.key status", code: 5)
@@ -55,7 +57,24 @@ extension Integration {
             }
         }
 
-        @Test(arguments: ["3777284", "cf94399"], ["crashed", "stopped"])
+        @Test(arguments: ["crashed", "stopped"]) func jobContentAndStoredLogsAreThere(source: String) async throws {
+            try await ReleaseFixture.open("f179d1b", source) { node in
+                #expect(try await node.run("logs --stored -l app=talker").stdout.contains("a stored line"))
+                try await node.finishUpgrade()
+                let table = try await node.run("gather result table --out files")
+                #expect(table.stdout == "id,note\n1,a\n2,b\n" && table.stderr.contains("] note"), "\(table)")
+                let file = try String(contentsOfFile: node.bench.directory + "/files/1.csv", encoding: .utf8)
+                #expect(file == "id,note\n2,b\n")
+                #expect(try await node.run("gather result merged").lines == ["1", "2", "3"])
+                // The retry needs the stored input, the shipped file and the other shards' results.
+                let retried = try await node.bench.run(
+                    ["gather", "retry", "mend", "--leaf", "sh step.sh $1 second"],
+                    extra: ["COTERIE_ADDRESS": node.socket])
+                #expect(retried.code == 0 && retried.lines == ["a first", "b second", "c first"], "\(retried)")
+            }
+        }
+
+        @Test(arguments: ["3777284", "cf94399", "f179d1b"], ["crashed", "stopped"])
         func podsRunAgainWithTheirData(release: String, source: String) async throws {
             try await ReleaseFixture.open(release, source) { node in
                 try await node.finishUpgrade()
