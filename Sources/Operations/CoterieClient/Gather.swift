@@ -1,5 +1,6 @@
 // A scatter job that exists in a cluster.
 import API
+import EventLoop
 import Model
 import ScatterClient
 import ScatterJobs
@@ -30,8 +31,13 @@ public struct Gather: Sendable, Identifiable {
     }
 
     /// Waits for the job's end, and returns what `coterie scatter` prints: the output of the merge, or else that of all
-    /// shards. Throws if the job failed or was cancelled.
+    /// shards. Throws if the job failed or was cancelled. A warning about a repeated header goes to standard error.
     public func output() async throws -> [UInt8] {
+        try await output { [id] warning in _ = writeAll(2, Array("coterie: gather \(id): \(warning)\n".utf8)) }
+    }
+
+    /// Like ``output()``, but passes warnings to `onWarning`.
+    public func output(onWarning: @escaping @Sendable (String) -> Void) async throws -> [UInt8] {
         try await withHandle { handle, _ in
             handle.follow()
             let reading = ResultReading(handle)
@@ -40,7 +46,9 @@ public struct Gather: Sendable, Identifiable {
                 if joined == nil { joined = try await JoinedOutput(handle) }
                 try await joined?.pass(result) { bytes += $0 }
             }
-            if handle.job.spec.merge != nil { try await reading.merged()?.read(.output) { bytes += $0 } }
+            let merged: StoredResult? = handle.job.spec.merge == nil ? nil : try await reading.merged()
+            try await merged?.read(.output) { bytes += $0 }
+            (joined?.warning ?? merged?.head.warning).map(onWarning)
             await reading.acknowledgeAll()
             return bytes
         }

@@ -15,17 +15,30 @@ public struct StoredResult {
     /// Where the body begins in the content of the batch.
     fileprivate let offset: Int
 
+    public func size(of part: Part) -> Int {
+        switch part {
+        case .standardError: head.facts.errorBytes
+        case .output: head.facts.outputBytes
+        case .files: head.facts.fileBytes
+        }
+    }
+
     /// Passes the part on in pieces.
-    public func read(_ part: Part, _ take: (ArraySlice<UInt8>) async throws(CoterieError) -> Void)
+    /// - Parameter range: only these bytes of it.
+    public func read(
+        _ part: Part, range: Range<Int>? = nil, _ take: (ArraySlice<UInt8>) async throws(CoterieError) -> Void
+    )
         async throws(CoterieError)
     {
         let facts = head.facts
-        var (skip, left): (Int, Int) =
+        let start: Int =
             switch part {
-            case .standardError: (offset, facts.errorBytes)
-            case .output: (offset + facts.errorBytes, facts.outputBytes)
-            case .files: (offset + facts.errorBytes + facts.outputBytes, facts.fileBytes)
+            case .standardError: offset
+            case .output: offset + facts.errorBytes
+            case .files: offset + facts.errorBytes + facts.outputBytes
             }
+        let wanted: Range<Int> = (range ?? 0..<Int.max).clamped(to: 0..<size(of: part))
+        var (skip, left): (Int, Int) = (start + wanted.lowerBound, wanted.count)
         for (number, blob) in blobs.enumerated() where left > 0 {
             let size = blob.size - ResultBlob.prefixBytes
             defer { skip = max(0, skip - size) }
@@ -137,32 +150,5 @@ public final class ResultReader {
         }
         guard let index = indexes.last, let (head, offset) = index.results[shard] else { throw damaged() }
         return StoredResult(head: head, handle: handle, blobs: blobs, first: index.bytes, offset: offset)
-    }
-}
-
-/// Joins the output of shards. If the input had a header, the header of the results appears once.
-public struct JoinedOutput {
-    private var filter: HeaderFilter?
-
-    public init(_ handle: JobHandle) async throws(CoterieError) {
-        guard let blob = handle.job.header.first, !blob.isReleased else { return }
-        filter = HeaderFilter(inputHeader: try await handle.fetch(blob))
-    }
-
-    /// For an output that continues an earlier one, which has had the header.
-    public mutating func skipBeginning(of handle: JobHandle) async throws(CoterieError) {
-        let reader = ResultReader(handle, follows: false)
-        while filter != nil, let result = try await reader.next() {
-            if result.head.facts.outputBytes > 0 { return try await pass(result) { _ in } }
-        }
-    }
-
-    public mutating func pass(_ result: StoredResult, to take: (ArraySlice<UInt8>) async throws(CoterieError) -> Void)
-        async throws(CoterieError)
-    {
-        guard var filter else { return try await result.read(.output, take) }
-        try await result.read(.output) { piece throws(CoterieError) in try await take(filter.feed(Array(piece))[...]) }
-        try await take(filter.endResult()[...])
-        self.filter = filter
     }
 }

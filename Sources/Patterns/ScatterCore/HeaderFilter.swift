@@ -1,86 +1,136 @@
 // Every shard gets the input's header, so every result may start with a header. The output needs only the first.
 
-/// Joins results, and drops a result's header if it repeats that of the first result that has any output. Other beginnings
-/// are data and stay, because many leaves print no header. For the same reason a lone number, as from `wc -l`, always stays.
-///
-/// To resume an output in the middle, feed the first result that is not empty again and discard what it returns.
+/// Decides how much of each result's beginning repeats the header of the first result that has any output. A beginning is a
+/// header if the user has said so, or if it repeats the input's header or column names. Anything else is kept as data.
 public struct HeaderFilter: Sendable {
-    /// A longer beginning is no header.
-    static let limit = 1 << 20
-
-    private var format: RecordFormat
-    private var scanner: RecordScanner
-    /// The beginning of the current result, until it is known whether it is a header.
-    private var held: [UInt8] = []
-    private var isHolding: Bool
-    private var first: [UInt8]?
-    private var columns: Set<[UInt8]>?
-    /// For an input header of several lines, until the first result shows whether it keeps those above the column names: their
-    /// number, and the names that only the last one has.
-    private var preamble: (lines: Int, names: Set<[UInt8]>)?
-
-    /// - Parameter format: that of the input. Without header lines, all bytes pass.
-    public init(_ format: RecordFormat) {
-        self.format = format
-        scanner = RecordScanner(format)
-        isHolding = format.headerLines > 0
+    private struct Header: Sendable {
+        /// What must be equal in a repeat.
+        var identity: [[UInt8]]
+        var end: Int
+        var terminatorBytes: Int
     }
 
-    /// For results whose input had this header. A beginning counts as their header only if it names a column of the input's,
-    /// so that equal rows of data are never dropped.
-    public init(inputHeader: [UInt8]) {
-        let lines: Int = inputHeader.count { $0 == 10 }
-        self.init(.csv)
-        columns = HeaderFilter.fields(of: inputHeader)
-        guard lines > 1, let end = inputHeader.dropLast().lastIndex(of: 10) else { return }
-        preamble = (lines, columns?.subtracting(HeaderFilter.fields(of: Array(inputHeader[..<end]))) ?? [])
-    }
+    private let input: [UInt8]
+    private let inputLines: [[UInt8]]
+    private let columns: ColumnNames
+    private let statedLines: Int?
+    private var first: (header: Header?, line: [UInt8])?
+    /// Of the results after the first.
+    private var counts: (dropped: Int, keptHeaders: Int, others: Int) = (0, 0, 0)
+    private var haveEqualFirstLines: Bool = true
+    private var hasSecondLine: Bool = false
 
-    private static func fields(of header: [UInt8]) -> Set<[UInt8]> {
-        Set(header.split { ",;\t|\r\n\"".utf8.contains($0) }.map { Array($0.drop { $0 == 32 }) })
-    }
-
-    /// Takes the next bytes of the current result, and returns the next bytes of the output.
-    public mutating func feed(_ bytes: [UInt8]) -> [UInt8] {
-        guard isHolding else { return bytes }
-        let base = UInt64(held.count)
-        held += bytes
-        _ = bytes.withUnsafeBytes { scanner.readHeader(in: $0, base: base) }
-        if let row = scanner.header, let (lines, names) = preamble {
-            preamble = nil
-            if names.isDisjoint(with: HeaderFilter.fields(of: Array(held[Int(row.start)..<Int(row.end)]))) {
-                format = RecordFormat(.lines, headerLines: lines)
-                scanner = RecordScanner(format)
-                _ = held.withUnsafeBytes { scanner.readHeader(in: $0, base: 0) }
-            }
+    /// Nil if no result can have a header.
+    /// - Parameters:
+    ///   - inputHeader: empty if the input has none.
+    ///   - statedLines: the job's `outputHeader`.
+    public init?(inputHeader: [UInt8], statedLines: Int?) {
+        guard statedLines.map({ $0 > 0 }) ?? !inputHeader.isEmpty else { return nil }
+        var (lines, offset): ([[UInt8]], Int) = ([], 0)
+        while let line = HeaderFilter.row(of: inputHeader, at: offset) {
+            lines.append(line.text)
+            offset = line.end
         }
-        return scanner.header != nil || held.count > HeaderFilter.limit ? release() : []
+        (input, inputLines, self.statedLines) = (inputHeader, lines, statedLines)
+        columns = ColumnNames(row: lines.last ?? [])
     }
 
-    /// Ends the current result, and returns what was held back.
-    public mutating func endResult() -> [UInt8] {
-        scanner.finish(at: UInt64(held.count))
-        let rest: [UInt8] = held.isEmpty ? [] : release()
-        scanner = RecordScanner(format)
-        isHolding = format.headerLines > 0
-        return rest
-    }
+    /// How much of a result ``repeatedBytes(atStartOf:isWhole:)`` needs to see.
+    public var windowBytes: Int { input.count + (statedLines == nil ? 64 << 10 : 1 << 20) }
 
-    private mutating func release() -> [UInt8] {
-        let bytes: [UInt8] = held
-        (held, isHolding) = ([], false)
-        var header: [UInt8] = []
-        var end = 0
-        if let range = scanner.header, range.end < HeaderFilter.limit {
-            end = Int(range.end)
-            header = Array(bytes[Int(range.start)..<end])
-            while header.last == 10 || header.last == 13 { header.removeLast() }
-        }
+    /// Takes the beginning of the next result, and returns how many of its bytes the output leaves out.
+    public mutating func repeatedBytes(atStartOf result: [UInt8], isWhole: Bool) -> Int {
+        guard let line = HeaderFilter.row(of: result, at: 0) else { return 0 }
+        var header: Header? = statedLines.map { stated($0, in: result) } ?? recognised(in: result)
+        if !isWhole, header?.end == result.count { header = nil }
+        hasSecondLine = hasSecondLine || line.end < result.count
         guard let first else {
-            let isNumber: Bool = header.allSatisfy { "0123456789+-. ".utf8.contains($0) }
-            self.first = isNumber || columns?.isDisjoint(with: HeaderFilter.fields(of: header)) == true ? [] : header
-            return bytes
+            first = (header, line.text)
+            return 0
         }
-        return !first.isEmpty && header == first ? Array(bytes[end...]) : bytes
+        haveEqualFirstLines = haveEqualFirstLines && line.text == first.line
+        guard let header, let known = first.header, header.identity == known.identity else {
+            if header == nil { counts.others += 1 } else { counts.keptHeaders += 1 }
+            return 0
+        }
+        counts.dropped += 1
+        guard known.terminatorBytes == 0 else { return header.end }
+        // The output so far ends inside the header's last line.
+        self.first?.header = header
+        return header.end - header.terminatorBytes
+    }
+
+    /// Why the output so far may have too many or too few headers.
+    public var warning: String? {
+        guard let first else { return nil }
+        let line: String = String(decoding: first.line.prefix(60), as: UTF8.self).debugDescription
+        let kept: Int = counts.keptHeaders + counts.others
+        if let statedLines {
+            guard kept > 0 else { return nil }
+            return "\(kept) of the results do not begin with the same header as the first (\(line)), so their first "
+                + "lines were kept; check --output-header \(statedLines)"
+        }
+        let remedy: String = "state the number of header lines with --output-header N, or keep all lines with 0"
+        if counts.dropped > 0, kept > 0 {
+            return "\(line) was removed as a repeated header from \(counts.dropped) of the results, "
+                + "but \(kept) begin otherwise; \(remedy)"
+        }
+        if counts.keptHeaders > 0 { return "the results begin with different headers, which were all kept; \(remedy)" }
+        let hasWords: Bool = first.line.contains(where: ColumnNames.isLetter)
+        guard counts.others > 0, haveEqualFirstLines, hasSecondLine, hasWords else { return nil }
+        return "all \(kept + 1) results begin with \(line), which was kept and may be a repeated header; \(remedy)"
+    }
+
+    /// Lines above the column names may differ between shards, as a date or a command line does.
+    private func stated(_ count: Int, in result: [UInt8]) -> Header? {
+        var (last, offset): (Row?, Int) = (nil, 0)
+        for _ in 0..<count {
+            guard let line = HeaderFilter.row(of: result, at: offset, quotesCount: false) else { break }
+            (last, offset) = (line, line.end)
+        }
+        return last.map {
+            Header(identity: ColumnNames.fields(of: $0.text), end: $0.end, terminatorBytes: $0.terminatorBytes)
+        }
+    }
+
+    /// The column names, with the lines above them that come from the input's header or have its comment marker.
+    private func recognised(in result: [UInt8]) -> Header? {
+        let start: Int = result.starts(with: RecordFormat.byteOrderMark) ? 3 : 0
+        if input.last == 0 {
+            return result.starts(with: input) ? Header(identity: [], end: input.count, terminatorBytes: 1) : nil
+        }
+        let titles: Set<[UInt8]> = Set(inputLines.dropLast())
+        let marker: UInt8? = "#@%!;".utf8.first { mark in inputLines.dropLast().first?.first == mark }
+        var (above, offset): ([[UInt8]], Int) = ([], start)
+        while let row = HeaderFilter.row(of: result, at: offset) {
+            let isNextTitle: Bool = above.count < inputLines.count - 1 && inputLines[above.count] == row.text
+            if !isNextTitle, let names = columns.names(in: row.text) {
+                return Header(identity: above + names, end: row.end, terminatorBytes: row.terminatorBytes)
+            }
+            guard titles.contains(row.text) || marker != nil && row.text.first == marker else { return nil }
+            above.append(row.text)
+            offset = row.end
+        }
+        return nil
+    }
+
+    private struct Row {
+        /// Without a byte order mark and the terminator.
+        var text: [UInt8]
+        var end: Int
+        var terminatorBytes: Int
+    }
+
+    private static func row(of bytes: [UInt8], at offset: Int, quotesCount: Bool = true) -> Row? {
+        guard offset < bytes.count else { return nil }
+        var scanner = RecordScanner(quotesCount ? .csv : RecordFormat(.lines, headerLines: 1))
+        _ = bytes[offset...].withUnsafeBytes { scanner.readHeader(in: $0, base: 0) }
+        scanner.finish(at: UInt64(bytes.count - offset))
+        guard let range = scanner.header, range.end > 0 else { return nil }
+        var text: ArraySlice<UInt8> = bytes[(offset + Int(range.start))..<(offset + Int(range.end))]
+        let end: Int = text.endIndex
+        if text.last == 10 { text.removeLast() }
+        if text.last == 13 { text.removeLast() }
+        return Row(text: Array(text), end: end, terminatorBytes: end - text.endIndex)
     }
 }

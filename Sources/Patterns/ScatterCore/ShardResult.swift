@@ -56,6 +56,7 @@ public struct ShardResult: Hashable, Sendable {
     public var attempts: Int
     /// The shard's argument, file or parameters.
     public var label: String
+    /// Why it failed. For a merge that succeeded, a warning about its input.
     public var error: String
     public var facts: AttemptFacts
 
@@ -66,6 +67,8 @@ public struct ShardResult: Hashable, Sendable {
         (self.shard, self.state, self.node, self.attempts) = (shard, state, node, attempts)
         (self.label, self.error, self.facts) = (label, error, facts)
     }
+
+    public var warning: String? { state == .done && !error.isEmpty ? error : nil }
 
     /// - Parameter beginning: the first bytes of the shard's input, without the header.
     public static func label(of shard: Int, in spec: ScatterGatherSpec, grid: Grid?, beginning: ArraySlice<UInt8>)

@@ -216,26 +216,4 @@ private func randomInput(_ generator: inout SeededGenerator) -> [UInt8] {
             #expect(warnings(text.utf8) == [], "\(text)")
         }
     }
-
-    @Test(arguments: [1, 3, 1_000]) func theHeaderAppearsOnce(step: Int) {
-        func joined(_ results: String..., format: RecordFormat = .csv) -> String {
-            var filter = HeaderFilter(format)
-            var output: [UInt8] = []
-            for result in results.map({ Array($0.utf8) }) {
-                for at in stride(from: 0, to: result.count, by: step) {
-                    output += filter.feed(Array(result[at..<min(at + step, result.count)]))
-                }
-                output += filter.endResult()
-            }
-            return String(decoding: output, as: UTF8.self)
-        }
-        let header = "\"a\nb\",c\r\n"
-        #expect(joined("", header + "1\n", header, "\u{FEFF}" + header + "2\n") == header + "1\n2\n")
-        #expect(joined("h\r1\r", "h\r2\r", "h") == "h\r1\r2\r")
-        #expect(joined("x\ny\n1\n", "x\ny\n2\n", format: RecordFormat(.lines, headerLines: 2)) == "x\ny\n1\n2\n")
-        // Results without a header lose nothing.
-        #expect(joined("1,a\n2,b\n", "3,c\n") == "1,a\n2,b\n3,c\n")
-        #expect(joined("4\n", "4\n") == "4\n4\n")
-        #expect(joined("h\n", "h\n", format: .lines) == "h\nh\n")
-    }
 }

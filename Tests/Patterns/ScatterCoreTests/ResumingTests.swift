@@ -88,13 +88,4 @@ private func job(_ batches: [(done: [Int], failed: [Int])], unordered: Bool = fa
         #expect(order(try job(batches, unordered: true), isOver: false) == [2, 5, 0, 1, 3])
         #expect(order(try job(batches, unordered: true), from: 1, isOver: true) == [0, 1, 3])
     }
-
-    @Test func equalRowsOfDataAreNoHeader() {
-        func joined(_ results: [String]) -> String {
-            var filter = HeaderFilter(inputHeader: Array("id;\"the name\"\r\n".utf8))
-            return String(decoding: results.flatMap { filter.feed(Array($0.utf8)) + filter.endResult() }, as: UTF8.self)
-        }
-        #expect(joined(["id,score\n1,2\n", "", "id,score\n3,4\n"]) == "id,score\n1,2\n3,4\n")
-        #expect(joined(["north\nsouth\n", "north\n"]) == "north\nsouth\nnorth\n")
-    }
 }

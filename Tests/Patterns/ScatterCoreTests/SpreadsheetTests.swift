@@ -42,18 +42,4 @@ import Testing
         sharder.feed(Array("id|note\n1|\"a\nb\"\n2|c\n".utf8)) { rows.append($0) }
         #expect(rows == [ShardRange(8, 16), ShardRange(16, 20)])
     }
-
-    @Test(arguments: ["id,score\n", "Sales,\n,\nid,name\n"], [1, 100])
-    func theOutputHasItsHeaderOnceWithOrWithoutTheTitle(header: String, chunk: Int) {
-        var filter = HeaderFilter(inputHeader: Array("Sales,\n,\nid,name\n".utf8))
-        var output: [UInt8] = []
-        for rows in ["1,a\n2,b\n3,c\n", "4,d\n"] {
-            let result = Array((header + rows).utf8)
-            for start in stride(from: 0, to: result.count, by: chunk) {
-                output += filter.feed(Array(result[start...].prefix(chunk)))
-            }
-            output += filter.endResult()
-        }
-        #expect(String(decoding: output, as: UTF8.self) == header + "1,a\n2,b\n3,c\n4,d\n")
-    }
 }

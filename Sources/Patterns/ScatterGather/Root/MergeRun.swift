@@ -21,6 +21,7 @@ final class MergeRun {
     private var outcome: LoopFuture<CommandProcess.End?>?
     private let isDrained = LoopCondition()
     private var isKilled = false
+    private var headerWarning: String?
 
     init(_ command: String, _ handle: JobHandle, node: String, scratch: String, legacy: LegacyClients?) {
         (self.command, self.handle, self.node, self.scratch) = (command, handle, node, scratch)
@@ -68,7 +69,8 @@ final class MergeRun {
         let (facts, body) = try ended.joined(in: scratch)
         let isDone = ended.outcome == .exited(0)
         let head = ShardResult(
-            shard: 0, state: isDone ? .done : .failed, node: node, attempts: 1, label: "", facts: facts)
+            shard: 0, state: isDone ? .done : .failed, node: node, attempts: 1, label: "",
+            error: isDone ? headerWarning ?? "" : "", facts: facts)
         end.merged = try await writer.store(merged: head, body)
         if !isDone {
             fail(
@@ -118,6 +120,7 @@ final class MergeRun {
             }
             next = try await results.next()
         }
+        if !spec.mergeFiles { headerWarning = joined.warning }
         // A pipe cannot be shut down for writing alone.
         process.input?.lowWater = 0
         while let input = process.input, input.queuedBytes > 0, !input.isClosed, process.end == nil {

@@ -31,6 +31,7 @@ final class ResultPrinter {
     private var isStopped = false
     private var failuresSeen = 0
     private var leftover: ShardResult?
+    private var headerWarning: String?
     private var shardsWithFiles = 0
     /// The shell of a shard did not find a program, perhaps within a pipeline that succeeded.
     private var hasMissingProgram = false
@@ -55,7 +56,7 @@ final class ResultPrinter {
             if !isMerged {
                 if joined == nil {
                     joined = try await JoinedOutput(handle)
-                    if start > 0 { try await joined?.skipBeginning(of: handle) }
+                    if start > 0 { try await joined?.skipBeginning(of: handle, until: start) }
                 }
                 try await joined?.pass(result, to: write)
                 if result.head.state == .done { delivered.insert(result.head.shard..<result.head.shard + 1) }
@@ -63,7 +64,9 @@ final class ResultPrinter {
             position.buffered = reader.position
             if buffer.isEmpty { position.written = position.buffered }
         }
+        headerWarning = joined?.warning
         if isMerged, let merged = try await reader.merged() {
+            headerWarning = merged.head.warning
             if merged.head.state == .done { show(try await merged.standardError(), of: "merge", on: merged.head.node) }
             try await merged.read(.output, write)
         }
@@ -80,7 +83,7 @@ final class ResultPrinter {
 
     /// What the user should know beside the job's outcome.
     func hints(_ job: ScatterJob) -> [String] {
-        var hints: [String] = []
+        var hints: [String] = headerWarning.map { [$0] } ?? []
         if shardsWithFiles > 0, display.folder == nil {
             hints.append(
                 "\(shardsWithFiles) of the shards wrote files; fetch them with: coterie gather result \(job.id) --out DIR"

@@ -1,0 +1,53 @@
+// Recognises the input's column names in a row that a leaf has printed, whatever its delimiter and quoting.
+
+struct ColumnNames: Sendable {
+    private static let delimiters: [UInt8] = Array(",\t;|".utf8)
+
+    private let row: [UInt8]
+    private let all: Set<[UInt8]>
+
+    /// - Parameter row: the last line of the input's header.
+    init(row: [UInt8]) {
+        (self.row, all) = (row, Set(ColumnNames.fields(of: row).filter { !$0.isEmpty }))
+    }
+
+    /// The fields of a row that can only be a header: the input's own, a selection of its names, or two of its names side
+    /// by side among new ones. Nil for any other row, because `country,DE` and `{"country": "DE"}` are data.
+    func names(in other: [UInt8]) -> [[UInt8]]? {
+        let fields: [[UInt8]] = ColumnNames.fields(of: other)
+        // A lone number may be a count, as from `wc -l`.
+        if other == row, fields.count > 1 { return fields }
+        guard other.contains(where: ColumnNames.isLetter) else { return nil }
+        // A row without a delimiter may be one name with spaces.
+        if fields.allSatisfy(all.contains) || all.contains(other.filter { $0 != UInt8(ascii: "\"") }) { return fields }
+        let hasPair: Bool = zip(fields, fields.dropFirst()).contains {
+            $0 != $1 && all.contains($0) && all.contains($1)
+        }
+        let hasOnlyNames: Bool = fields.allSatisfy {
+            $0.isEmpty || all.contains($0) || $0.contains(where: ColumnNames.isLetter)
+        }
+        return hasPair && hasOnlyNames ? fields : nil
+    }
+
+    static func isLetter(_ byte: UInt8) -> Bool { byte >= 128 || (97...122).contains(byte | 32) }
+
+    /// Splits at the delimiter that gives the most fields, or else at spaces.
+    static func fields(of row: [UInt8]) -> [[UInt8]] {
+        let most: [[UInt8]] = delimiters.map { split(row, at: $0) }.max { $0.count < $1.count } ?? []
+        return most.count > 1 ? most : split(row, at: 32).filter { !$0.isEmpty }
+    }
+
+    private static func split(_ row: [UInt8], at delimiter: UInt8) -> [[UInt8]] {
+        var (fields, isQuoted): ([[UInt8]], Bool) = ([[]], false)
+        for byte in row {
+            if byte == UInt8(ascii: "\"") {
+                isQuoted.toggle()
+            } else if byte == delimiter, !isQuoted {
+                fields.append([])
+            } else if byte != 32 || fields.last?.isEmpty == false {
+                fields[fields.count - 1].append(byte)
+            }
+        }
+        return fields
+    }
+}
