@@ -28,7 +28,7 @@ package final class ShardAppender {
             throw CoterieError(
                 .tooLarge, "a job has at most \(ScatterGatherSpec.shardLimit) shards", hint: "start another")
         }
-        if first != tail.last.endShard { try await refresh() }
+        if first != tail.last.endShard { try await refresh(comparing: shards, first: first) }
         while true {
             let (position, last) = tail
             guard first <= last.endShard else { throw conflict("its next shard is \(last.endShard), not \(first)") }
@@ -46,16 +46,32 @@ package final class ShardAppender {
                 // The position is refused if somebody else has appended meanwhile.
                 guard error.code == .badInput else { throw error }
             }
-            try await refresh()
+            try await refresh(comparing: shards, first: first)
             if tail.last.endShard >= end, !isLast || handle.job.inputEnded { return tail.last.endShard }
             guard !handle.job.inputEnded else { throw conflict("its input has ended") }
             guard tail.position != position else { throw conflict("they do not continue its input") }
         }
     }
 
-    private func refresh() async throws(CoterieError) {
+    /// Throws if the job has other shards under these numbers.
+    private func refresh(comparing shards: [ArraySlice<UInt8>], first: Int) async throws(CoterieError) {
         try await handle.refresh()
         tail = (handle.job.input.count, handle.job.input.last ?? InputSegment())
+        let reader = InputReader(handle)
+        for (number, shard) in zip(first..., shards).prefix(max(0, tail.last.endShard - first)) {
+            do throws(CoterieError) {
+                var (range, rest): (ShardRange, ArraySlice<UInt8>) = (try await reader.range(of: number), shard)
+                while range.count > 0, range.count == rest.count {
+                    let stored: ArraySlice<UInt8> = try await reader.bytes(in: range)
+                    guard rest.starts(with: stored) else { break }
+                    (range.start, rest) = (range.start + UInt64(stored.count), rest.dropFirst(stored.count))
+                }
+                guard range.count == 0, rest.isEmpty else { throw conflict("its shard \(number) has other bytes") }
+            } catch {
+                // The input of a finished shard may have been released.
+                guard error.code == .notFound, handle.job.done.contains(number) else { throw error }
+            }
+        }
     }
 
     private func conflict(_ why: String) -> CoterieError {

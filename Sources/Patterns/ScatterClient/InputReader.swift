@@ -94,6 +94,10 @@ public final class InputReader {
         let bytes = try await handle.fetch(wanted)
         if let known = recent.last(where: { $0.number == number }) { return known.blob }
         guard let blob = try? InputBlob(decoding: bytes) else { throw damaged }
+        // A segment that does not continue the one before would lose or repeat input.
+        let (before, body): (InputSegment, BlobPart) = layout(number)
+        guard blob.firstByte == before.endByte, blob.firstShard == before.endShard, blob.bytes.count == body.count
+        else { throw damaged }
         recent = recent.suffix(3) + [(number, blob)]
         return blob
     }

@@ -16,7 +16,8 @@ public final class JobFeeder {
     private let handle: JobHandle
     private let format: RecordFormat
     private let files: [Blob]
-    private let isReplay: Bool
+    /// Nil if no other feeder can have had this job.
+    private var replay: InputReplay?
     private var sharder: Sharder
     /// The beginning of the input, for its header and byte order mark.
     private var head: [UInt8] = []
@@ -26,26 +27,25 @@ public final class JobFeeder {
     private var sealed = InputSegment()
     private var sealedCount = 0
     private var lastByte: UInt8 = 0
-    private var storing = FIFO<(segment: InputSegment, blob: LoopFuture<Blob>)>()
+    private var storing = FIFO<(number: Int, segment: InputSegment, blob: LoopFuture<Blob>)>()
     private var isFinished = false
     private let progressed = LoopCondition()
     private let timer: LoopTimer
     private var committer: LoopFuture<Void>?
     private var failure: CoterieError?
 
-    /// - Parameter isReplay: the same input may have been fed before, in part. Segments then do not depend on timing, and
-    ///   those that the job has are skipped.
+    /// - Parameter isReplay: the same input may have been fed before, in part. Other input is refused with `conflict`.
     public init(_ handle: JobHandle, format: RecordFormat = .lines, files: [Blob] = [], isReplay: Bool = false) {
-        (self.handle, self.format, self.files, self.isReplay) = (handle, format, files, isReplay)
+        (self.handle, self.format, self.files) = (handle, format, files)
+        replay = isReplay ? InputReplay() : nil
         sharder = Sharder(handle.job.spec.sharder, format: format)
         timer = LoopTimer(loop: handle.loop)
-        let position = handle.job.input.count
         committer = LoopFuture(on: handle.loop) { () throws(CoterieError) in
             defer {
                 self.timer.close()
                 self.progressed.signal()
             }
-            do throws(CoterieError) { try await self.commit(from: position) } catch {
+            do throws(CoterieError) { try await self.commit() } catch {
                 self.failure = error
                 throw error
             }
@@ -58,6 +58,14 @@ public final class JobFeeder {
 
     /// Adds input. Waits while too much is on its way.
     public func write(_ input: [UInt8]) async throws(CoterieError) {
+        for piece in replay?.pieces(adding: input, isLast: false) ?? [input] { try await take(piece) }
+    }
+
+    private func takeRest() async throws(CoterieError) {
+        for piece in replay?.pieces(adding: [], isLast: true) ?? [] { try await take(piece) }
+    }
+
+    private func take(_ input: [UInt8]) async throws(CoterieError) {
         if head.count < (format.headerLines > 0 ? JobFeeder.headerLimit : 3) {
             head += input.prefix(JobFeeder.headerLimit)
         }
@@ -80,12 +88,14 @@ public final class JobFeeder {
 
     /// Makes a shard of what was written since the last call. For jobs whose shards are files.
     public func cut() async throws(CoterieError) {
+        try await takeRest()
         shards.append(ShardRange(shards.last?.end ?? UInt64(sealed.cutByte), UInt64(position)))
         try await sealIfFull()
     }
 
     /// Returns when all input is committed.
     public func finish() async throws(CoterieError) {
+        try await takeRest()
         if Sharder.readsInput(handle.job.spec.sharder), !handle.job.spec.shardsAreFiles {
             sharder.finish { add($0, [], at: position) }
             // A header without records still goes to a leaf, as it would without Coterie.
@@ -93,7 +103,10 @@ public final class JobFeeder {
                 shards = [ShardRange(header.end, header.end)]
             }
         }
+        // The cluster checks the position only of a command with segments, so the end of a replay needs one.
+        if replay != nil, sealedCount > 0, bytes.isEmpty, shards.isEmpty { try seal() }
         while !bytes.isEmpty || !shards.isEmpty { try await sealWhenThereIsRoom() }
+        try replay?.check(handle.job, isComplete: true)
         isFinished = true
         progressed.signal()
         try await committer?.value()
@@ -112,7 +125,7 @@ public final class JobFeeder {
     private func sealIfFull() async throws(CoterieError) {
         if let failure { throw failure }
         while bytes.count >= Blob.usualBytes || shards.count >= InputBlob.shardLimit { try await sealWhenThereIsRoom() }
-        guard !shards.isEmpty, !timer.isActive, !isReplay else { return }
+        guard !shards.isEmpty, !timer.isActive, replay == nil else { return }
         timer.start(after: sealedCount == 0 ? JobFeeder.firstDelay : segmentDelay(after: sealedCount)) { [weak self] in
             self?.sealLate()
         }
@@ -120,7 +133,8 @@ public final class JobFeeder {
 
     private func sealLate() {
         guard !shards.isEmpty, sealed.endShard + shards.count <= ScatterGatherSpec.shardLimit else { return }
-        if hasRoom { seal() }
+        // Only a replay can fail here, and it has no timer.
+        if hasRoom { try? seal() }
         if !shards.isEmpty { timer.start(after: .milliseconds(10)) { [weak self] in self?.sealLate() } }
     }
 
@@ -131,10 +145,10 @@ public final class JobFeeder {
         }
         while !hasRoom, failure == nil { await progressed.wait() }
         if let failure { throw failure }
-        if !bytes.isEmpty || !shards.isEmpty { seal() }
+        if !bytes.isEmpty || !shards.isEmpty { try seal() }
     }
 
-    private func seal() {
+    private func seal() throws(CoterieError) {
         timer.stop()
         let size = min(bytes.count, Blob.usualBytes + Blob.usualBytes / 2)
         let end = sealed.endByte + size
@@ -147,46 +161,79 @@ public final class JobFeeder {
         (sealed.endByte, sealed.endShard) = (end, sealed.endShard + cut.count)
         sealed.cutByte = cut.last.map { Int($0.end) } ?? sealed.cutByte
         sealedCount += 1
-        guard !isReplay || sealedCount > handle.job.input.count else { return }
+        guard try replay?.isNew(blob, for: handle.job) ?? true else { return }
         let stored = LoopFuture(on: handle.loop) { [handle] () throws(CoterieError) -> Blob in
             try await handle.store(blob, as: .input)
         }
-        storing.append((sealed, stored))
+        storing.append((sealedCount - 1, sealed, stored))
         progressed.signal()
     }
 
-    private func commit(from start: Int) async throws(CoterieError) {
-        var (count, isOpen) = (start, false)
+    private func commit() async throws(CoterieError) {
+        var isOpen: Bool = false
         while true {
             while storing.isEmpty, !isFinished {
                 try handle.checkOpen()
                 await progressed.wait(atMost: .seconds(1), on: handle.loop)
             }
             var feed = ScatterJobCommand.Feed()
-            feed.position = count
             if !isOpen { (feed.opens, feed.files, feed.header, isOpen) = (true, files, try await storeHeader(), true) }
-            while var next = storing.first, feed.segments.isEmpty || next.blob.isReady {
+            feed.position = storing.first?.number ?? sealedCount
+            while var next = storing.first, next.number == feed.position + feed.segments.count,
+                feed.segments.isEmpty || next.blob.isReady
+            {
                 next.segment.blob = try await next.blob.value()
                 feed.segments.append(next.segment)
                 storing.popFirst()
             }
             feed.isLast = isFinished && storing.isEmpty
             progressed.signal()
-            try await handle.send(.feed(feed))
-            count += feed.segments.count
+            if replay == nil { try await handle.send(.feed(feed)) } else { try await sendComparing(feed) }
             if feed.isLast { return }
         }
     }
 
-    private func storeHeader() async throws(CoterieError) -> [Blob] {
+    /// Another attempt may have committed some of these segments, or different ones, since the last look.
+    private func sendComparing(_ whole: ScatterJobCommand.Feed) async throws(CoterieError) {
+        var feed: ScatterJobCommand.Feed = whole
+        while true {
+            var refusal: CoterieError?
+            do {
+                if try await handle.send(.feed(feed)) == .done, !feed.isLast, !feed.opens { return }
+            } catch {
+                guard error.code == .badInput else { throw error }
+                refusal = error
+            }
+            try await handle.refresh()
+            try replay?.check(handle.job, isComplete: isFinished)
+            if handle.job.isOpen { try InputReplay.check(header: try header(), of: handle.job) }
+            let known: Int = min(handle.job.input.count - feed.position, feed.segments.count)
+            if known == feed.segments.count, !feed.isLast || handle.job.inputEnded { return }
+            guard known > 0 else {
+                throw refusal ?? CoterieError(.conflict, "gather \(handle.id) takes no more input")
+            }
+            feed.segments.removeFirst(known)
+            feed.position += known
+        }
+    }
+
+    private func header() throws(CoterieError) -> [UInt8] {
         guard format.headerLines > 0 else { return [] }
         guard let header = sharder.header, header.end <= head.count else {
             throw CoterieError(
                 .tooLarge, "the input's header is longer than \(JobFeeder.headerLimit >> 20) MiB",
                 hint: "check its line endings")
         }
-        return header.count == 0
-            ? [] : [try await handle.store(Array(head[Int(header.start)..<Int(header.end)]), as: .input)]
+        return Array(head[Int(header.start)..<Int(header.end)])
+    }
+
+    private func storeHeader() async throws(CoterieError) -> [Blob] {
+        let header: [UInt8] = try header()
+        guard !handle.job.isOpen else {
+            try InputReplay.check(header: header, of: handle.job)
+            return []
+        }
+        return header.isEmpty ? [] : [try await handle.store(header, as: .input)]
     }
 }
 

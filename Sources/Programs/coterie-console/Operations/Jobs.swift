@@ -170,8 +170,9 @@ extension Call {
             let before = handle.job
             handle.keepFeeding()
             let feeder = JobFeeder(handle, format: format, isReplay: true)
+            let body = try VerifiedBody(exchange)
             var count = 0
-            while case let piece = try await exchange.read(), !piece.isEmpty {
+            while case let piece = try await body.read(), !piece.isEmpty {
                 guard Sharder.readsInput(before.spec.sharder) else {
                     throw CoterieError(.badInput, "index and grid take no input", hint: "send an empty body")
                 }
@@ -180,10 +181,6 @@ extension Call {
                 try await feeder.write(piece)
             }
             try await feeder.finish()
-            try await handle.refresh()
-            guard handle.job.input.last?.endByte ?? 0 == count else {
-                throw CoterieError(.conflict, "gather \(name) has had other input", hint: "submit a new job")
-            }
             return [
                 "shards": JSONValue(handle.job.shardCount),
                 "warnings": .array(feeder.warnings.map { .string("\($0)") }),

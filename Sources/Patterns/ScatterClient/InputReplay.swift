@@ -1,0 +1,60 @@
+// Lets an input be sent again, also while an earlier attempt is still under way. The same bytes always give the same
+// segments, so a segment that the job already has is compared by its digest instead of being stored.
+import Model
+import ScatterJobs
+import Security
+
+struct InputReplay {
+    private static let pieceBytes: Int = 1 << 20
+
+    private var pending: [UInt8] = []
+    /// Of the segments that have been cut, in order.
+    private(set) var digests: [ContentDigest] = []
+
+    /// Returns the input in pieces whose size does not depend on how it arrived.
+    mutating func pieces(adding input: [UInt8], isLast: Bool) -> [[UInt8]] {
+        pending += input
+        let end: Int = isLast ? pending.count : pending.count - pending.count % InputReplay.pieceBytes
+        defer { if end > 0 { pending = Array(pending[end...]) } }
+        return stride(from: 0, to: end, by: InputReplay.pieceBytes).map {
+            Array(pending[$0..<min($0 + InputReplay.pieceBytes, end)])
+        }
+    }
+
+    /// Takes the next segment. False if the job has it already.
+    mutating func isNew(_ segment: [UInt8], for job: ScatterJob) throws(CoterieError) -> Bool {
+        digests.append(try InputReplay.digest(of: segment))
+        try check(job, from: digests.count - 1, isComplete: false)
+        return digests.count > job.input.count
+    }
+
+    /// Throws if the job's segments differ from these.
+    /// - Parameter isComplete: the input has no more segments.
+    func check(_ job: ScatterJob, from start: Int = 0, isComplete: Bool) throws(CoterieError) {
+        let both: Int = min(digests.count, job.input.count)
+        if let other = (min(start, both)..<both).first(where: { digests[$0] != job.input[$0].blob.digest }) {
+            throw InputReplay.conflict(job, "differs after byte \(other > 0 ? job.input[other - 1].endByte : 0)")
+        }
+        if job.inputEnded, digests.count > job.input.count { throw InputReplay.conflict(job, "is shorter") }
+        if isComplete, digests.count < job.input.count { throw InputReplay.conflict(job, "is longer") }
+    }
+
+    /// Throws unless an open job has this header.
+    static func check(header: [UInt8], of job: ScatterJob) throws(CoterieError) {
+        guard job.header.map(\.digest) == (header.isEmpty ? [] : [try digest(of: header)]) else {
+            throw conflict(job, "has another header")
+        }
+    }
+
+    private static func digest(of bytes: [UInt8]) throws(CoterieError) -> ContentDigest {
+        do { return try ContentHasher.digest(of: bytes) } catch {
+            throw CoterieError(.failed, "cannot hash the input: \(error)")
+        }
+    }
+
+    private static func conflict(_ job: ScatterJob, _ how: String) -> CoterieError {
+        CoterieError(
+            .conflict, "gather \(job.id) has had other input, which \(how)",
+            hint: "repeat an upload with the same bytes and parameters, or submit a new job")
+    }
+}
