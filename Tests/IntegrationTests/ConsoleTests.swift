@@ -134,7 +134,7 @@ extension Integration {
                 let forged = String(reader.dropLast(4)) + (reader.hasSuffix("0000") ? "1111" : "0000")
                 #expect(try await ask("/metrics", ["-u", "me:\(forged)"]).lines.last == "401")
                 try await cluster.ok(["credential", "revoke", "r"])
-                #expect(try await ask("/v1/status", ["-u", "me:\(reader)"]).lines.last == "403")
+                #expect(try await ask("/v1/status", ["-u", "me:\(reader)"]).lines.last == "401")
                 let plain = try await cluster.run(
                     program: curl, ["-s", "-m", "10", "http://127.0.0.1:\(node.httpPort)/healthz"])
                 #expect(plain.code != 0 && plain.stdout.isEmpty, "\(plain)")

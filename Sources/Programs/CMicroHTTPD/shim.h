@@ -23,6 +23,10 @@ static inline struct MHD_Daemon *coterie_http_start(
         MHD_OPTION_END);
 }
 
+static inline void coterie_http_without_chunks(struct MHD_Response *response) {
+    MHD_set_response_options(response, MHD_RF_HTTP_VERSION_1_0_ONLY, MHD_RO_END);
+}
+
 static inline int coterie_http_poll_descriptor(struct MHD_Daemon *daemon) {
     return MHD_get_daemon_info(daemon, MHD_DAEMON_INFO_EPOLL_FD)->epoll_fd;
 }

@@ -1,20 +1,31 @@
 // Answers requests that only read, with data from the agent. ``ConsoleDoor`` decides who gets answers.
 import Client
+import EventLoop
 import Glibc
 import Model
 import Wire
 
 final class Console {
-    private let client: ClusterClient
+    private let caller: Caller
+    private var client: ClusterClient { caller.client }
 
-    /// Everything that the console shows comes through this client, with its permissions.
-    init(_ client: ClusterClient) { self.client = client }
+    /// Everything that the console shows comes through this caller's client, with its permissions.
+    init(_ caller: Caller) { self.caller = caller }
+
+    /// A token that has been revoked since its first use gets 401, like an unknown one.
+    private func fail(_ exchange: WebExchange, _ error: CoterieError) {
+        caller.loop.spawn { [caller] in
+            let isInDoubt: Bool = error.code == .notAllowed && !caller.token.isEmpty
+            let refusal: CoterieError? = isInDoubt ? await caller.tokenRefusal() : nil
+            exchange.answer(refusal.map { ConsoleDoor.challenge("\($0)") } ?? HTTPResponse(error))
+        }
+    }
 
     func document(_ exchange: WebExchange, _ path: String, amend: @escaping (JSONValue) -> JSONValue = { $0 }) {
         client.query(path) { result in
             switch result {
             case .success(let document): exchange.answer(.json(amend(document)))
-            case .failure(let error): exchange.answer(HTTPResponse(error))
+            case .failure(let error): self.fail(exchange, error)
             }
         }
     }
@@ -73,7 +84,7 @@ final class Console {
             case .success(let documents):
                 let text = Metrics.text(status: documents[0], raft: documents[1], node: documents[2])
                 exchange.answer(HTTPResponse(type: "text/plain; version=0.0.4; charset=utf-8", body: Array(text.utf8)))
-            case .failure(let error): exchange.answer(HTTPResponse(error))
+            case .failure(let error): self.fail(exchange, error)
             }
         }
     }
@@ -99,7 +110,7 @@ final class Console {
                 text += (line["time"]?.stringValue ?? "") + " " + (line["stream"]?.stringValue ?? "") + " "
                 text += (line["text"]?.stringValue ?? "") + "\n"
             },
-            onEnd: { error in exchange.answer(error.map { HTTPResponse($0) } ?? .text(text)) })
+            onEnd: { error in if let error { self.fail(exchange, error) } else { exchange.answer(.text(text)) } })
     }
 
     /// Sends the lines of a log as server-sent events, as they are written.
@@ -136,7 +147,7 @@ final class Console {
                             "bytesOut", "error", "stderr",
                         ], "attempts": .array(attempts),
                     ]))
-            case .failure(let error): exchange.answer(HTTPResponse(error))
+            case .failure(let error): self.fail(exchange, error)
             }
         }
     }
@@ -162,7 +173,7 @@ final class Console {
                         "next": record["next"] ?? 0, "missed": record["missed"] ?? 0,
                         "columns": record["columns"] ?? [], "reservations": .array(rows),
                     ]))
-            case .failure(let error): exchange.answer(HTTPResponse(error))
+            case .failure(let error): self.fail(exchange, error)
             }
         }
     }

@@ -59,11 +59,6 @@ final class ConsoleDoor {
     }
 
     private func route(_ request: HTTPRequest) throws(Refusal) -> (operation: Operation, variables: [String]) {
-        // A server with a certificate need not look at the host: browsers do not take it for another name's.
-        guard hasCertificate || ConsoleDoor.isOurs(host: request.header("host") ?? "") else {
-            throw Refusal(
-                response: .text("this console answers to an address or a name without a dot only\n", status: 403))
-        }
         let found = Operation.matching(request.path)
         let method = request.method == "HEAD" ? "GET" : request.method
         if let match = found.first(where: { $0.operation.method == method }) { return match }
@@ -95,12 +90,20 @@ final class ConsoleDoor {
     }
 
     private func reader(of exchange: WebExchange, _ access: Operation.Access) async throws(Refusal) -> Caller {
-        guard access != .everyone else { return own }
         let token = ConsoleDoor.credential(exchange.request.header("authorization") ?? "")
         // A proxy may send a password of its own.
         let hasKey =
             token.map { CredentialKey.isOne($0) || callers[$0] != nil || ConsoleDoor.isClusterKey($0) } ?? false
-        if !hasKey || options.node == nil || !hasCertificate && !exchange.connection.isLoopback {
+        let usesKey: Bool =
+            access != .everyone && hasKey && options.node != nil && (hasCertificate || exchange.connection.isLoopback)
+        // A foreign page has no key, and browsers do not take a server with a certificate for another name's.
+        guard usesKey || hasCertificate || ConsoleDoor.isOurs(host: exchange.request.header("host") ?? "") else {
+            throw Refusal(
+                response: .text(
+                    "without a token, this console answers to an address or a name without a dot only\n", status: 403))
+        }
+        guard access != .everyone else { return own }
+        if !usesKey {
             if isKnown(exchange.connection) { return own }
             guard hasCertificate else {
                 let message =
@@ -131,10 +134,12 @@ final class ConsoleDoor {
         }
     }
 
-    private func challenge(_ message: String) -> Refusal {
+    private func challenge(_ message: String) -> Refusal { Refusal(response: ConsoleDoor.challenge(message)) }
+
+    static func challenge(_ message: String) -> HTTPResponse {
         var response = HTTPResponse.text(message + "\n", status: 401)
         response.headers = [("WWW-Authenticate", "Basic realm=\"coterie\"")]
-        return Refusal(response: response)
+        return response
     }
 
     private static func isClusterKey(_ token: String) -> Bool {

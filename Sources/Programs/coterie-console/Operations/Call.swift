@@ -26,7 +26,7 @@ final class Call {
 
     var loop: EventLoop { caller.loop }
     var client: ClusterClient { caller.client }
-    var console: Console { Console(client) }
+    var console: Console { Console(caller) }
     /// The first variable of the path.
     var name: String { percentDecoded(variables[0]) }
 

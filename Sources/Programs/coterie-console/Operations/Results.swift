@@ -39,6 +39,7 @@ extension Call {
             guard !parameters.isSet("mine") || handle.job.owner == caller.owner else {
                 throw CoterieError(.notAllowed, "gather \(name) was not created with this token")
             }
+            exchange.allowsHalfClose = handle.job.state.isTerminal
             try await send(handle)
             exchange.endStream()
         }
@@ -74,7 +75,8 @@ extension Call {
                 .notFound, "results of gather \(name) were delivered, and have been removed to make room")
         }
         var output = try await JoinedOutput(handle)
-        exchange.beginStream(type: Call.binary)
+        let (bytes, warning): (Int, String?) = try await output.measure(handle)
+        exchange.beginStream(type: Call.binary, bytes: bytes, warning: warning)
         while let result = try await reader.next() {
             guard result.head.state == .done else { continue }
             try await output.pass(result) { piece throws(CoterieError) in try await exchange.write(piece) }
@@ -98,8 +100,9 @@ extension Call {
         try await send(part, of: result)
     }
 
+    /// Begins the response, unless it has begun.
     private func send(_ part: StoredResult.Part, of result: StoredResult) async throws(CoterieError) {
-        exchange.beginStream(type: Call.binary)
+        exchange.beginStream(type: Call.binary, bytes: result.size(of: part), warning: result.head.warning)
         try await result.read(part) { piece throws(CoterieError) in try await exchange.write(piece) }
     }
 

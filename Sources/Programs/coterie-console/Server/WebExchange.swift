@@ -23,6 +23,8 @@ final class WebExchange {
     var onLost: (() -> Void)? {
         didSet { if onLost != nil { watchClient() } }
     }
+    /// The response needs no waiting, so a client that has closed only its sending side still gets it.
+    var allowsHalfClose = false
     /// Whether the status has been decided.
     var hasResponse: Bool { response != nil }
 
@@ -43,6 +45,8 @@ final class WebExchange {
 
     private var response: HTTPResponse?
     private var isStream = false
+    /// The length of a stream, if it is known, and how much of it has been sent.
+    private var length: (declared: Int?, sent: Int) = (nil, 0)
     private var hasEnded = false
     private var outbound: ArraySlice<UInt8> = []
 
@@ -86,9 +90,17 @@ final class WebExchange {
     }
 
     /// Begins a response whose body follows in parts.
-    func beginStream(type: String) {
+    /// - Parameter bytes: its length. Without one, an HTTP/1.0 client such as a proxy cannot tell a cut body from a whole one.
+    func beginStream(type: String, bytes: Int? = nil, warning: String? = nil) {
         guard response == nil else { return }
-        (response, isStream) = (HTTPResponse(type: type, body: []), true)
+        var head = HTTPResponse(type: type, body: [])
+        // Otherwise nginx holds events and results back.
+        if bytes == nil { head.headers.append(("X-Accel-Buffering", "no")) }
+        if let warning {
+            head.headers.append(
+                ("Coterie-Warning", String(warning.unicodeScalars.map { $0.isASCII ? Character($0) : "?" })))
+        }
+        (response, isStream, length) = (head, true, (bytes, 0))
         resume()
     }
 
@@ -96,6 +108,8 @@ final class WebExchange {
     func send(_ bytes: some Collection<UInt8>) {
         guard outbound.count <= WebExchange.backlogLimit else { return abort() }
         guard !isLost, !hasEnded, !bytes.isEmpty else { return }
+        length.sent += bytes.count
+        guard length.sent <= length.declared ?? .max else { return abort() }
         outbound += bytes
         resume()
     }
@@ -108,6 +122,7 @@ final class WebExchange {
     }
 
     func endStream() {
+        guard length.sent >= length.declared ?? 0 else { return abort() }
         hasEnded = true
         resume()
     }
@@ -177,7 +192,7 @@ final class WebExchange {
         guard !isLost else { return lose() }
         guard endWatcher == nil else { return }
         endWatcher = try? EndWatcher(loop: server.loop, descriptor: connection.descriptor) { [weak self] in
-            if self?.hasEnded == false { self?.abort() }
+            if self?.hasEnded == false, self?.allowsHalfClose == false { self?.abort() }
         }
     }
 
@@ -199,7 +214,7 @@ final class WebExchange {
         let made: OpaquePointer?
         if isStream {
             made = MHD_create_response_from_callback(
-                .max, 64 << 10,
+                length.declared.map { UInt64($0) } ?? .max, 64 << 10,
                 { context, _, buffer, room in
                     guard let context else { return -2 }
                     return Unmanaged<WebExchange>.fromOpaque(context).takeUnretainedValue()
@@ -210,6 +225,8 @@ final class WebExchange {
         }
         guard let made else { return false }
         defer { MHD_destroy_response(made) }
+        // The library would send the last chunk of a chunked body also after a HEAD.
+        if isStream, length.declared == nil, request.method == "HEAD" { coterie_http_without_chunks(made) }
         // Browsers do not guess content types, and show nothing of this inside another page.
         var headers = response.headers
         headers += [
