@@ -98,11 +98,17 @@ def test_a_worker_keeps_its_globals(local: LocalCluster, tmp_path: Path) -> None
         COUNT, LOG, MISSING = 0, [], object()
 
         class Model:
-            made = 0
+            made, kinds = 0, {}
+
+            def __init_subclass__(kind):
+                Model.kinds[kind.__name__] = kind
 
             def __init__(self):
                 Model.made += 1
                 self.weights = [0]
+
+        class Linear(Model):
+            pass
 
         MODEL = Model()
         OPTIMIZER = [MODEL.weights]
@@ -121,7 +127,7 @@ def test_a_worker_keeps_its_globals(local: LocalCluster, tmp_path: Path) -> None
             return MODEL.weights
 
         def report():
-            return COUNT, len(LOG), MODEL.weights, Model.made, MISSING is None
+            return COUNT, len(LOG), MODEL.weights, Model.made, MISSING is None or Model.kinds != {"Linear": Linear}
 
         def run(Pool):
             with Pool(1) as pool:

@@ -145,10 +145,17 @@ def set_function_state(function: FunctionType, state: tuple[Callable[..., object
     setter(function, own)
 
 
-def set_class_state(kind: type, state: tuple[Callable[..., object], tuple[dict[str, object], object], int]) -> None:
-    setter, own, token = state
-    classes[token] = _state.classes[id(kind)] = kind
-    tokens[kind] = token
+def make_class(token: int, make: Callable[..., type], args: tuple[object, ...]) -> type:
+    """Only once, because making a class runs `__init_subclass__`, which may register it somewhere."""
+    if token not in classes:
+        kind = make(*args)
+        classes[token] = _state.classes[id(kind)] = kind
+        tokens[kind] = token
+    return classes[token]
+
+
+def set_class_state(kind: type, state: tuple[Callable[..., object], tuple[dict[str, object], object]]) -> None:
+    setter, own = state
     _state.expect(kind, own[0].keys() - {"_abc_impl"})
     setter(kind, own)
 

@@ -188,4 +188,4 @@ class _DefinitionPickler(_PartPickler):
         return *reduced[:2], (reduced[5], reduced[2], used_globals), None, None, _definitions.set_function_state
 
     def _reduce_class(self, kind: type, reduced: tuple[Any, ...]) -> tuple[Any, ...]:
-        return *reduced[:2], (reduced[5], reduced[2], id(kind)), None, None, _definitions.set_class_state
+        return _definitions.make_class, (id(kind), *reduced[:2]), (reduced[5], reduced[2]), None, None, _definitions.set_class_state
