@@ -20,9 +20,10 @@ extension Integration {
             """
         }
 
+        @discardableResult
         private func applySet(
             _ cluster: TestCluster, _ name: String, replicas: Int = 1, script: String = script, hostPath: String? = nil
-        ) async throws {
+        ) async throws -> Outcome {
             let volumes = hostPath.map { ", volumes: [{name: d, hostPath: {path: \($0)}}]" } ?? ""
             let manifest = """
                 apiVersion: apps/v1
@@ -36,7 +37,7 @@ extension Integration {
                   template: {metadata: {labels: {a: \(name)}}, spec: {\(podSpec(script))\(volumes)}}
                   \(hostPath == nil ? Self.claims : "")
                 """
-            try await cluster.ok(["apply", "-f", "-"], input: manifest)
+            return try await cluster.ok(["apply", "-f", "-"], input: manifest)
         }
 
         private func untilRows(_ cluster: TestCluster, _ count: Int, in pods: String...) async throws {
@@ -92,6 +93,33 @@ extension Integration {
                 try await untilRows(cluster, 2, in: "old-0")
                 try await applySet(cluster, "new")
                 try await untilRows(cluster, 2, in: "new-0")
+            }
+        }
+
+        @Test func afterARestoreAClaimWaitsForTheNodeThatMayHaveItsData() async throws {
+            try await withCluster(3) { cluster in
+                let file = cluster.directory + "/saved"
+                try await cluster.ok(["scatter", "--index", "1", "--leaf", "true"])
+                try await cluster.ok(["snapshot", "save", file])
+                try await applySet(cluster, "db")
+                try await untilRows(cluster, 1, in: "db-0")
+                let home = try await node(of: "db-0", cluster)
+                let founder = try #require(cluster.nodes.first { $0.name != home.name })
+                try await cluster.kill9(cluster.nodes)
+                try await cluster.ok(["snapshot", "restore", file, "--force", "--data", founder.data], via: founder)
+                try await cluster.restart(founder)
+                #expect(try await applySet(cluster, "db").stderr.contains("coterie remove --missing"))
+                try await eventually("the pod says why it waits", within: 40) {
+                    try await cluster.ok(["describe", "pod", "db-0"]).stdout.contains("2 of 3 nodes have not reported")
+                }
+                try await cluster.ok(["reset", "--force", "--data", home.data])
+                try await cluster.restart(home)
+                try await untilRows(cluster, 2, in: "db-0")
+
+                #expect(try await applySet(cluster, "new").stderr.contains("coterie remove --missing"))
+                #expect(try await cluster.json(["remove", "--missing"])["givenUp"] == true)
+                try await untilRows(cluster, 1, in: "new-0")
+                #expect(try await applySet(cluster, "new").stderr.isEmpty)
             }
         }
 

@@ -183,6 +183,7 @@ extension NodeCore {
                 "failed": JSONValue(pods.failed),
             ],
             "workloads": state.scheduling.workloadHealthDocument,
+            "claimsWaitFor": JSONValue(state.scheduling.volumeClaims.awaited?.reason),
             "storage": storageFailure.map { .string($0) } ?? .string("ok"), "fenced": fenceDocument,
             "featureLevel": levelDocument, "version": .string(options.version),
         ]
@@ -284,9 +285,9 @@ extension NodeCore {
     public func cronJob(of pod: PodRecord) -> String? { state.scheduling.cronJob(of: pod) }
 
     /// What to do about the volumes on this node's disk, as far as it has applied the log; nil if its log is not the cluster's.
-    public func ownVolumes(stored: [VolumeID]) -> NodeVolumes? {
+    public func ownVolumes(stored: [VolumeID], wasReset: Bool = false) -> NodeVolumes? {
         guard history.fence == nil, let members = raft?.configuration.members else { return nil }
-        return state.scheduling.volumes(on: options.id, stored: stored) { other in
+        return state.scheduling.volumes(on: options.id, stored: stored, wasReset: wasReset) { other in
             if state.scheduling.isRetired(other) { return true }
             guard let member = membership.member(other) else { return !members.contains(other) }
             // This node has taken the other's place.

@@ -93,9 +93,12 @@ public struct SavedState: Sendable {
 
     /// The state with which a new history begins at `index`. All leases become free: another client may have acquired
     /// them after the last entry that is known here. Holders must acquire them again and then get a higher token. `keys` are
-    /// those of the node that begins: they replace the keys of the state if they are newer. `node` is its id.
-    public func beginning(at index: UInt64, keys: KeyRegister? = nil, node: NodeID? = nil) -> [UInt8] {
+    /// those of the node that begins: they replace the keys of the state if they are newer. `node` is its id, and `members`
+    /// the number of voters and learners so far, whose volumes the new history waits for.
+    public func beginning(at index: UInt64, keys: KeyRegister? = nil, node: NodeID? = nil, members: Int = 1) -> [UInt8]
+    {
         var state = state
+        if let node, state.level >= 3 { state.scheduling.awaitNodes(members, founder: node) }
         if let node { state.scheduling.moveStandalonePods(exceptFrom: node) }
         if let keys, keys.revision > state.credentials.keys.revision { state.credentials.restore(keys) }
         state.leases.releaseAll()

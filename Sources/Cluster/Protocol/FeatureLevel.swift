@@ -26,7 +26,8 @@ extension StateCommand {
     public var neededLevel: Int {
         switch self {
         case .scatter(let command): command.neededLevel
-        case .scheduling(.reportVolumes): 2
+        case .scheduling(.reportVolumes(let report)): report.hasReturned ? 3 : 2
+        case .scheduling(.giveUpAwaitedNodes): 3
         case .scheduling(.nodeSilent): 2
         case .scheduling(.setPodNetwork): 2
         case .scheduling(.workload(.apply(let seed))) where seed.template.needsLevel2: 2

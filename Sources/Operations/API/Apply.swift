@@ -49,9 +49,15 @@ extension ClusterAPI {
         -> ApplyResponse
     {
         var response = ApplyResponse()
-        for (number, object) in try await resolve(request).inApplyOrder.enumerated() {
+        let objects: [ManifestObject] = try await resolve(request)
+        for (number, object) in objects.inApplyOrder.enumerated() {
             let outcome: ApplyResponse.Outcome = try await forObject(number).apply(object, onWarning)
             response.items += try object.reportedNames.map { ApplyResponse.Item(object: $0, outcome: outcome) }
+        }
+        if objects.contains(where: \.usesClaims),
+            let reason = (try? await client.query("status"))?["claimsWaitFor"]?.stringValue
+        {
+            onWarning("PersistentVolumeClaims that have no node yet wait, and so do their pods: \(reason)")
         }
         return response
     }
@@ -139,6 +145,11 @@ extension ClusterAPI {
 }
 
 extension ManifestObject {
+    fileprivate var usesClaims: Bool {
+        if case .volumeClaim = self { return true }
+        return ((try? Expansion.pods(of: [self])) ?? []).contains { !$0.spec.volumeClaims.isEmpty }
+    }
+
     /// The objects that a response lists for this one.
     fileprivate var reportedNames: [ObjectName] {
         get throws(ManifestFailure) {

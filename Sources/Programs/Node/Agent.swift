@@ -228,7 +228,8 @@ public final class Agent {
         audit.onFailure = { [weak self] text in self?.log(.error, text) }
         pods.onReports = { [weak self] reports in self?.input(.podReports(reports)) }
         pods.onConnection = { [weak self] pod, stream in self?.clients.serve(pod: pod, stream: stream) }
-        pods.volumes.compare = { [weak self] in self?.core.ownVolumes(stored: $0) }
+        let wasReset: Bool = NodeReset.hasRun(in: directory.path)
+        pods.volumes.compare = { [weak self] in self?.core.ownVolumes(stored: $0, wasReset: wasReset) }
         pods.volumes.onReport = { [weak self] in self?.input(.volumeReport($0)) }
         pods.volumes.onLog = { [weak self] level, text in self?.log(level, text) }
         pods.cronJob = { [weak self] in self?.core.cronJob(of: $0) }

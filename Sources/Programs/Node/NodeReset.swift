@@ -1,5 +1,6 @@
 // Makes a data directory that of a new node, without touching what belongs to its pods. The node's state moves into `resetting/`,
 // which is then renamed. An agent refuses to start while `resetting/` exists, because it could vote with half of its state.
+import Content
 import EventLoop
 import Glibc
 import Model
@@ -18,6 +19,11 @@ public enum NodeReset {
         throw CoterieError(
             .failed, "a reset of \(directory) was interrupted",
             hint: "finish it with: coterie reset --force --data \(directory)")
+    }
+
+    /// Whether the directory still has the state from before a reset.
+    static func hasRun(in directory: String) -> Bool {
+        ContentStore.names(in: directory).contains { $0.hasPrefix("before-reset-") }
     }
 
     /// Returns the directory that holds the previous state. Can be repeated after a crash.

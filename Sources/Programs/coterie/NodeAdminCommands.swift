@@ -48,17 +48,34 @@ struct RemoveCommand: ParsableCommand {
             coterie remove node3
             """)
 
-    @Argument(help: "The node's name or id.") var node: String
+    @Argument(help: "The node's name or id.") var node: String?
     @Flag(help: "Also forget it as a member; only if it does not run.") var prune = false
+    @Flag(help: "Instead of one node, give up those that have not returned since a restore or recovery.")
+    var missing = false
     @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
 
     func run() throws {
-        let (node, prune) = (node, prune)
+        guard missing == (node == nil), !(missing && prune) else {
+            throw CoterieError(
+                .badInput, "remove needs either a node or only --missing", hint: "see coterie remove --help")
+        }
+        guard let node else { return try giveUpMissingNodes() }
+        let prune = prune
         try Invocation.withClient { client in
             var order: [JSONValue.Member] = [.init("verb", "remove"), .init("node", .string(node))]
             if prune { order.append(.init("prune", true)) }
             _ = try await client.admin(.object(order))
             Invocation.show(["removed": .string(node)]) { _ in "\(node) is removed\n" }
+        }
+    }
+
+    private func giveUpMissingNodes() throws {
+        try Invocation.withClient { client in
+            let wasWaiting: Bool = try await client.schedule(.giveUpAwaitedNodes) != .unchanged
+            Invocation.show(["givenUp": .bool(wasWaiting)]) { _ in
+                wasWaiting
+                    ? "the missing nodes are given up; claims without data start empty\n" : "no node is missing\n"
+            }
         }
     }
 }

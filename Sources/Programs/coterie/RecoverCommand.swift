@@ -60,7 +60,8 @@ struct RecoverCommand: ParsableCommand {
         let position = LogPosition(index: index, term: max(found.hardState.term, found.last.term) + 1)
         let contents = Refounding.Contents(
             cluster: found.cluster, lineage: lineage, position: position,
-            state: found.image.beginning(at: index, keys: try directory.keyRegister(), node: directory.id))
+            state: found.image.beginning(
+                at: index, keys: try directory.keyRegister(), node: directory.id, members: found.members))
         let setAside = try Refounding.begin(contents, in: directory)
         let summary = found.image.summary
         let document: JSONValue = [
@@ -98,6 +99,8 @@ private struct Survivor {
     var image: SavedState
     var last: LogPosition
     var hardState: HardState
+    /// The number of voters and learners at the end of the log.
+    var members: Int
     /// Descriptions of the damage, for people.
     var damage: [String] = []
 
@@ -145,6 +148,9 @@ private struct Survivor {
                 hint: "choose another survivor")
         }
         self.image = image
+        let newestConfiguration: RaftConfiguration? = log.entries.last { $0.kind == .configuration }
+            .flatMap { try? RaftConfiguration(decoding: $0.payload) }
+        members = (newestConfiguration ?? log.snapshot.configuration).members.count
         last = log.last
         hardState = log.hardState
     }

@@ -293,7 +293,9 @@ struct SnapshotRestore: ParsableCommand {
         let contents = Refounding.Contents(
             cluster: stableHash(name), lineage: lineage,
             position: LogPosition(index: index, term: max(1, header.metadata.term)),
-            state: image.beginning(at: index, keys: try directory.keyRegister(), node: directory.id))
+            state: image.beginning(
+                at: index, keys: try directory.keyRegister(), node: directory.id,
+                members: header.metadata.configuration.members.count))
         let setAside = try Refounding.begin(contents, in: directory)
         let restored: JSONValue = [
             "restored": .string(file == "-" ? file : absolutePath(file)), "data": .string(absolutePath(path)),

@@ -58,6 +58,9 @@ struct StatusCommand: ParsableCommand {
         for node in status.list("unhealthy") {
             table.add("unhealthy", Invocation.colored("\(node.cell("name")): \(node.cell("reason"))", .red))
         }
+        if let reason = status["claimsWaitFor"]?.stringValue {
+            table.add("volumes", Invocation.colored(reason, .yellow))
+        }
         table.add("queues", counts("queues"))
         if let memory = status["queueMemory"], memory["state"] != "ok", memory["state"] != nil {
             let isFull = memory["state"] == "full"

@@ -34,7 +34,9 @@ enum VolumeClaimRows {
         var table = Table("name", claim["metadata"]?.string("name") ?? "")
         table.add("status", phase)
         switch phase {
-        case "Pending": table.add("why", "no pod has used the claim yet: the first one decides on the node")
+        case "Pending":
+            let message: String? = claim["status"]?["message"]?.stringValue
+            table.add("why", message ?? "no pod has used the claim yet: the first one decides on the node")
         case "Lost": table.add("why", "the node that has the data was removed from the cluster")
         default: break
         }

@@ -16,10 +16,11 @@ public struct NodeVolumes: Hashable, Sendable {
 extension SchedulingMachine {
     /// - Parameters:
     ///   - stored: the volumes on the node's disk.
+    ///   - wasReset: the node's data directory has belonged to an earlier node.
     ///   - hasLeft: whether another node is gone for good. If it may return, a volume here is only a copy of its data.
-    public func volumes(on node: NodeID, stored: [VolumeID] = [], hasLeft: (NodeID) -> Bool = { _ in false })
-        -> NodeVolumes
-    {
+    public func volumes(
+        on node: NodeID, stored: [VolumeID] = [], wasReset: Bool = false, hasLeft: (NodeID) -> Bool = { _ in false }
+    ) -> NodeVolumes {
         var result = NodeVolumes(
             claims: volumeClaims.table.compactMapValues { $0.node == node ? $0.uid : nil },
             report: VolumeReport(node: node))
@@ -48,6 +49,10 @@ extension SchedulingMachine {
             } else if result.report.found.count < VolumeReport.limit {
                 result.report.found.append(VolumeReport.Found(volume: volume, boundTo: claim?.node))
             }
+        }
+        // A new host does not stand for a node that is missing.
+        if let awaited = volumeClaims.awaited, !awaited.returned.contains(node), result.report.found.isEmpty {
+            result.report.hasReturned = node == awaited.founder || wasReset || !stored.isEmpty
         }
         return result
     }

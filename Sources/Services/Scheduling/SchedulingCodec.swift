@@ -194,8 +194,9 @@ extension SchedulingCommand {
             writer.u8(26)
             writer.string(name)
         case .reportVolumes(let report):
-            writer.u8(27)
+            writer.u8(report.hasReturned ? 28 : 27)
             report.encode(into: &writer)
+        case .giveUpAwaitedNodes: writer.u8(29)
         case .setPodNetwork(let range):
             writer.u8(50)
             range.encode(into: &writer)
@@ -260,6 +261,11 @@ extension SchedulingCommand {
         case 25: self = .applyService(try ServiceSpec(decoding: &reader), seconds: try reader.varint())
         case 26: self = .deleteService(try reader.string(max: Limits.nameBytes))
         case 27: self = .reportVolumes(try VolumeReport(decoding: &reader))
+        case 28:
+            var report = try VolumeReport(decoding: &reader)
+            report.hasReturned = true
+            self = .reportVolumes(report)
+        case 29: self = .giveUpAwaitedNodes
         case 50: self = .setPodNetwork(try CIDR(decoding: &reader))
         default: throw .invalid(at: at, what: "scheduling command")
         }
@@ -401,6 +407,8 @@ extension SchedulingMachine {
     private static let versionWithDeletions: UInt8 = 7
     /// Written only if there is a pod network. The addresses follow the deleted claims.
     private static let versionWithAddresses: UInt8 = 8
+    /// Written only while nodes are awaited after a restore. They follow the addresses, which are optional here.
+    private static let versionWithAwaitedNodes: UInt8 = 9
 
     public func encode(into writer: inout ByteWriter) {
         // Earlier builds can read the snapshot too, as long as nothing is in it that they do not know.
@@ -413,6 +421,7 @@ extension SchedulingMachine {
                     ? SchedulingMachine.versionWithClaims : workloadTable.isEmpty ? 2 : SchedulingMachine.version
         if !volumeClaims.deleted.isEmpty { version = SchedulingMachine.versionWithDeletions }
         if podNetwork != nil { version = SchedulingMachine.versionWithAddresses }
+        if volumeClaims.awaited != nil { version = SchedulingMachine.versionWithAwaitedNodes }
         writer.u8(version)
         writer.varint(lastUID)
         let pods = pods
@@ -436,14 +445,16 @@ extension SchedulingMachine {
         encodeImages(into: &writer)
         encodeServices(into: &writer)
         if version >= SchedulingMachine.versionWithDeletions { volumeClaims.encodeDeleted(into: &writer) }
-        if version >= SchedulingMachine.versionWithAddresses { encodeAddresses(into: &writer) }
+        if version >= SchedulingMachine.versionWithAwaitedNodes { writer.bool(podNetwork != nil) }
+        if podNetwork != nil { encodeAddresses(into: &writer) }
+        volumeClaims.awaited?.encode(into: &writer)
     }
 
     public init(decoding reader: inout ByteReader) throws(WireError) {
         self.init()
         let start = reader.position
         let version = try reader.u8()
-        guard (1...SchedulingMachine.versionWithAddresses).contains(version) else {
+        guard (1...SchedulingMachine.versionWithAwaitedNodes).contains(version) else {
             throw .invalid(at: start, what: "version of scheduling")
         }
         lastUID = try reader.varint()
@@ -493,6 +504,9 @@ extension SchedulingMachine {
         try decodeImages(from: &reader)
         try decodeServices(from: &reader)
         if version >= SchedulingMachine.versionWithDeletions { try volumeClaims.decodeDeleted(from: &reader) }
-        if version >= SchedulingMachine.versionWithAddresses { try decodeAddresses(from: &reader) }
+        if version == SchedulingMachine.versionWithAddresses { try decodeAddresses(from: &reader) }
+        guard version >= SchedulingMachine.versionWithAwaitedNodes else { return }
+        if try reader.bool() { try decodeAddresses(from: &reader) }
+        volumeClaims.awaited = try AwaitedNodes(decoding: &reader)
     }
 }

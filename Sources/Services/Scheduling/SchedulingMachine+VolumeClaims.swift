@@ -75,6 +75,7 @@ extension SchedulingMachine {
                 spec: present?.spec ?? VolumeClaimSpec(name: name, terms: .unknown), uid: found.volume.uid,
                 seconds: present?.seconds ?? 0, node: report.node)
         }
+        if report.hasReturned { noteReturn(of: report.node) }
         haveWorkloadsChanged = true
         return .done
     }
@@ -123,12 +124,15 @@ extension SchedulingMachine {
         }
         let isLost = claim.node.map(isRetired) ?? false
         let running = claim.node.map { users(ofClaim: claim.name, on: $0) } ?? []
-        let status: JSONValue = [
+        var status: JSONValue = [
             "phase": .string(claim.node == nil ? "Pending" : isLost ? "Lost" : "Bound"),
             "capacity": claim.spec.terms.capacity,
             "nodeName": JSONValue(claim.node.map { node($0)?.name ?? $0.description }),
             "usedBy": .array(running.map { .string($0.name) }),
         ]
+        if claim.node == nil, let awaited = volumeClaims.awaited {
+            status = .object((status.objectValue ?? []) + [.init("message", .string(awaited.reason))])
+        }
         return claim.spec.document(metadata: metadata, with: [.init("status", status)])
     }
 }

@@ -193,6 +193,7 @@ public struct SchedulingMachine: Sendable {
         case .applyClaim(let spec, let seconds): return applyClaim(spec, seconds: seconds, index: index, level: level)
         case .deleteClaim(let name): return deleteClaim(name, level: level)
         case .reportVolumes(let report): return take(report)
+        case .giveUpAwaitedNodes: return giveUpAwaitedNodes()
         case .applyConfig(let object, let seconds):
             return applyConfig(object, seconds: seconds, index: index, now: now, level: level)
         case .deleteConfig(let reference): return deleteConfig(reference)

@@ -251,6 +251,8 @@ public enum SchedulingCommand: Hashable, Sendable {
     case deleteClaim(String)
     /// Sent by a node about the volumes on its disk. Outdated parts are ignored.
     indirect case reportVolumes(VolumeReport)
+    /// Sent by an operator: the ``AwaitedNodes`` will not return.
+    case giveUpAwaitedNodes
     /// Creates or changes a ConfigMap or Secret. The time is that of the client's clock, in seconds since 1970.
     indirect case applyConfig(ConfigObject, seconds: UInt64)
     case deleteConfig(ConfigReference)

@@ -40,6 +40,8 @@ public struct VolumeClaims: Sendable {
     var deleted: [DeletedClaim] = []
     /// The same below feature level 2, where snapshots cannot hold them. Not part of the replicated state.
     var deletedBelowLevel2: [DeletedClaim] = []
+    /// Nil unless nodes have yet to report their volumes after a restore or a recovery.
+    public internal(set) var awaited: AwaitedNodes?
 
     public init() {}
 
@@ -64,6 +66,9 @@ public struct VolumeClaims: Sendable {
         var place = Place.anywhere
         var missing = 0
         for (name, use) in pod.volumeClaims {
+            if let awaited, table[name]?.node == nil, table[name] != nil || use.isPerPod {
+                return .nowhere(reason: "the PersistentVolumeClaim \(name) may have data elsewhere: \(awaited.reason)")
+            }
             guard let claim = table[name] else {
                 guard !use.isPerPod else {
                     missing += 1

@@ -40,8 +40,10 @@ public struct VolumeReport: Hashable, Sendable {
     public var found: [Found] = []
     /// Deleted claims of which the node has no data left.
     var removed: [VolumeID] = []
+    /// The node is one of the ``AwaitedNodes``, and has nothing left to attach. Encoded in the command's kind.
+    public internal(set) var hasReturned = false
 
-    public var isEmpty: Bool { found.isEmpty && removed.isEmpty }
+    public var isEmpty: Bool { found.isEmpty && removed.isEmpty && !hasReturned }
 }
 
 extension VolumeReport {

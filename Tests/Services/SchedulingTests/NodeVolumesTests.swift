@@ -21,6 +21,39 @@ import Wire
         return (world, try #require(world.machine.volumeClaims["d-db"]).volume)
     }
 
+    @Test func afterARestoreNoClaimIsBoundUntilTheFormerNodesHaveReported() throws {
+        var world = SchedulingFixture(level: 3)
+        world.machine.awaitNodes(3, founder: home)
+        var spec = SchedulingFixture.spec("db")
+        spec.volumes = [
+            Volume(name: "d", source: .claim(VolumeClaimUse(name: "d", template: VolumeClaimTerms(bytes: 1))))
+        ]
+        world.apply(.createPods([spec], owner: nil))
+        func report(_ node: UInt64, stored: [VolumeID] = [], wasReset: Bool = false) throws -> Int? {
+            let volumes = world.machine.volumes(on: SchedulingFixture.node(node), stored: stored, wasReset: wasReset)
+            var writer = ByteWriter()
+            SchedulingCommand.reportVolumes(volumes.report).encode(into: &writer)
+            var reader = ByteReader(writer.bytes)
+            world.apply(try SchedulingCommand(decoding: &reader))
+            reader = ByteReader(SchedulingFixture.encoded(world.machine))
+            world.machine = try SchedulingMachine(decoding: &reader)
+            return world.machine.volumeClaims.awaited?.count
+        }
+        // The founder, a node that was reset and reports twice, and a new host.
+        #expect(try [report(1), report(2, wasReset: true), report(2, wasReset: true), report(4)] == [2, 1, 1, 1])
+        world.bind("db", to: 1)
+        #expect(world.pod("db")?.isUnbound == true)
+
+        var impatient = world
+        #expect(impatient.apply(.giveUpAwaitedNodes) == .done)
+        impatient.bind("db", to: 1)
+        #expect(impatient.pod("db")?.node == home)
+
+        let data = [VolumeID(claim: "d-db", uid: 900)]
+        #expect(try [report(3, stored: data), report(3, stored: data)] == [1, nil])
+        #expect(world.machine.volumeClaims["d-db"]?.node == SchedulingFixture.node(3))
+    }
+
     @Test(arguments: ["StatefulSet", "Deployment"]) func aDeletionWaitsForItsNodeInSnapshots(kind: String) throws {
         var (world, volume) = try running(kind)
         world.apply(.nodeDown(home))

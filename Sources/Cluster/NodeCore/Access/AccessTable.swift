@@ -316,6 +316,7 @@ public enum AccessTable {
             .claims([.pods])
         case .updateGather(let id, _), .finishGather(let id, _, _): .claims([.gather(id, reports: true)])
         case .cordon, .drain: .claims([.nodes])
+        case .giveUpAwaitedNodes: .claims([.admin])
         case .workload(.apply(let seed)): .claims([.pods] + seed.template.claims)
         case .workload(.scale), .workload(.undo), .workload(.revert), .workload(.restart): .claims([.pods])
         // Nodes say these about themselves, and leaders about nodes and workloads.

@@ -141,6 +141,7 @@ public struct AuditFact: Hashable, Sendable {
         case .cordon(let node, let isOn): (isOn ? "node.cordon" : "node.uncordon", node.description, true)
         case .drain(let node): ("node.drain", node.description, true)
         case .retire(let node, _): ("node.retire", node.description, true)
+        case .giveUpAwaitedNodes: ("node.retire", "missing", true)
         case .applyClaim(let spec, _): ("volumeclaim.apply", spec.name, true)
         case .setPodNetwork(let range): ("pod.network", range.description, true)
         case .reportVolumes(let report): ("volumeclaim.report", report.node.description, true)
