@@ -12,6 +12,8 @@ public struct ContentView: Sendable {
         public var id: NodeID
         public var address: SocketAddress
         public var isAlive: Bool
+        /// It is down, and a running node has its name or address, as after a reset.
+        public var isReplaced: Bool
     }
 
     public var jobs: ScatterJobMachine
@@ -21,6 +23,12 @@ public struct ContentView: Sendable {
     public var members: Int
     /// The state is recent enough to remove files by it.
     public var isCurrent: Bool
+    /// The voters and learners.
+    public var configured: [NodeID]
+    /// The number of nodes that have not returned since a restore or recovery.
+    public var awaitedNodes: Int
+    /// The feature level of the cluster.
+    public var level: Int
 }
 
 extension ScatterNode {
@@ -36,10 +44,18 @@ extension NodeCore {
     public var contentView: ContentView {
         let peers = membership.members.filter { $0.id != options.id && !state.scheduling.isRetired($0.id) }
         let alive = peers.count { $0.state == .alive } + 1
+        let (members, configured): ([Member], [NodeID]) = (membership.members, raft?.configuration.members ?? [])
+        func isReplaced(_ peer: Member) -> Bool {
+            !peer.state.isPresent
+                && members.contains { $0.state.isPresent && ($0.name == peer.name || $0.address == peer.address) }
+        }
         return ContentView(
             jobs: state.scatter,
-            peers: peers.map { .init(id: $0.id, address: $0.address, isAlive: $0.state == .alive) },
-            members: max(raft?.configuration.members.count ?? 1, alive), isCurrent: hasCaughtUp)
+            peers: peers.map {
+                .init(id: $0.id, address: $0.address, isAlive: $0.state == .alive, isReplaced: isReplaced($0))
+            },
+            members: max(configured.count, alive), isCurrent: hasCaughtUp, configured: configured,
+            awaitedNodes: state.scheduling.volumeClaims.awaited?.count ?? 0, level: state.level)
     }
 
     /// How many shards this node runs at a time, of the jobs that share the cores.

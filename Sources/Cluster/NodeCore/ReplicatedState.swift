@@ -160,7 +160,8 @@ struct ReplicatedState: Sendable {
                     ?? self.scheduling.apply(scheduling, index: index, now: milliseconds, level: level))
         case .scatter(let command):
             let isTaken = scheduling.gather(command.id) != nil
-            result = .scheduling(scatter.apply(command, index: index, now: milliseconds, isNameTaken: isTaken))
+            result = .scheduling(
+                scatter.apply(command, index: index, now: milliseconds, level: level, isNameTaken: isTaken))
         case .credential(let credential):
             result = .credential(credentials.apply(credential, now: milliseconds, level: level))
         case .level(.raise(let level)):

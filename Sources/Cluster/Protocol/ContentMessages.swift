@@ -13,6 +13,10 @@ public enum ContentService {
     /// Where a leaf waits for a free core of its node: see ``SlotMessage``.
     public static let slots = "@slots"
     public static let frameBytes = Blob.largestBytes + 4_096
+    /// How the message of a write begins for which too few nodes have room.
+    public static let noRoom = "there is no room for the job's data"
+    /// The most digests in one `locate` request.
+    public static let locateLimit = 20_000
 }
 
 /// One byte each, between a leaf and its node.
@@ -42,6 +46,11 @@ public struct ContentRequest: TaggedRecord, Sendable {
         case get
         /// Removes `blob`, which will not be committed. A client can only remove results that it stored on the same stream.
         case discard
+        /// Looks for the blobs whose digests are in `bytes`, without reading them. A node answers another with one byte for
+        /// each. A client gets nothing if all exist, `notFound` if one is lost, and `unavailable` if that cannot be told.
+        case locate
+        /// Only between nodes, from feature level 3: a `put` of the size of `blob` has found too few nodes with room.
+        case makeRoom
 
         public static var absent: Kind { .put }
     }

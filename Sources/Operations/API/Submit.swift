@@ -169,6 +169,11 @@ extension ClusterAPI {
 
     /// Runs the shards of an ended job that have no result, and then its merge. Returns false if nothing was missing.
     package func retry(_ handle: JobHandle, _ request: RetryRequest) async throws(CoterieError) -> Bool {
+        if handle.job.state == .succeeded, request.merge == nil {
+            try await handle.checkOutputIsStored()
+        } else if handle.job.state.isTerminal {
+            try await handle.checkRetry(replacesFiles: !request.files.isEmpty)
+        }
         var retry = ScatterJobCommand.Retry()
         (retry.run, retry.leaf, retry.merge) = (handle.job.run, request.leaf, request.merge)
         retry.files = try await handle.store(files: request.files)

@@ -118,7 +118,7 @@ final class ResultReading {
             if result.head.state == .done { return result }
         }
         if reader.releasedCount > 0 { throw removed }
-        if let failure { throw failure }
+        if let failure = await failure() { throw failure }
         return nil
     }
 
@@ -126,7 +126,7 @@ final class ResultReading {
     func merged() async throws(CoterieError) -> StoredResult? {
         let notes = ResultReader(handle, follows: true, onlyNotes: true)
         while let result = try await notes.next() { hasFiles = hasFiles || result.head.facts.fileBytes > 0 }
-        if let failure { throw failure }
+        if let failure = await failure() { throw failure }
         return try await notes.merged()
     }
 
@@ -141,7 +141,7 @@ final class ResultReading {
             .notFound, "results of gather \(handle.id) were delivered before, and have been removed to make room")
     }
 
-    private var failure: CoterieError? {
+    private func failure() async -> CoterieError? {
         let status = GatherStatus(handle)
         guard status.state == .failed || status.state == .cancelled else { return nil }
         var text: String =
@@ -152,6 +152,11 @@ final class ResultReading {
             if let line = first.standardError.split(whereSeparator: \.isNewline).last { text += ": \(line)" }
         }
         let isPartial: Bool = status.state == .failed && status.succeeded > 0 && status.succeeded < status.total
-        return CoterieError(isPartial ? .partial : .failed, text, hint: "retry() runs what is missing")
+        var failure = CoterieError(isPartial ? .partial : .failed, text, hint: "retry() runs what is missing")
+        do { try await handle.checkRetry() } catch {
+            if error == handle.loss { failure.code = .notFound }
+            if error == handle.loss || error.code == .conflict { failure.hint = "retry() is not possible: \(error)" }
+        }
+        return failure
     }
 }

@@ -20,6 +20,12 @@ public final class JobHandle {
     public private(set) var obstacle: CoterieError?
     /// Called when ``obstacle`` has changed.
     public var onObstacle: (() -> Void)?
+    /// How long stored data may be unavailable; nil for no limit.
+    public var dataTimeout: TimeSpan?
+    /// Set when a check or a read has found that no node has a part of the job's data.
+    public private(set) var loss: CoterieError?
+    /// Called when data that was asked for is lost, before the read throws.
+    public var onLoss: ((CoterieError) -> Void)?
     /// Set before the job's own client deletes it. Calls then throw this instead of reporting an unknown job.
     public var deletionReason: CoterieError?
     /// Signalled when ``job`` has changed, or the handle has failed.
@@ -37,13 +43,14 @@ public final class JobHandle {
     /// - Parameter patience: how long the cluster, or stored data, may be unavailable; nil for no limit.
     public init(loop: EventLoop, id: String, backend: any ScatterBackend, patience: TimeSpan?) {
         (self.loop, self.id, self.backend, self.patience) = (loop, id, backend, patience)
+        dataTimeout = patience
         reuseLargeBuffers()
     }
 
     /// Every call in progress, and every later one, throws this error.
     public func close(_ error: CoterieError = CoterieError(.failed, "the job was closed")) {
         guard failure == nil else { return }
-        (failure, cache, onObstacle) = (error, [], nil)
+        (failure, cache, onObstacle, onLoss) = (error, [], nil, nil)
         backend.close()
         changed.signal()
         isStale.signal()
@@ -55,7 +62,7 @@ public final class JobHandle {
     public var logTime: UInt64 { clock.log + UInt64(clamping: (loop.now - clock.at).milliseconds) }
 
     private func repeating<Value>(
-        _ attempt: () async throws(CoterieError) -> Value,
+        within patience: TimeSpan?, _ attempt: () async throws(CoterieError) -> Value,
         onFailure: (CoterieError) async throws(CoterieError) -> Void = { _ in }
     ) async throws(CoterieError) -> Value {
         let began = loop.now
@@ -88,7 +95,7 @@ public final class JobHandle {
 
     @discardableResult
     public func send(_ action: ScatterJobCommand.Action) async throws(CoterieError) -> SchedulingResult {
-        let result = try await repeating { () throws(CoterieError) in
+        let result = try await repeating(within: patience) { () throws(CoterieError) in
             try await backend.command(ScatterJobCommand(id, key: job.key, action))
         }
         if let error = result.error { throw error }
@@ -103,7 +110,7 @@ public final class JobHandle {
     }
 
     private func update(segments: Int, batches: Int) async throws(CoterieError) -> ScatterJobUpdate {
-        let update = try await repeating { () throws(CoterieError) in
+        let update = try await repeating(within: patience) { () throws(CoterieError) in
             try await backend.update(segments: segments, batches: batches)
         }
         guard job.key == 0 || update.key == job.key else { throw CoterieError(.notFound, "gather \(id) was deleted") }
@@ -163,6 +170,10 @@ public final class JobHandle {
 
     public func note(_ obstacle: CoterieError?) {
         guard obstacle?.message != self.obstacle?.message else { return }
+        // Each attempt may name another full node, or another figure.
+        if obstacle?.code == .tooLarge, self.obstacle?.code == .tooLarge, obstacle?.hint == self.obstacle?.hint {
+            return
+        }
         self.obstacle = obstacle
         onObstacle?()
     }
@@ -178,7 +189,8 @@ public final class JobHandle {
 
     /// Returns when enough nodes have synced the bytes, however long that takes; ``obstacle`` says why it waits.
     public func store(_ bytes: [UInt8], as contentClass: ContentClass) async throws(CoterieError) -> Blob {
-        let began = loop.now
+        let (began, wasRunning): (MonotonicTime, Bool) = (loop.now, !job.state.isTerminal)
+        var checked: MonotonicTime = began
         while true {
             do {
                 guard let blob = try await tryToStore(ContentRequest(.put, bytes: bytes, as: contentClass)) else {
@@ -189,21 +201,34 @@ public final class JobHandle {
             } catch {
                 guard error.isTransient || error.code == .tooLarge else { throw error }
                 if loop.now - began > JobHandle.quietWait { note(error) }
+                if wasRunning, error.code == .tooLarge, loop.now - checked > .seconds(1) {
+                    try await requireRunning()
+                    checked = loop.now
+                }
                 await loop.sleep(.milliseconds(200))
             }
         }
     }
 
+    /// A job that does not fit is failed by the full node, and its input must not wait on.
+    private func requireRunning() async throws(CoterieError) {
+        let end: JobEnd = try await outline().end
+        guard end.state.isTerminal else { return }
+        let reason: String = end.failure.map { ": " + $0.error } ?? ""
+        throw CoterieError(.conflict, "gather \(id) has ended (\(end.state.rawValue))\(reason)")
+    }
+
     /// A stream that is larger than the budget often waits this long for room, which is no reason to alarm anyone.
     public static let quietWait = TimeSpan.seconds(3)
 
-    /// The bytes of a blob. Throws `notFound` if it has been released.
+    /// The bytes of a blob. Throws `notFound` if it has been released, or is lost.
     /// - Parameter keeps: false if the blob will not be needed again, so that it displaces no prefetched one.
     public func fetch(_ blob: Blob, keeps: Bool = true) async throws(CoterieError) -> [UInt8] {
         let bytes = future(of: blob)
         if !keeps { cache.removeAll { $0.bytes === bytes } }
         do { return try await bytes.value() } catch {
             cache.removeAll { $0.bytes === bytes }
+            if error == loss { onLoss?(error) }
             throw error
         }
     }
@@ -236,10 +261,10 @@ public final class JobHandle {
         let released = CoterieError(
             .notFound, "this part of gather \(id) was delivered, and has been removed to make room")
         guard !blob.isReleased else { throw released }
-        var (checked, hasWaited) = (MonotonicTime?.none, false)
+        var (checked, located, hasWaited) = (MonotonicTime?.none, MonotonicTime?.none, false)
         let began = loop.now
         defer { if hasWaited { note(nil) } }
-        return try await repeating { () throws(CoterieError) in
+        return try await repeating(within: dataTimeout) { () throws(CoterieError) in
             try await backend.content(ContentRequest(.get, blob))
         } onFailure: { error throws(CoterieError) in
             if checked.map({ loop.now - $0 > .seconds(5) }) ?? true {
@@ -247,9 +272,41 @@ public final class JobHandle {
                 checked = loop.now
                 if job.blobs.contains(where: { $0.digest == blob.digest && $0.isReleased }) { throw released }
             }
+            if located.map({ loop.now - $0 > .seconds(1) }) ?? true {
+                try await checkStored { job in job.blobs.filter { $0.digest == blob.digest } }
+                located = loop.now
+            }
             hasWaited = loop.now - began > JobHandle.quietWait
             if hasWaited { note(error) }
         }
+    }
+
+    /// Throws `notFound` if one of these blobs is lost. Passes over those that were released, and does not wait for nodes
+    /// that are down, or that run a release which cannot tell.
+    /// - Parameter blobs: selects the blobs from the record.
+    public func checkStored(_ blobs: (ScatterJob) -> [Blob]) async throws(CoterieError) {
+        func digests() -> [ContentDigest] { blobs(job).filter { !$0.isReleased }.map(\.digest) }
+        var wanted: [ContentDigest] = digests()
+        while let verdict = await lossAmong(wanted) {
+            // A release is committed before its files go, so the record tells it from a loss.
+            try await refresh(whole: true)
+            let remaining: Set<ContentDigest> = Set(digests())
+            if remaining.isSuperset(of: wanted) {
+                loss = verdict
+                throw verdict
+            }
+            wanted = wanted.filter(remaining.contains)
+        }
+    }
+
+    private func lossAmong(_ digests: [ContentDigest]) async -> CoterieError? {
+        for start in stride(from: 0, to: digests.count, by: ContentService.locateLimit) {
+            let part: [ContentDigest] = Array(digests[start...].prefix(ContentService.locateLimit))
+            do { _ = try await backend.content(ContentRequest(.locate, bytes: part.encoded)) } catch {
+                return error.code == .notFound ? error : nil
+            }
+        }
+        return nil
     }
 }
 

@@ -34,6 +34,7 @@ extension ScatterJob {
             .init("inputStored", .bool(inputEnded)), .init("collected", .bool(isCollected)),
             .init("owner", .string(owner)),
         ]
+        if state.isTerminal, hasReleasedResults { members.append(.init("resultsRemoved", true)) }
         let obstacles = scheduling.obstacles(ofPods: pods) + (status.waiting.isEmpty ? [] : [status.waiting])
         if !obstacles.isEmpty, !state.isTerminal {
             members.append(.init("waiting", .array(obstacles.map { .string($0) })))

@@ -10,7 +10,7 @@ extension ScatterJob {
         return inputEnded ? nil : fedAt + UInt64(clamping: ScatterJobMachine.clientPatience.milliseconds)
     }
 
-    mutating func apply(_ action: ScatterJobCommand.Action, now: UInt64) -> SchedulingResult {
+    mutating func apply(_ action: ScatterJobCommand.Action, now: UInt64, level: Int) -> SchedulingResult {
         switch action {
         case .feed(let feed): return take(feed, now: now)
         case .claim:
@@ -26,7 +26,7 @@ extension ScatterJob {
                 end.merged?.blobs.allSatisfy(\.isValid) ?? true
             else { return invalid("end") }
             return finish(end, now: now)
-        case .retry(let retry): return take(retry, now: now)
+        case .retry(let retry): return take(retry, now: now, level: level)
         case .deliver(let position, let isWhole, let run):
             // A reader of an earlier run has passed over shards that a retry has run since.
             guard run == self.run else { return .unchanged }
@@ -130,7 +130,7 @@ extension ScatterJob {
         return .done
     }
 
-    private mutating func take(_ retry: ScatterJobCommand.Retry, now: UInt64) -> SchedulingResult {
+    private mutating func take(_ retry: ScatterJobCommand.Retry, now: UInt64, level: Int) -> SchedulingResult {
         func refused(_ why: String, _ hint: String) -> SchedulingResult {
             .refused(.conflict, "gather \(id) \(why)", hint: hint)
         }
@@ -145,8 +145,8 @@ extension ScatterJob {
         if let why = spec.violation { return .refused(.badInput, why, hint: nil) }
         guard retry.files.allSatisfy(\.isValid) else { return invalid("shipped file") }
         guard state != .succeeded || retry.merge != nil else { return .unchanged }
-        guard spec.merge == nil || !results.contains(where: { $0.blobs.contains(where: \.isReleased) }) else {
-            return refused("no longer has all its results, which were delivered", "run its scatter command again")
+        if level >= 3 || spec.merge != nil, let refusal = retryRefusal {
+            return .refused(refusal.code, refusal.message, hint: refusal.hint)
         }
         self.spec = spec
         if !retry.files.isEmpty { (files, filesDigest) = (retry.files, "") }
@@ -156,6 +156,14 @@ extension ScatterJob {
         epoch += 1
         derive()
         return .done
+    }
+
+    /// Why a retry could not give the whole result; nil if nothing that it needs has been released.
+    public var retryRefusal: CoterieError? {
+        guard hasReleasedResults else { return nil }
+        return CoterieError(
+            .conflict, "gather \(id) no longer has all its results, which were delivered and then removed to make room",
+            hint: "run its scatter command again")
     }
 
     private var hasEnded: SchedulingResult {

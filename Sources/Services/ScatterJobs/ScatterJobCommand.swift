@@ -97,6 +97,8 @@ public struct ScatterJobCommand: TaggedRecord, Sendable {
         public var bytes: Int
         /// Only this owner's jobs, because it is over its share.
         public var owner: String?
+        /// The keys of running jobs whose acknowledged results may go too, although a retry would need them.
+        public var streams: [UInt64] = []
 
         public init(node: NodeID, bytes: Int, owner: String?) {
             (self.node, self.bytes, self.owner) = (node, bytes, owner)
@@ -107,6 +109,7 @@ public struct ScatterJobCommand: TaggedRecord, Sendable {
             field(1, &node)
             field(2, &bytes)
             field(3, &owner)
+            field(4, &streams)
         }
     }
 
@@ -128,6 +131,7 @@ public struct ScatterJobCommand: TaggedRecord, Sendable {
     public var neededLevel: Int {
         switch action {
         case .create(let job) where job.spec.outputHeader != nil: 3
+        case .reclaim(let request) where !request.streams.isEmpty: 3
         default: 2
         }
     }

@@ -1,16 +1,17 @@
-// Which data goes when a node needs room. A result that no client has acknowledged never does.
+// Which data goes when a node needs room. A result that no client has acknowledged never does. From feature level 3, the
+// results that a retry would need go only if the job's own stream cannot continue otherwise: see ``RoomPlan``.
 import Model
 import Scheduling
 
 extension ScatterJobMachine {
     /// Releases collected jobs, oldest first, and then what other jobs have used up, until the node has the room.
-    mutating func reclaim(_ request: ScatterJobCommand.Reclaim) -> SchedulingResult {
+    mutating func reclaim(_ request: ScatterJobCommand.Reclaim, level: Int) -> SchedulingResult {
         var freed = 0
         let candidates = table.values.filter { request.owner ?? $0.owner == $0.owner }
             .map { (rank: $0.isCollected ? 0 : 1, age: $0.endedAt, id: $0.id) }.sorted { $0 < $1 }
         for candidate in candidates where freed < request.bytes {
-            guard let spent = table[candidate.id]?.spentBlobs else { continue }
-            let bytes = spent.filter { $0.holders.contains(request.node) }.reduce(0) { $0 + $1.size }
+            guard let spent = table[candidate.id]?.spentBlobs(for: request, level: level) else { continue }
+            let bytes: Int = spent.bytes(on: request.node)
             guard bytes > 0 else { continue }
             freed += bytes
             let digests = Set(spent.map(\.digest))
@@ -23,18 +24,39 @@ extension ScatterJobMachine {
     }
 
     /// Whether the request would release anything, so that a node does not fill the log with useless ones.
-    public func canReclaim(_ request: ScatterJobCommand.Reclaim) -> Bool {
+    public func canReclaim(_ request: ScatterJobCommand.Reclaim, level: Int) -> Bool {
         table.values.contains { job in
-            request.owner ?? job.owner == job.owner && job.spentBlobs.contains { $0.holders.contains(request.node) }
+            request.owner ?? job.owner == job.owner
+                && job.spentBlobs(for: request, level: level).contains { $0.holders.contains(request.node) }
         }
     }
 }
 
 extension ScatterJob {
-    /// The blobs that no retry, merge or first reader needs: all of a collected job; otherwise the input of shards that
-    /// are done, and results that a client has acknowledged.
-    var spentBlobs: [Blob] {
+    /// A part of the result is gone, so no retry can give all of it. A follower needs a whole refresh to see this.
+    public var hasReleasedResults: Bool { results.contains { $0.blobs.contains(where: \.isReleased) } }
+
+    /// The job can be retried, now or after a failure.
+    private var mayBeRetried: Bool {
+        state != .succeeded && rootPod != nil && (inputEnded || !state.isTerminal) && !hasReleasedResults
+    }
+
+    /// The blobs that may go: all of a collected job; otherwise the input of shards that are done, and acknowledged
+    /// results that no retry needs.
+    fileprivate func spentBlobs(for request: ScatterJobCommand.Reclaim, level: Int) -> [Blob] {
         if isCollected { return blobs.filter { !$0.isReleased } }
+        // A job that has ended meanwhile may have told its client that its results are kept.
+        let isStreaming: Bool = !state.isTerminal && request.streams.contains(key)
+        return spentInput + (level >= 3 && mayBeRetried && !isStreaming ? [] : acknowledgedResults)
+    }
+
+    /// The input that shards without a result need.
+    public var neededInput: [Blob] {
+        let spent: Set<ContentDigest> = Set(spentInput.map(\.digest))
+        return input.map(\.blob).filter { !$0.isReleased && !spent.contains($0.digest) }
+    }
+
+    private var spentInput: [Blob] {
         var spent: [Blob] = []
         var closing = 0
         for (i, segment) in input.enumerated() where !segment.blob.isReleased {
@@ -46,7 +68,12 @@ extension ScatterJob {
                 spent.append(segment.blob)
             }
         }
-        guard spec.merge == nil else { return spent }
+        return spent
+    }
+
+    var acknowledgedResults: [Blob] {
+        guard spec.merge == nil else { return [] }
+        var spent: [Blob] = []
         for (i, batch) in results.enumerated() where batch.failed.isEmpty && batch.timedOut.isEmpty {
             if spec.unordered ? i < delivered : batch.done.end <= delivered {
                 spent += batch.blobs.filter { !$0.isReleased }
@@ -54,4 +81,8 @@ extension ScatterJob {
         }
         return spent
     }
+}
+
+extension [Blob] {
+    func bytes(on node: NodeID) -> Int { reduce(0) { $0 + ($1.holders.contains(node) ? $1.size : 0) } }
 }

@@ -40,17 +40,19 @@ public struct ScatterJobMachine: Sendable {
         return changed.sorted { $0.key < $1.key }.map { ($0.key, $0.value) }
     }
 
-    /// - Parameter isNameTaken: a job of an older client has the command's id.
-    public mutating func apply(_ command: ScatterJobCommand, index: UInt64, now: UInt64, isNameTaken: Bool = false)
-        -> SchedulingResult
-    {
+    /// - Parameters:
+    ///   - level: the feature level of the cluster, which selects the rules.
+    ///   - isNameTaken: a job of an older client has the command's id.
+    public mutating func apply(
+        _ command: ScatterJobCommand, index: UInt64, now: UInt64, level: Int = .max, isNameTaken: Bool = false
+    ) -> SchedulingResult {
         switch command.action {
         case .create(let seed): return create(command.id, seed, index: index, now: now, isNameTaken: isNameTaken)
-        case .reclaim(let request): return reclaim(request)
+        case .reclaim(let request): return reclaim(request, level: level)
         default: break
         }
         guard table[command.id]?.key == command.key else { return .notFound("gather \(command.id)") }
-        return change(command.id) { $0.apply(command.action, now: now) }
+        return change(command.id) { $0.apply(command.action, now: now, level: level) }
     }
 
     /// Clients cancel and delete all jobs with the commands of the scheduling machine. Nil if the command is not about a

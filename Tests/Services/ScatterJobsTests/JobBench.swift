@@ -11,6 +11,7 @@ func node(_ number: UInt64) -> NodeID { NodeID(high: 0, low: number) }
 struct JobBench {
     var machine = ScatterJobMachine()
     var now: UInt64 = 1_000
+    var level = 3
     var follower = ScatterJob.absent
     private var blobs: UInt64 = 0
 
@@ -31,7 +32,7 @@ struct JobBench {
     mutating func send(_ action: ScatterJobCommand.Action) -> SchedulingResult {
         let command = ScatterJobCommand("j", key: 7, action)
         #expect((try? ScatterJobCommand(encoded: command.encoded)) == command)
-        let result = machine.apply(command, index: 1, now: now)
+        let result = machine.apply(command, index: 1, now: now, level: level)
         machine.checkInvariants()
         var writer = ByteWriter()
         machine.encode(into: &writer)
@@ -83,5 +84,10 @@ struct JobBench {
     }
 
     /// Asks for all the room that can be had on node 1.
-    mutating func reclaim() { send(.reclaim(ScatterJobCommand.Reclaim(node: node(1), bytes: 1 << 30, owner: nil))) }
+    mutating func reclaim(streams: [UInt64] = []) {
+        var request = ScatterJobCommand.Reclaim(node: node(1), bytes: 1 << 30, owner: nil)
+        request.streams = streams
+        let isUseful = machine.canReclaim(request, level: level)
+        #expect(send(.reclaim(request)) == (isUseful ? .done : .unchanged))
+    }
 }

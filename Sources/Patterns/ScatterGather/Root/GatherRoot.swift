@@ -74,6 +74,7 @@ public final class GatherRoot: SuppliedContainer {
             handle, writer: writer, elapsed: elapsed, options: options, scratch: scratch, transport: transport,
             legacy: legacy)
         self.dispatcher = dispatcher
+        handle.onLoss = { [weak dispatcher] in dispatcher?.fail("\($0)") }
         legacy?.attach(dispatcher)
         for stream in early { dispatcher.accept(stream) }
         early = []

@@ -190,9 +190,9 @@ final class ResultWriter {
                 return batch.record
             } catch {
                 guard error.isTransient || error.code == .tooLarge else { throw error }
+                handle.note(error)
                 var commit = ScatterJobCommand.Commit()
                 (commit.epoch, commit.status) = (epoch, status())
-                commit.status.waiting = "\(error)"
                 if commit.status != handle.job.status { try await handle.send(.commit(commit)) }
                 await loop.sleep(.milliseconds(500))
             }

@@ -111,6 +111,10 @@ final class ContentConnection {
             }
             await copies.discard(blob, for: owner)
             return []
+        case .locate:
+            try await copies.locate(request, of: record)
+            return []
+        case .makeRoom: throw CoterieError(.notAllowed, "only nodes ask each other to make room")
         }
     }
 

@@ -36,14 +36,17 @@ final class ContentCopies {
 
     let node: NodeID
     let disk: ContentDisk
+    let name: String
     private(set) var view: ContentView
+    var refused = RefusedWrites()
     private let loop: EventLoop
-    private let name: String
+    private let startedAt: MonotonicTime
     private var key: ClusterKey
     private var peers: [NodeID: Peer] = [:]
 
     init(loop: EventLoop, node: NodeID, name: String, disk: ContentDisk, view: ContentView, key: ClusterKey) {
         (self.loop, self.node, self.name, self.disk, self.view, self.key) = (loop, node, name, disk, view, key)
+        startedAt = loop.now
     }
 
     func follow(_ view: ContentView, key: ClusterKey) {
@@ -92,6 +95,10 @@ final class ContentCopies {
         case .discard:
             await disk.remove([request.blob.digest.digits], key: request.key)
             return []
+        case .locate: return await disk.has(try request.digests(), key: request.key).map { $0 ? 1 : 0 }
+        case .makeRoom:
+            refused.note(request, now: loop.now)
+            return []
         case .reuse: break
         }
         throw CoterieError(.notFound, "\(name) does not have this data")
@@ -109,13 +116,15 @@ final class ContentCopies {
         // Another node may have taken over the address.
         request.node = id
         do { return try await peer.content.send(request) } catch {
-            if error.code != .notFound && error.code != .tooLarge { peer.avoidedUntil = loop.now + .seconds(10) }
+            // An older release answers a kind of request that it does not know with `badInput`.
+            if ![.notFound, .tooLarge, .badInput].contains(error.code) { peer.avoidedUntil = loop.now + .seconds(10) }
             throw error
         }
     }
 
     /// Returns when `copies` nodes, none of them in `holders`, have synced the bytes. Throws `tooLarge` if there is no room
     /// and `unavailable` if there are too few nodes, and then leaves no copy behind.
+    /// - Parameter holders: empty, unless this is a repair, for which no job has to make room.
     func store(
         _ bytes: [UInt8], copies: Int, besides holders: [NodeID] = [], as contentClass: ContentClass, for job: Job
     )
@@ -125,7 +134,7 @@ final class ContentCopies {
         var blob = Blob(digest: digest, size: bytes.count, holders: [])
         let request = ContentRequest(.put, blob, bytes: bytes, as: contentClass)
         var left = candidates(for: digest).filter { !holders.contains($0) }[...]
-        var (created, failures): ([NodeID], [CoterieError]) = ([], [])
+        var (created, full, failures): ([NodeID], [NodeID], [CoterieError]) = ([], [], [])
         while blob.holders.count < copies, left.count >= copies - blob.holders.count {
             let round = left.prefix(copies - blob.holders.count).map { id in
                 (id, LoopFuture(on: loop) { () throws(CoterieError) in try await self.send(request, to: id, for: job) })
@@ -135,15 +144,20 @@ final class ContentCopies {
                 do {
                     if try await write.value() == [1] { created.append(id) }
                     blob.holders.append(id)
-                } catch { failures.append(error) }
+                } catch {
+                    failures.append(error)
+                    if error.code == .tooLarge { full.append(id) }
+                }
             }
         }
         guard blob.holders.count < copies else { return blob }
         await discard(Blob(digest: digest, size: blob.size, holders: created), for: job)
-        if let full = failures.first(where: { $0.code == .tooLarge }) {
+        if let reason = failures.filter({ $0.code == .tooLarge }).map(\.message).min() {
+            let wish = ContentRequest(.makeRoom, Blob(digest: digest, size: blob.size, holders: []), as: contentClass)
+            for id in full where holders.isEmpty && view.level >= 3 { _ = try? await send(wish, to: id, for: job) }
+            let remedies: [String] = view.jobs.remediesForLackOfRoom(of: job.key) + [ContentDisk.remedy(for: reason)]
             throw CoterieError(
-                .tooLarge, "there is no room for the job's data (\(full.message))",
-                hint: "fetch or delete finished jobs (coterie gather list), or raise the agents' --job-storage")
+                .tooLarge, "\(ContentService.noRoom) (\(reason))", hint: remedies.joined(separator: ", or "))
         }
         let usable = blob.holders.count + left.count
         throw CoterieError(
@@ -166,9 +180,56 @@ final class ContentCopies {
         for id in candidates(for: request.blob.digest, preferred: request.blob.holders) {
             if let bytes = try? await send(request, to: id, for: job) { return bytes }
         }
-        throw CoterieError(
+        throw unreachable
+    }
+
+    private var unreachable: CoterieError {
+        CoterieError(
             .unavailable, "no running node has a part of the job's data",
-            hint: "start the nodes that are down: coterie members")
+            hint: view.awaitedNodes > 0
+                ? "reset and start the other nodes of the restored cluster, or give them up: coterie remove --missing"
+                : "start the nodes that are down, or remove those that are gone: coterie members")
+    }
+
+    /// Returns if some node has each of the blobs that the request names. Throws `notFound` only if no node can have one of
+    /// them: every member has answered, and no other node is expected.
+    func locate(_ request: ContentRequest, of record: ScatterJob) async throws(CoterieError) {
+        let (digests, job): ([ContentDigest], Job) = (try request.digests(), Job(key: record.key, owner: record.owner))
+        var missing: Set<ContentDigest> = Set(digests)
+        var answered: Set<NodeID> = []
+        let others: [NodeID] = view.peers.filter(\.isAlive).map(\.id)
+        for round in [[node], others] {
+            let questions = round.map { id in
+                (id, LoopFuture(on: loop) { () throws(CoterieError) in try await self.send(request, to: id, for: job) })
+            }
+            for (id, question) in questions {
+                guard let answer = try? await question.value(), answer.count == digests.count else { continue }
+                answered.insert(id)
+                for (digest, isThere) in zip(digests, answer) where isThere == 1 { missing.remove(digest) }
+                if missing.isEmpty { return }
+            }
+        }
+        let blobs: [Blob] = record.blobs.filter { missing.contains($0.digest) }
+        let holders: Set<NodeID> = Set(blobs.flatMap(\.holders))
+        let expected = view.peers.filter { $0.isAlive || holders.contains($0.id) && !$0.isReplaced }
+        guard view.isCurrent, answered.isSuperset(of: view.configured + expected.map(\.id)) else { throw unreachable }
+        // The other nodes of a restored cluster join later, and under new ids. A running job waits for them until the
+        // operator gives them up. A reader gives them the time of a restart.
+        let strangers: Set<NodeID> = holders.subtracting(view.peers.map(\.id) + [node])
+        let mayJoin: Bool = view.awaitedNodes > 0 || !strangers.isEmpty && blobs.contains { $0.holders.count > 1 }
+        if mayJoin && loop.now - startedAt < ContentKeeper.grace || view.awaitedNodes > 0 && !record.state.isTerminal {
+            throw unreachable
+        }
+        guard view.awaitedNodes == 0 else {
+            throw CoterieError(
+                .notFound,
+                "no member has a part of the data of gather \(record.id): it is lost, unless a node has it that has not "
+                    + "returned since the restore",
+                hint: "reset and start the missing nodes, or run its scatter command again")
+        }
+        throw CoterieError(
+            .notFound, "a part of the data of gather \(record.id) is lost: every member has answered, and none has it",
+            hint: "run its scatter command again, or reset and start a former node that still has its disk")
     }
 
     static func digest(of bytes: [UInt8], on loop: EventLoop) async throws(CoterieError) -> ContentDigest {
@@ -177,5 +238,15 @@ final class ContentCopies {
             throw CoterieError(.failed, "cannot compute hashes")
         }
         return digest
+    }
+}
+
+extension ContentRequest {
+    /// The blobs that a `locate` request names.
+    fileprivate func digests() throws(CoterieError) -> [ContentDigest] {
+        guard let digests = try? [ContentDigest](encoded: bytes) else {
+            throw CoterieError(.badInput, "malformed list of digests")
+        }
+        return digests
     }
 }

@@ -11,6 +11,7 @@ import Wire
 final class ContentDisk {
     /// A file that no job names stays for so long, because a commit may be on its way.
     static let patience = TimeSpan.seconds(600)
+    static let diskIsFull = "its disk is nearly full"
 
     private struct File {
         var size: Int
@@ -81,19 +82,29 @@ final class ContentDisk {
 
     /// Why these bytes do not fit; nil if they do.
     func refusal(of size: Int, owner: String, as contentClass: ContentClass) -> String? {
+        shortages(of: size, owner: owner, as: contentClass).first?.reason
+    }
+
+    /// The limits that these bytes would exceed, and by how much.
+    func shortages(of size: Int, owner: String, as contentClass: ContentClass) -> [(bytes: Int, reason: String)] {
         let percent =
             switch contentClass {
             case .input: 60
             case .result: 85
             case .next: 100
             }
-        if headroom < size + (100 - percent) << 18 { return "its disk is nearly full" }
+        var found: [(bytes: Int, reason: String)] = [(size + (100 - percent) << 18 - headroom, ContentDisk.diskIsFull)]
         for part in owner.isEmpty ? [nil] : [nil, owner] as [String?] {
             let (bytes, limit) = use(by: part)
-            guard bytes + size > limit / 100 * percent else { continue }
-            return "\(part.map { "the jobs of \($0)" } ?? "scatter jobs") use \(bytes >> 20) of \(limit >> 20) MiB"
+            let user: String = part.map { "the jobs of \($0)" } ?? "scatter jobs"
+            found.append((bytes + size - limit / 100 * percent, "\(user) use \(bytes >> 20) of \(limit >> 20) MiB"))
         }
-        return nil
+        return found.filter { $0.bytes > 0 }
+    }
+
+    /// How to get more room, given a message that ends with the reason for a refusal.
+    static func remedy(for refusal: String) -> String {
+        refusal.hasSuffix(diskIsFull) ? "free space on the nodes' disks" : "raise the agents' --job-storage"
     }
 
     /// What should be released so that writes do not have to wait.
@@ -154,6 +165,15 @@ final class ContentDisk {
         transferredAt = loop.now
         if bytes == nil, access(store.path(digest), F_OK) != 0 { forget(digest.digits, key) }
         return bytes
+    }
+
+    /// Whether each blob has a file. Damage is found only by reading.
+    func has(_ digests: [ContentDigest], key: UInt64) async -> [Bool] {
+        let store = store(key)
+        let paths: [String?] = digests.map { files[key]?[$0.digits] == nil ? nil : store.path($0) }
+        return await loop.blocking {
+            paths.map { path in path.map { access($0, F_OK) == 0 || errno != ENOENT } ?? false }
+        }
     }
 
     func remove(_ names: [String], key: UInt64, isJobGone: Bool = false) async {

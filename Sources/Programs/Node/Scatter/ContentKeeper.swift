@@ -11,6 +11,8 @@ final class ContentKeeper {
     /// A node's copies are replaced when it has been down for this long, so that a restart moves no data.
     static let grace = TimeSpan.seconds(20)
     static let scrubInterval = TimeSpan.seconds(86_400)
+    /// A job with a merge fails when its writes have been refused for this long.
+    static let mergeRoomTimeout = TimeSpan.seconds(2)
 
     private let loop: EventLoop
     private let copies: ContentCopies
@@ -51,7 +53,9 @@ final class ContentKeeper {
         let wishes = copies.disk.wishes(of: copies.node)
         // Planning looks at every blob, so it is rare unless something has changed or room is short.
         let isChanged = planned?.revision != view.jobs.revision || planned?.living != living
-        let pause: TimeSpan = !isChanged ? .seconds(10) : wishes.isEmpty ? .seconds(2) : .zero
+        var pause: TimeSpan = !isChanged ? .seconds(10) : wishes.isEmpty ? .seconds(2) : .zero
+        copies.refused.expire(now: now)
+        if !copies.refused.isEmpty { pause = min(pause, .milliseconds(500)) }
         guard planned.map({ now - $0.at >= pause }) ?? true else { return }
         planned = (view.jobs.revision, living, now)
 
@@ -62,16 +66,35 @@ final class ContentKeeper {
             members: view.members)
         known = Set(jobs.map(\.key))
         for (key, names) in plan.removals { await copies.disk.remove(names, key: key, isJobGone: !known.contains(key)) }
-        if plan.removals.isEmpty, let wish = wishes.first(where: view.jobs.canReclaim) {
-            client.command(.scatter(ScatterJobCommand("", key: 0, .reclaim(wish)))) { _ in }
-        } else if !plan.removals.isEmpty {
+        if !plan.removals.isEmpty {
             planned?.revision = -1
+        } else if let wish = wishes.first(where: { view.jobs.canReclaim($0, level: view.level) }) {
+            client.command(.scatter(ScatterJobCommand("", key: 0, .reclaim(wish)))) { _ in }
+        } else if !copies.refused.isEmpty {
+            for command in commandsForRefusedWrites(view.jobs) { client.command(.scatter(command)) { _ in } }
         }
         guard !isRepairing, !plan.fetches.isEmpty || !plan.repairs.isEmpty else { return }
         isRepairing = true
         loop.spawn { [self] in
             await repair(plan)
             isRepairing = false
+        }
+    }
+
+    /// Carries out ``RoomPlan``.
+    private func commandsForRefusedWrites(_ jobs: ScatterJobMachine) -> [ScatterJobCommand] {
+        let recent = copies.refused.waiting(on: copies.disk, for: .zero)
+        var reclaim = ScatterJobCommand.Reclaim(node: copies.node, bytes: 1 << 40, owner: nil)
+        reclaim.streams = RoomPlan(node: copies.node, jobs: jobs, refused: recent.map(\.write)).streams
+        guard reclaim.streams.isEmpty else { return [ScatterJobCommand("", key: 0, .reclaim(reclaim))] }
+        let lasting = copies.refused.waiting(on: copies.disk, for: ContentKeeper.mergeRoomTimeout)
+        return RoomPlan(node: copies.node, jobs: jobs, refused: lasting.map(\.write)).oversized.map { job in
+            let reason: String = lasting.first { $0.write.key == job.key }?.reason ?? ""
+            let why: String =
+                "the job's data does not fit, and a merge needs all results to be stored (\(copies.name): \(reason)); "
+                + "\(ContentDisk.remedy(for: reason)), or delete the job and pipe the output of one without --merge "
+                + "into the merge command"
+            return ScatterJobCommand(job.id, key: job.key, .finish(epoch: job.epoch, JobEnd(.failed, because: why)))
         }
     }
 

@@ -68,6 +68,7 @@ extension Call {
             throw CoterieError(
                 .conflict, "gather \(name) has ended (\(job.state.rawValue))\(why)", hint: "see /v1/gathers/\(name)")
         }
+        try await handle.checkOutputIsStored()
         let reader = ResultReader(handle, follows: false)
         if let merged = try await reader.merged() { return try await send(.output, of: merged) }
         guard !job.results.contains(where: { $0.blobs.contains(where: \.isReleased) }) else {

@@ -1,9 +1,11 @@
 // `coterie gather …`: shows and controls the scatter-gather jobs that the cluster knows.
+import API
 import ArgumentParser
 import Client
 import ScatterGather
 import EventLoop
 import Model
+import ScatterClient
 import Scheduling
 import Wire
 
@@ -71,8 +73,23 @@ struct GatherShow: ParsableCommand {
     @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
 
     func run() throws {
-        let path = "gathers/" + percentEncoded(id)
-        try Invocation.withClient { client in Invocation.show(try await client.query(path), human: yamlText) }
+        let id = id
+        try Invocation.withClientAndLoop { client, loop in
+            var gather = try await client.query("gathers/" + percentEncoded(id))
+            if GatherText.isOver(gather), let loss = await GatherShow.loss(of: id, ClusterAPI(client, loop)) {
+                gather = .object((gather.objectValue ?? []) + [.init("dataLost", .string("\(loss)"))])
+            }
+            Invocation.show(gather, human: yamlText)
+        }
+    }
+
+    /// The record cannot know of a loss, so the nodes are asked. Nil also if the caller may not read the job's data.
+    private static func loss(of id: String, _ api: ClusterAPI) async -> CoterieError? {
+        guard let handle = try? await api.job(id) else { return nil }
+        defer { handle.close() }
+        try? await handle.checkOutputIsStored()
+        if handle.loss == nil, handle.job.state != .succeeded { try? await handle.checkRetry() }
+        return handle.loss
     }
 }
 

@@ -18,6 +18,7 @@ extension ClusterAPI {
                 .failed, "the input and the results of gather \(id) are not kept, because an older release ran it",
                 hint: "run its scatter command again")
         }
+        WaitNotices(handle)
         return handle
     }
 }
@@ -51,8 +52,11 @@ struct GatherRetry: ParsableCommand {
             display.cancelsOnSignal = true
             let handle = try await api.storedJob(command.id)
             defer { handle.close() }
-            handle.onObstacle = {
-                if let obstacle = handle.obstacle { writeError("coterie: gather \(handle.id) waits: \(obstacle)") }
+            // Nothing would run, and the output would have gaps.
+            if handle.job.state == .succeeded, command.merge == nil, !command.detach,
+                let refusal = handle.job.retryRefusal
+            {
+                throw CoterieError(.notFound, refusal.message, hint: refusal.hint)
             }
             if try await !api.retry(handle, RetryRequest(leaf: command.leaf, merge: command.merge, files: files)) {
                 writeError("coterie: gather \(handle.id) has succeeded, so nothing runs again")
@@ -190,7 +194,7 @@ extension ShardResult {
             "exitCode": facts.exitCode.map { JSONValue($0) } ?? .null, "attempts": JSONValue(attempts),
             "milliseconds": JSONValue(facts.milliseconds), "peakMemoryBytes": JSONValue(facts.peakMemory),
             "outputBytes": JSONValue(facts.outputBytes), "stderrBytes": JSONValue(facts.errorBytes),
-            "error": .string(error),
+            "error": .string(error), "discarded": .string(facts.leftover),
         ]
     }
 }
@@ -252,7 +256,7 @@ struct GatherLogs: ParsableCommand {
         while let result = try await reader.next() { try await show(result) }
         var last = handle.job.end.failure
         var lines = last?.lastLines ?? []
-        if let merged = try? await reader.merged() {
+        if handle.job.end.merged?.blobs.contains(where: \.isReleased) == false, let merged = try await reader.merged() {
             lines = ResultPrinter.lines(try await merged.standardError())
             last = last ?? GatherFailure(shard: nil, node: merged.head.node, attempts: 1, error: "")
         }

@@ -80,9 +80,7 @@ final class JobRun {
                     loop.spawn { await self.interrupt(handle, by: number) }
                 })
         }
-        handle.onObstacle = { [self] in
-            if let obstacle = handle.obstacle { say("gather \(handle.id) waits: \(obstacle)") }
-        }
+        let notices = WaitNotices(handle, freesRoom: display.acknowledgesParts && !detaches) { [self] in say($0) }
         let uploaded = LoopFuture(on: loop) { [self] () throws(CoterieError) in
             do throws(CoterieError) { for warning in try await upload?.value() ?? [] { say("\(warning)") } } catch {
                 // A job that has ended for another reason takes no more input, and says why itself.
@@ -94,7 +92,9 @@ final class JobRun {
             if detaches { return try await uploaded.value() }
             try await handle.refresh()
             if display.follows { handle.follow() }
-            if display.follows, !handle.job.state.isTerminal { loop.spawn { [self] in await showProgress(handle) } }
+            if display.follows, !handle.job.state.isTerminal {
+                loop.spawn { [self] in await showProgress(handle, notices) }
+            }
             try await printer.print(handle)
             // The upload has warnings to give, or the reason why it cancelled the job. Otherwise it may still wait for input.
             if handle.job.inputEnded { try await uploaded.value() }
@@ -105,8 +105,8 @@ final class JobRun {
         } catch {
             while isEnding { await loop.sleep(.seconds(1)) }
             if printer.isPipeClosed { await end(handle, code: 141, cancels: display.cancelsOnSignal, isQuiet: true) }
-            wasLost = error.code == .notFound
-            if !wasLost, handle.job.inputEnded, !handle.job.state.isTerminal {
+            wasLost = error.code == .notFound && error != handle.loss
+            if error.code != .notFound, handle.job.inputEnded, !handle.job.state.isTerminal {
                 say("gather \(handle.id) may still run: coterie gather attach \(handle.id)")
             }
             throw error
@@ -136,16 +136,24 @@ final class JobRun {
             deadlinePassed: job.end.deadlinePassed,
             message: job.state == .failed ? job.end.failure?.error : nil)
         for text in GatherReport.end(end, id: job.id, labels: labels) + printer.hints(job) { say(text) }
-        if job.state == .failed, job.inputEnded {
-            let out: String = display.flags.out.map { " --out " + shellQuoted($0) } ?? ""
-            say("finished shards are kept; run the rest with: coterie gather retry \(job.id)\(out)")
-        }
+        if job.state == .failed, job.inputEnded { await adviseOnRetry(handle) }
         try writeSummary(progress, job)
         if !job.state.isTerminal {
             say("gather \(job.id) still runs: \(job.done.count) of \(progress.total) shards are done")
         }
-        return printer.isIncomplete
+        return printer.isIncomplete || job.state == .failed && handle.loss != nil
             ? Model.ExitCode.notFound.rawValue : end.exitCode(propagate: display.flags.propagate)
+    }
+
+    /// Promises a retry only if it can give the whole result.
+    private func adviseOnRetry(_ handle: JobHandle) async {
+        do { try await handle.checkRetry() } catch {
+            guard error == handle.loss || error.code == .conflict else { return }
+            let isReported: Bool = handle.job.end.failure?.error.contains(error.message) ?? false
+            return say(isReported ? "the job cannot be retried" : "the job cannot be retried: \(error)")
+        }
+        let out: String = display.flags.out.map { " --out " + shellQuoted($0) } ?? ""
+        say("finished shards are kept; run the rest with: coterie gather retry \(handle.id)\(out)")
     }
 
     private func writeSummary(_ progress: GatherProgress, _ job: ScatterJob, state: GatherState? = nil)
@@ -190,7 +198,7 @@ final class JobRun {
 
     // MARK: - Progress
 
-    private func showProgress(_ handle: JobHandle) async {
+    private func showProgress(_ handle: JobHandle, _ notices: WaitNotices) async {
         let began = loop.now
         var (rate, rates): (WorkRate, [String: WorkRate]) = (WorkRate(now: began), [:])
         var (said, turns): ([String], Int) = ([], 0)
@@ -216,6 +224,7 @@ final class JobRun {
                 else { continue }
                 obstacles = document.list("waiting").compactMap(\.stringValue)
             }
+            obstacles = obstacles.filter(notices.isDue)
             if !obstacles.isEmpty, obstacles != said { say(GatherReport.waiting(obstacles, id: job.id)) }
             said = obstacles
         }

@@ -24,6 +24,10 @@ struct ScatterLedger {
         var acknowledged: Set<Int> = []
         /// The longest output of each run that a reader has got from the beginning.
         var outputs: [Int: [Output]] = [:]
+        /// A node has asked for the room of its results: for the job's own stream, or below feature level 3.
+        var wasAskedForRoom = false
+        /// As of the last entry of the log.
+        var hasReleasedResults = false
     }
 
     private var jobs: [String: Job] = [:]
@@ -32,7 +36,7 @@ struct ScatterLedger {
 
     /// Notes a command that was executed for the first time.
     mutating func executed(
-        _ item: SavedState.Applied, values: [ContentDigest: [Int: UInt64]], figures: inout World.Figures
+        _ item: SavedState.Applied, level: Int, values: [ContentDigest: [Int: UInt64]], figures: inout World.Figures
     ) throws {
         guard case .scheduling(let result) = item.result else { return }
         if case .scheduling(.forgetGather(let id)) = item.command.command, result == .done { jobs[id] = nil }
@@ -61,12 +65,21 @@ struct ScatterLedger {
         case (.commit(let commit), .refused): if !isNewest(commit.epoch, of: id) { figures.fencedCommits += 1 }
         case (.finish(let epoch, _), .done): try checkIsNewest(epoch, of: id)
         case (.retry, .done):
+            if level >= 3, jobs[id]?.hasReleasedResults == true {
+                throw Violation("gather \(id): a retry is accepted that cannot give the whole result")
+            }
             jobs[id]?.hasRoot = false
             figures.retriedGathers += 1
-        case (.reclaim, .done): figures.reclaims += 1
+        case (.reclaim(let request), .done):
+            for (id, job) in jobs where level < 3 || request.streams.contains(job.key) {
+                jobs[id]?.wasAskedForRoom = true
+            }
+            figures.reclaims += 1
         default: break
         }
     }
+
+    func mayHaveLostResults(_ id: String) -> Bool { jobs[id]?.wasAskedForRoom ?? true }
 
     private func isNewest(_ epoch: Int, of id: String) -> Bool { jobs[id]?.hasRoot == true && jobs[id]?.epoch == epoch }
 
@@ -75,7 +88,7 @@ struct ScatterLedger {
     }
 
     /// Checks the records after an entry of the log.
-    func check(_ machine: ScatterJobMachine, stores: [SimulatedContent]) throws {
+    mutating func check(_ machine: ScatterJobMachine, stores: [SimulatedContent]) throws {
         for (id, job) in jobs.sorted(by: { $0.key < $1.key }) {
             guard let record = machine[id] else { throw Violation("gather \(id) is gone, and nobody has deleted it") }
             guard record.done.count == job.results.count else {
@@ -85,6 +98,11 @@ struct ScatterLedger {
                 if let shard = batch.done.ranges.joined().first(where: { !job.acknowledged.contains($0) }) {
                     throw Violation("gather \(id): the result of shard \(shard) is released, and was not acknowledged")
                 }
+            }
+            jobs[id]?.hasReleasedResults = record.hasReleasedResults
+            let needsNoRetry: Bool = record.state == .succeeded || record.state.isTerminal && !record.inputEnded
+            if record.hasReleasedResults, !needsNoRetry, !job.wasAskedForRoom {
+                throw Violation("gather \(id): results that its retry needs are released for another job")
             }
             for segment in record.input where segment.blob.isReleased {
                 let first = (segment.endByte - segment.blob.size) / ScatterScene.shardBytes
@@ -147,7 +165,7 @@ extension ClusterOracle {
         guard world.settings.scatterJobs else { return }
         let scene = world.scatter
         for item in applied where !item.isReplay {
-            try scene.ledger.executed(item, values: scene.values, figures: &world.figures)
+            try scene.ledger.executed(item, level: replica.level, values: scene.values, figures: &world.figures)
         }
         try scene.ledger.check(replica.scatterJobs, stores: scene.stores)
     }

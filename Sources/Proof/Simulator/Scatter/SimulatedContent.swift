@@ -109,8 +109,16 @@ extension World {
             figures.movedCopies += moved.count
             if !moved.isEmpty { tell(i, ScatterJobCommand(job.id, key: job.key, .relocate(moved))) }
         }
-        let wish = ScatterJobCommand.Reclaim(node: host.id, bytes: 1 + Int(generator.next() % 500), owner: nil)
-        if chance(0.3), view.jobs.canReclaim(wish) { tell(i, ScatterJobCommand("", key: 0, .reclaim(wish))) }
+        var wish = ScatterJobCommand.Reclaim(node: host.id, bytes: 1 + Int(generator.next() % 500), owner: nil)
+        if view.level >= 3, chance(0.2) {
+            let refused: [RoomPlan.RefusedWrite] = view.jobs.jobs.filter { _ in chance(0.5) }.map {
+                RoomPlan.RefusedWrite(key: $0.key, shortage: 1, isNext: true)
+            }
+            wish.streams = RoomPlan(node: host.id, jobs: view.jobs, refused: refused).streams
+        }
+        if chance(0.3), view.jobs.canReclaim(wish, level: view.level) {
+            tell(i, ScatterJobCommand("", key: 0, .reclaim(wish)))
+        }
     }
 
     private func remove(_ names: [String], of key: UInt64, at i: Int) throws {

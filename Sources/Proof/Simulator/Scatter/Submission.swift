@@ -1,5 +1,5 @@
 // The program of submitters: each creates one scatter job after another, feeds it, reads and acknowledges its results,
-// retries it until it succeeds, and deletes it. Now and then it cancels the job or deletes its root pod.
+// retries it until it succeeds or has lost results to its own stream, and deletes it. Now and then it cancels the job or deletes its root pod.
 import Model
 import ScatterCore
 import ScatterJobs
@@ -127,8 +127,10 @@ extension World {
         if job.state.isTerminal, job.state != .succeeded, client.generator.chance(0.2) {
             var retry = ScatterJobCommand.Retry()
             retry.run = job.run
-            return ask(client, about: job, .retry(retry)) { result in
-                if let error = result?.error { throw Violation("a retry is refused: \(error)") }
+            return ask(client, about: job, .retry(retry)) { [scatter] result in
+                guard let error = result?.error else { return }
+                guard scatter.ledger.mayHaveLostResults(job.id) else { throw Violation("a retry is refused: \(error)") }
+                submission.stage = .deleting
             }
         }
         // After the faults, results stay unread until their copies are repaired and the job's pods are gone.

@@ -1,0 +1,43 @@
+// The writes that are waiting for room on this node, because the other nodes could not take them either. Writers repeat
+// them several times a second. Confined to the content loop.
+import Model
+import Protocol
+import ScatterJobs
+
+struct RefusedWrites {
+    /// A write that has not been repeated for this long no longer waits.
+    private static let lifetime = TimeSpan.milliseconds(1_500)
+
+    private struct Entry {
+        var request: ContentRequest
+        var since: MonotonicTime
+        var last: MonotonicTime
+    }
+
+    /// One for each job and class.
+    private var entries: [Entry] = []
+
+    var isEmpty: Bool { entries.isEmpty }
+
+    mutating func note(_ request: ContentRequest, now: MonotonicTime) {
+        expire(now: now)
+        let known: Int? = entries.firstIndex {
+            $0.request.key == request.key && $0.request.contentClass == request.contentClass
+        }
+        let since: MonotonicTime = known.map { entries.remove(at: $0).since } ?? now
+        entries.append(Entry(request: request, since: since, last: now))
+    }
+
+    mutating func expire(now: MonotonicTime) { entries.removeAll { now - $0.last > RefusedWrites.lifetime } }
+
+    /// Those that still do not fit, with the reason.
+    /// - Parameter duration: how long they must have been repeated.
+    func waiting(on disk: ContentDisk, for duration: TimeSpan) -> [(write: RoomPlan.RefusedWrite, reason: String)] {
+        entries.filter { $0.last - $0.since >= duration }.map(\.request).compactMap { request in
+            let shortages = disk.shortages(of: request.blob.size, owner: request.owner, as: request.contentClass)
+            guard let worst = shortages.max(by: { $0.bytes < $1.bytes }) else { return nil }
+            let isNext: Bool = request.contentClass == .next
+            return (RoomPlan.RefusedWrite(key: request.key, shortage: worst.bytes, isNext: isNext), worst.reason)
+        }
+    }
+}

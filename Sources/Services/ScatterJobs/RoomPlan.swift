@@ -1,0 +1,78 @@
+// What a full node does for the running jobs whose writes no node could take, once there is nothing else to release. A job
+// without a merge gives up its own acknowledged results, and with them its retry. A job with a merge cannot, and fails.
+import Model
+
+public struct RoomPlan: Sendable {
+    public struct RefusedWrite: Sendable {
+        /// The key of the job.
+        public var key: UInt64
+        /// The bytes that must leave this node before the write fits.
+        public var shortage: Int
+        /// The result that all later ones wait for.
+        public var isNext: Bool
+
+        public init(key: UInt64, shortage: Int, isNext: Bool) {
+            (self.key, self.shortage, self.isNext) = (key, shortage, isNext)
+        }
+    }
+
+    /// The keys of the jobs whose acknowledged results must go.
+    public private(set) var streams: [UInt64] = []
+    /// The jobs with a merge whose own data fills the node.
+    public private(set) var oversized: [ScatterJob] = []
+
+    public init(node: NodeID, jobs: ScatterJobMachine, refused: [RefusedWrite]) {
+        var candidates: [(key: UInt64, bytes: Int, shortage: Int)] = []
+        var merges: [(job: ScatterJob, bytes: Int, shortage: Int)] = []
+        for job in jobs.running.sorted().compactMap({ jobs[$0] }) {
+            let writes: [RefusedWrite] = refused.filter { $0.key == job.key }
+            guard let shortage = writes.map(\.shortage).min() else { continue }
+            // Otherwise more shards will finish, which frees their input.
+            let isStuck: Bool = writes.contains(where: \.isNext) || job.settledCount >= job.shardCount
+            let acknowledged: Int = job.acknowledgedResults.bytes(on: node)
+            if job.spec.merge != nil {
+                if isStuck { merges.append((job, job.blobs.bytes(on: node), shortage)) }
+            } else if acknowledged > (isStuck ? 0 : job.neededInput.bytes(on: node)) {
+                candidates.append((job.key, acknowledged, shortage))
+            }
+        }
+        // No job loses its retry unless that lets a write through.
+        var freed = 0
+        let shortage: Int = candidates.map(\.shortage).min() ?? 0
+        for candidate in candidates.sorted(by: { $0.bytes > $1.bytes }) where freed < shortage {
+            streams.append(candidate.key)
+            freed += candidate.bytes
+        }
+        if freed < shortage { streams = [] }
+
+        // If most of the data belongs to other jobs, a merge waits for their room, as any job does.
+        guard streams.isEmpty, !merges.isEmpty else { return }
+        let own: Int = merges.reduce(0) { $0 + $1.bytes }
+        let all: Int = jobs.table.values.reduce(0) { $0 + $1.blobs.bytes(on: node) }
+        if own * 2 >= all { oversized = merges.filter { $0.bytes >= $0.shortage }.map(\.job) }
+    }
+}
+
+extension ScatterJobMachine {
+    /// What a user can do to the jobs so that the one with this key gets room.
+    public func remediesForLackOfRoom(of key: UInt64) -> [String] {
+        func hasOther(isEnded: Bool) -> Bool {
+            table.values.contains { job in
+                job.key != key && job.state.isTerminal == isEnded && !job.isCollected
+                    && job.blobs.contains { !$0.isReleased }
+            }
+        }
+        var remedies: [String] = []
+        if let job = table.values.first(where: { $0.key == key }), !job.state.isTerminal, job.spec.merge == nil,
+            job.delivered < (job.spec.unordered ? job.results.count : job.done.firstMissing)
+        {
+            remedies.append("read its results with coterie gather attach \(job.id)")
+        }
+        if hasOther(isEnded: true) {
+            remedies.append("fetch or delete finished jobs (coterie gather list)")
+        } else if hasOther(isEnded: false) {
+            remedies.append("wait for the other jobs (coterie gather list)")
+        }
+        return remedies
+    }
+}
