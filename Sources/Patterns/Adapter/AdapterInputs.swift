@@ -5,6 +5,7 @@ import PatternKit
 import EventLoop
 import Glibc
 import Model
+import Wire
 
 /// An output file and the open input files that go into it, oldest first.
 final class AdapterGroup {
@@ -15,6 +16,11 @@ final class AdapterGroup {
     var writer: RecordWriter?
     /// The time of the next attempt after a failure.
     var retryAt = MonotonicTime.zero
+    /// True while a filter runs for this output.
+    var hasFilter: Bool = false
+    /// Records that were set aside since the filter last accepted one, and rounds in which it accepted none.
+    var setAsideInRow: Int = 0
+    var stalls: Int = 0
 
     init(name: String, directory: String) {
         self.name = name
@@ -39,6 +45,10 @@ final class AdapterInputs {
     private var recordedLengths: [FileIdentity: UInt64] = [:]
     private let openLimit: Int
     private var problems = LastingProblems()
+    /// The names of the files for which `--report` was suggested.
+    private var hinted: Set<String> = []
+    /// True once the adapter stops: what waits for more bytes is taken as it is.
+    var isFinishing: Bool = false
     private var reports: (since: MonotonicTime, made: Int, suppressed: Int)
 
     private static let reportsPerSecond = 20
@@ -63,8 +73,8 @@ final class AdapterInputs {
     func isUnchanged(_ file: FoundFile) -> Bool { finished[file.identity] == file.stamp }
     func isReading(_ name: String) -> Bool { groups.contains { $0.name == name } }
 
-    /// True if every byte of every input has been read, or cannot be read before the next scan.
-    var isAllRead: Bool { waiting.isEmpty && groups.allSatisfy { $0.inputs.allSatisfy { $0.readStamp != nil } } }
+    /// True if changed files wait for others to be closed.
+    var hasWaiting: Bool { !waiting.isEmpty }
 
     // MARK: - Opening and closing
 
@@ -105,47 +115,61 @@ final class AdapterInputs {
         var inputs: [AdapterInput] = []
         for item in found {
             guard let index = known.firstIndex(where: { $0.file.identity == item.identity }) else {
-                if let input = open(item) { inputs.append(input) }
+                if let input = open(item, isReplacement: found.count == 1) { inputs.append(input) }
                 continue
             }
             let input = known.remove(at: index)
             input.file.isGone = false
             input.file.path = item.path
             input.file.isCurrent = item.isCurrent
-            if !input.file.isUnchanged {
-                tell("\(item.path) was truncated or rewritten; reading from its start")
-                input.restart()
-            }
-            inputs.append(input)
+            input.verify(now: loop.now, isFinishing: isFinishing)
+            // A file that was copied and truncated has passed its checkpoint to the copy.
+            let isRewritten: Bool = checkpoints.checkpoints[item.identity] != nil
+            if let current = input.isStale ? open(item, isReplacement: isRewritten) : input { inputs.append(current) }
         }
         // A file that was found under another name continues there, from its checkpoint.
         known.removeAll { present.contains($0.file.identity) && $0.unanswered == 0 }
         for input in known {
             input.file.isGone = true
             input.file.isCurrent = false
+            input.verify(now: loop.now, isFinishing: isFinishing)
         }
-        known.removeAll { $0.unanswered == 0 && ($0.file.acknowledged >= $0.file.size || !$0.file.isUnchanged) }
+        known.removeAll { $0.unanswered == 0 && ($0.acknowledged.offset >= $0.file.size || $0.isStale) }
         group.inputs = known + inputs
     }
 
-    private func open(_ item: FoundFile) -> AdapterInput? {
+    /// - Parameter isReplacement: whether the file, if it is read from its start, has no rotated predecessor.
+    private func open(_ item: FoundFile, isReplacement: Bool) -> AdapterInput? {
         do throws(CoterieError) {
+            let checkpoint: Checkpoint? = checkpoints.checkpoints[item.identity]
             guard
                 let file = try TailedFile(
-                    path: item.path, name: item.name, identity: item.identity,
-                    checkpoint: checkpoints.checkpoints[item.identity])
+                    path: item.path, name: item.name, identity: item.identity, checkpoint: checkpoint)
             else { return nil }
             file.isCurrent = item.isCurrent
             file.grown = loop.now
             finished[item.identity] = nil
-            let input = AdapterInput(file: file, source: source, options: options)
+            let input = AdapterInput(file: file, checkpoint: checkpoint, source: source, options: options)
+            guard file.bufferOffset == 0 else { return input }
             // From now on a scan recognizes the file after a rotation.
-            if file.bufferOffset == 0 { acknowledgeAll(input, output: nil) }
+            acknowledgeAll(input, output: nil)
+            input.isReplacement = isReplacement && item.isCurrent && fileIdentity(options.out + "/" + item.name) != nil
+            if input.isReplacement { suggestReports(for: item) }
             return input
         } catch {
             if problems.isNew(error.message) { report("adapter: \(error.message)") }
             return nil
         }
+    }
+
+    private func suggestReports(for item: FoundFile) {
+        if hinted.count >= 10_000 { hinted = [] }
+        guard hinted.insert(item.name).inserted else { return }
+        let remedy: String =
+            if case .filter = options.work { "--report with --convert" } else { "--report" }
+        tell(
+            "\(item.path) was rewritten or replaced, and is read from its start as a log; "
+                + "if it is a whole document that should replace its output, use \(remedy)")
     }
 
     /// Opens waiting groups, in place of those that have nothing to do. True if it opened one.
@@ -154,7 +178,7 @@ final class AdapterInputs {
         var opened = false
         while groups.count < openLimit, let files = waiting.popFirst() {
             let group = AdapterGroup(name: files[0].name, directory: options.out)
-            group.inputs = files.compactMap(open)
+            group.inputs = files.compactMap { open($0, isReplacement: files.count == 1) }
             guard !group.inputs.isEmpty else { continue }
             groups.append(group)
             opened = true
@@ -165,10 +189,12 @@ final class AdapterInputs {
     /// True if the group can be closed. The next scan opens it again, unless it is finished.
     private func closes(_ group: AdapterGroup) -> Bool {
         let hasFailed = loop.now < group.retryAt
+        guard !group.hasFilter else { return false }
         guard group.inputs.allSatisfy({ ($0.readStamp != nil || hasFailed) && $0.unanswered == 0 && !$0.file.isGone })
         else { return false }
         for input in group.inputs where input.file.buffer.isEmpty || input.isHeld {
-            if input.readStamp?.size == input.file.readOffset { finished[input.file.identity] = input.readStamp }
+            guard input.readStamp == input.verified, input.readStamp?.size == input.file.readOffset else { continue }
+            finished[input.file.identity] = input.readStamp
         }
         return true
     }
@@ -185,10 +211,11 @@ final class AdapterInputs {
     // MARK: - Reading
 
     /// Reads up to 64 KiB more of a file, and tells what may follow. Nil if there is nothing to do now.
-    func read(_ input: AdapterInput, in group: AdapterGroup, isFinishing: Bool) -> AdapterInput.Ending? {
+    func read(_ input: AdapterInput, in group: AdapterGroup) -> AdapterInput.Ending? {
         let file = input.file
         let stamp = file.stamp
-        let step = file.read(limit: 65_536)
+        input.verify(now: loop.now, isFinishing: isFinishing)
+        let step = input.isStale ? .truncated : file.read(limit: 65_536)
         input.readStamp = stamp
         switch step {
         case .read:
@@ -203,7 +230,7 @@ final class AdapterInputs {
             return .open
         case .end:
             guard !file.buffer.isEmpty else { return nil }
-            return ending(of: input, in: group, stamp: stamp, isFinishing: isFinishing)
+            return ending(of: input, in: group, stamp: stamp)
         case .truncated: return nil
         case .failed(let why):
             let problem = "cannot read \(file.path): \(why)"
@@ -213,9 +240,7 @@ final class AdapterInputs {
     }
 
     /// Decides about the bytes at a file's end that are not yet known to be a whole record.
-    private func ending(
-        of input: AdapterInput, in group: AdapterGroup, stamp: FileStamp, isFinishing: Bool
-    ) -> AdapterInput.Ending? {
+    private func ending(of input: AdapterInput, in group: AdapterGroup, stamp: FileStamp) -> AdapterInput.Ending? {
         let file = input.file
         var now = timespec()
         clock_gettime(CLOCK_REALTIME, &now)
@@ -237,25 +262,28 @@ final class AdapterInputs {
         return .settled
     }
 
-    /// Passes the whole records in the buffer to `body`, each with the offset and the number of lines at its end, until
-    /// `body` returns false. Reports what is not a record.
-    func take(from input: AdapterInput, ending: AdapterInput.Ending, _ body: (AdapterRecord, UInt64, UInt64) -> Bool) {
+    /// Passes the whole records in the buffer to `body`, each with the line at which it begins and the position at its
+    /// end. Reports what is not a record.
+    func take(
+        from input: AdapterInput, ending: AdapterInput.Ending, _ body: (AdapterRecord, UInt64, InputPosition) -> Void
+    ) {
         let file = input.file
         let buffer = file.buffer
         var at = 0
-        var line = file.line
-        var wantsMore = true
-        while wantsMore && at < buffer.count {
-            let (step, end) = next(input, buffer, from: at, line: line + 1, ending: ending)
-            for note in input.reader.notes.take() { tell("\(file.path):\(line + 1): \(note)") }
+        var position: InputPosition = input.position
+        while at < buffer.count {
+            let line: UInt64 = position.line + 1
+            let (step, end) = next(input, buffer, from: at, line: line, ending: ending)
+            for note in input.reader.notes.take() { tell("\(file.path):\(line): \(note)") }
             if case .more = step { break }
-            line += UInt64(Lines.count(buffer, in: at..<end))
+            position.offset += UInt64(end - at)
+            position.line += UInt64(Lines.count(buffer, in: at..<end))
+            position.checksum = CRC32C.checksum(buffer[at..<end], continuing: position.checksum)
             at = end
-            if case .record(let record, _) = step { wantsMore = body(record, file.bufferOffset + UInt64(end), line) }
+            if case .record(let record, _) = step { body(record, line, position) }
         }
-        file.consume(at, lines: Int(line - file.line))
+        input.consume(to: position)
         if ending != .open && file.buffer.isEmpty { input.mayContinueLine = true }
-        if !wantsMore { input.readStamp = nil }
     }
 
     private func next(
@@ -281,12 +309,12 @@ final class AdapterInputs {
         }
     }
 
-    /// Saves that `input` is processed up to `offset`, and how long the output is at this point. Without an output, the
+    /// Saves that `input` is processed up to `position`, and how long the output is at this point. Without an output, the
     /// length in the last checkpoint stays.
-    func acknowledge(_ input: AdapterInput, offset: UInt64, line: UInt64, output: AppendedOutput?) {
-        input.file.acknowledged = offset
-        input.acknowledgedLine = line
-        var checkpoint = input.file.checkpoint(offset: offset, line: line)
+    func acknowledge(_ input: AdapterInput, to position: InputPosition, output: AppendedOutput?) {
+        input.acknowledged = position
+        var checkpoint = input.file.checkpoint(offset: position.offset, line: position.line)
+        checkpoint.setContentChecksum(position.checksum)
         if let output {
             (checkpoint.output, checkpoint.outputOffset) = (output.identity, output.length)
         } else if let last = checkpoints.checkpoints[checkpoint.file], last.name == checkpoint.name {
@@ -298,7 +326,7 @@ final class AdapterInputs {
     /// Acknowledges everything that was taken from the buffer.
     func acknowledgeAll(_ input: AdapterInput, output: AppendedOutput?) {
         guard !input.reader.isSkipping else { return }
-        acknowledge(input, offset: input.file.bufferOffset, line: input.file.line, output: output)
+        acknowledge(input, to: input.position, output: output)
     }
 
     // MARK: - Messages

@@ -73,6 +73,21 @@ enum ReplacedOutput {
         "\(parentDirectory(path))/.\(lastComponent(path)).coterie-new"
     }
 
+    /// Makes the directories of an output's name. Others may write to `out`, so a symbolic link is not accepted for one.
+    static func makeDirectories(for name: String, in out: String) throws(CoterieError) {
+        var path: String = out
+        for component in name.split(separator: "/").dropLast() {
+            path += "/" + component
+            guard mkdir(path, 0o755) == 0 || errno == EEXIST else {
+                throw CoterieError(.failed, "cannot make the directory \(path): \(errnoText())")
+            }
+            var info = stat()
+            guard lstat(path, &info) == 0, info.st_mode & S_IFMT == S_IFDIR else {
+                throw CoterieError(.failed, "\(path) is a file or a symbolic link, where a directory is needed")
+            }
+        }
+    }
+
     static func openTemporary(_ path: String) throws(CoterieError) -> Int32 {
         let temporary = temporaryPath(path)
         unlink(temporary)

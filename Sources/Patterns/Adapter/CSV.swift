@@ -10,7 +10,7 @@ enum CSV {
     static let comma = UInt8(ascii: ",")
     private static let quote = UInt8(ascii: "\"")
     /// Without a limit, one row could fill the memory with small strings.
-    private static let fieldLimit = 10_000
+    static let fieldLimit = 10_000
 
     /// Reads the row at `start`. With `isLast`, the row may lack its line ending.
     static func row(

@@ -1,199 +1,312 @@
-// `coterie adapter --convert CMD`: runs a command once for each whole input file, from stdin to stdout. The output gets
-// its name only after the command has succeeded, so readers never see half a file. An input counts as whole when it has
-// not changed for a while (`settle`).
+// `coterie adapter --report` and `--convert CMD`: converts each input as a whole file. The output gets its name only
+// after the conversion has succeeded, so readers never see half a file. An input counts as whole when it has not changed
+// for a while (`settle`), and no program has it open for writing.
 import PatternKit
 import EventLoop
 import Glibc
 import Model
+import Wire
 
 final class FileConverter: AdapterEngine {
+    enum Method {
+        /// A shell command, from stdin to stdout.
+        case command(String)
+        case builtIn(ReportConversion)
+    }
+
     /// A file that waits for its conversion.
     private struct Candidate {
         var input: FoundFile
-        var stamp: FileStamp
+        /// Since when the output has been out of date.
+        let since: MonotonicTime
         /// Do not convert the file before this time, because it has just changed, or the last attempt failed.
         var due: MonotonicTime
-        var failures = 0
+        var failures: Int = 0
+        var saidWaiting: Bool = false
     }
 
+    /// A conversion, with its input and its temporary output.
     private struct Run {
-        var input: FoundFile
-        var stamp: FileStamp
+        let input: FoundFile
+        let source: Int32
+        let target: Int32
         var child: ChildCommand?
-        var headLength: UInt32
-        var headChecksum: UInt32
+        /// During the stop: how far the command had read and written, and when that last changed.
+        var progress: (bytes: Int, at: MonotonicTime)?
     }
 
     private let loop: EventLoop
     private let options: RecordAdapterOptions
-    private let command: String
+    private let method: Method
     private let checkpoints: CheckpointFile
     private let report: Report
     private let timer: LoopTimer
-    private var candidates: [FileIdentity: Candidate] = [:]
-    private var order: ArraySlice<FileIdentity> = []
-    private var running: [FileIdentity: Run] = [:]
-    private var stopping: (() -> Void)?
-    private var isStopping = false
+    /// Changes with the options that shape a report's output, so that a restart with others converts it again.
+    private let recipe: UInt32
+    /// By the names of their outputs.
+    private var candidates: [String: Candidate] = [:]
+    private var order: ArraySlice<String> = []
+    private var running: [String: Run] = [:]
+    /// The warnings of each file's last conversion, which the next one does not repeat.
+    private var warnings: [String: [String]] = [:]
+    private var stopping: (since: MonotonicTime, done: (Bool) -> Void)?
+    private var isComplete: Bool = true
 
-    private static let runLimit = 2
+    private static let runLimit: Int = 2
+    private static let pollInterval: TimeSpan = .milliseconds(100)
 
     init(
-        loop: EventLoop, options: RecordAdapterOptions, command: String, checkpoints: CheckpointFile,
+        loop: EventLoop, options: RecordAdapterOptions, method: Method, checkpoints: CheckpointFile,
         report: @escaping Report
     ) {
         self.loop = loop
         self.options = options
-        self.command = command
+        self.method = method
         self.checkpoints = checkpoints
         self.report = report
         timer = LoopTimer(loop: loop)
+        let settings: String = "\(options.work) \(options.reading) \(options.series) \(options.shape)"
+        recipe = options.isReport ? CRC32C.checksum(settings.utf8) : 0
     }
 
-    func reconcile(_ found: [FoundFile]) {
-        var next: [FileIdentity: Candidate] = [:]
-        order = []
-        for item in found where !isConverted(item.identity, item.stamp) {
-            let stamp = item.stamp
-            if var known = candidates[item.identity], known.stamp == stamp {
-                known.input = item
-                next[item.identity] = known
-            } else {
-                next[item.identity] = Candidate(
-                    input: item, stamp: stamp, due: loop.now + options.settle)
-            }
-            order.append(item.identity)
-        }
-        candidates = next
-        let present = Set(found.map(\.identity))
-        checkpoints.remove { !present.contains($0) && running[$0] == nil }
-        pump()
+    // MARK: - Checkpoints
+
+    /// The checkpoint of a converted file. It belongs to the output's name, because one file may have several.
+    private func checkpoint(_ file: FoundFile) -> Checkpoint {
+        Checkpoint(
+            file: FileConverter.key(file.name), offset: file.stamp.size, headLength: 0, headChecksum: recipe,
+            output: file.identity, outputOffset: file.stamp.changed, modified: file.stamp.modified,
+            name: lastComponent(file.name))
     }
 
-    private func stamp(_ path: String) -> FileStamp? {
-        var info = stat()
-        return stat(path, &info) == 0 && info.st_mode & S_IFMT == S_IFREG ? FileStamp(info) : nil
+    /// The FNV-1a hash of a name, on a device that does not exist.
+    private static func key(_ name: String) -> FileIdentity {
+        FileIdentity(
+            device: .max, inode: name.utf8.reduce(0xCBF2_9CE4_8422_2325) { ($0 ^ UInt64($1)) &* 0x100_0000_01B3 })
     }
 
-    private func isConverted(_ identity: FileIdentity, _ stamp: FileStamp) -> Bool {
-        guard let checkpoint = checkpoints.checkpoints[identity] else { return false }
-        return checkpoint.offset == stamp.size && checkpoint.modified == stamp.modified
+    /// Earlier releases kept the checkpoint of `--convert` under the input's identity.
+    private func upgradeCheckpoint(of file: FoundFile) {
+        guard !options.isReport, let old = checkpoints.checkpoints[file.identity], old.name == file.name,
+            old.offset == file.stamp.size, old.modified == file.stamp.modified
+        else { return }
+        checkpoints.save(checkpoint(file))
     }
 
-    func isUnchanged(_ file: FoundFile) -> Bool { isConverted(file.identity, file.stamp) }
+    func isUnchanged(_ file: FoundFile) -> Bool {
+        checkpoints.checkpoints[FileConverter.key(file.name)] == checkpoint(file)
+    }
 
     /// Only a scan finds that a converted file has changed.
     func isReading(_ name: String) -> Bool { false }
 
+    // MARK: - Waiting
+
+    func reconcile(_ found: [FoundFile]) {
+        var next: [String: Candidate] = [:]
+        order = []
+        for file in found {
+            upgradeCheckpoint(of: file)
+            guard !isUnchanged(file) else { continue }
+            var candidate: Candidate =
+                candidates[file.name] ?? Candidate(input: file, since: loop.now, due: loop.now + options.settle)
+            update(&candidate, to: file)
+            if stopping != nil { candidate.due = .zero }
+            next[file.name] = candidate
+            order.append(file.name)
+        }
+        candidates = next
+        let present: Set<FileIdentity> = Set(found.lazy.map { FileConverter.key($0.name) })
+        checkpoints.remove { !present.contains($0) }
+        warnings = warnings.filter { present.contains(FileConverter.key($0.key)) }
+        pump()
+    }
+
+    private func update(_ candidate: inout Candidate, to file: FoundFile) {
+        guard file != candidate.input else { return }
+        // A file that is replaced more often than it could settle is still whole if it was renamed after its last write.
+        let isRenamed: Bool = file.identity != candidate.input.identity && file.stamp.changed > file.stamp.modified
+        let waited: TimeSpan = loop.now - candidate.since
+        let isDue: Bool = stopping != nil || (isRenamed && file.stamp.size > 0 && waited >= options.settle)
+        if !isDue, candidate.due > loop.now, candidate.due != .distantFuture, candidate.failures == 0,
+            waited > options.settle * 10
+        {
+            explainWait(&candidate, "it keeps changing; if it is whole between the changes, lower --settle")
+        }
+        candidate.input = file
+        candidate.due = isDue ? loop.now : loop.now + options.settle
+        candidate.failures = 0
+    }
+
+    private func explainWait(_ candidate: inout Candidate, _ why: String) {
+        if !candidate.saidWaiting { report("adapter: \(candidate.input.path) waits: \(why)") }
+        candidate.saidWaiting = true
+    }
+
     func pump() {
-        guard !isStopping else { return }
-        let now = loop.now
-        var soonest = MonotonicTime.distantFuture
+        if stopping != nil { endSilentRuns() }
+        var soonest: MonotonicTime = .distantFuture
         order = order.drop { candidates[$0] == nil }
-        for identity in order where running[identity] == nil {
+        for name in order where running[name] == nil {
             // The end of a run calls this again.
             if running.count >= FileConverter.runLimit { break }
-            guard var candidate = candidates[identity] else { continue }
-            guard let current = stamp(candidate.input.path) else { continue }
-            if current != candidate.stamp {
-                candidate = Candidate(input: candidate.input, stamp: current, due: now + options.settle)
-                candidates[identity] = candidate
-            }
-            if candidate.due > now {
-                soonest = min(soonest, candidate.due)
-            } else if !running.values.contains(where: { $0.input.name == candidate.input.name }) {
-                begin(candidate)
-            }
+            guard var candidate = candidates.removeValue(forKey: name),
+                let file = FoundFile(path: candidate.input.path, name: name)
+            else { continue }
+            update(&candidate, to: file)
+            candidates[name] = candidate
+            if candidate.due <= loop.now { begin(candidate) }
+            if running[name] == nil, let due = candidates[name]?.due { soonest = min(soonest, due) }
         }
-        if soonest != .distantFuture { timer.start(after: soonest - now) { [weak self] in self?.pump() } }
+        if let done = stopping?.done {
+            guard !running.isEmpty || !candidates.isEmpty else {
+                stopping = nil
+                timer.close()
+                return done(isComplete)
+            }
+            soonest = min(soonest, loop.now + FileConverter.pollInterval)
+        }
+        guard soonest != .distantFuture else { return }
+        timer.start(after: soonest > loop.now ? soonest - loop.now : FileConverter.pollInterval) { [weak self] in
+            self?.pump()
+        }
     }
+
+    private func waitForWriter(_ name: String) {
+        guard var candidate = candidates[name] else { return }
+        let why: String = "a program has it open for writing, or has just changed it"
+        if let stopping, loop.now - stopping.since > .seconds(1) { return failed(candidate.input, why) }
+        if loop.now - candidate.since >= options.settle { explainWait(&candidate, why) }
+        candidate.due = loop.now + FileConverter.pollInterval
+        candidates[name] = candidate
+    }
+
+    // MARK: - Converting
 
     private func outputPath(_ input: FoundFile) -> String { options.out + "/" + input.name }
 
     private func begin(_ candidate: Candidate) {
-        let identity = candidate.input.identity
-        let path = outputPath(candidate.input)
+        let input: FoundFile = candidate.input
+        let source: Int32 = open(input.path, O_RDONLY | O_CLOEXEC | O_NONBLOCK)
+        guard source >= 0 else { return failed(input, cannotRead(input.path, errno)) }
+        guard isWhole(source, input) else {
+            close(source)
+            return waitForWriter(input.name)
+        }
+        var run: Run
         do throws(CoterieError) {
-            let source = open(candidate.input.path, O_RDONLY | O_CLOEXEC | O_NONBLOCK)
-            guard source >= 0 else {
-                throw CoterieError(.failed, "cannot read it: \(String(cString: strerror(errno)))")
-            }
-            defer { close(source) }
-            var info = stat()
-            guard fstat(source, &info) == 0, FileIdentity(info) == identity, FileStamp(info) == candidate.stamp else {
-                return
-            }
-            let length = min(Int(clamping: candidate.stamp.size), Checkpoint.headBytes)
-            let checksum = Checkpoint.headChecksum(source, length: length) ?? 0
-            let target = try ReplacedOutput.openTemporary(path)
-            defer { close(target) }
-            var run = Run(
-                input: candidate.input, stamp: candidate.stamp, child: nil, headLength: UInt32(length),
-                headChecksum: checksum)
-            run.child = try ChildCommand(
-                loop: loop, words: ["/bin/sh", "-c", command], environment: ["COTERIE_INPUT": candidate.input.path],
-                input: .descriptor(source), output: .descriptor(target)
-            ) { [weak self] code in self?.ended(identity, code) }
-            running[identity] = run
+            try ReplacedOutput.makeDirectories(for: input.name, in: options.out)
+            run = Run(input: input, source: source, target: try ReplacedOutput.openTemporary(outputPath(input)))
         } catch {
-            ReplacedOutput.discard(path)
-            failed(identity, error.message)
+            close(source)
+            return failed(input, error.message)
+        }
+        do throws(CoterieError) {
+            switch method {
+            case .builtIn(let conversion):
+                let said: [String] = try conversion.run(source: source, path: input.path, target: run.target)
+                for line in said where warnings[input.name]?.contains(line) != true { report("adapter: \(line)") }
+                warnings[input.name] = said.isEmpty ? nil : said
+                end(run, error: nil)
+            case .command(let command):
+                run.child = try ChildCommand(
+                    loop: loop, words: ["/bin/sh", "-c", command], environment: ["COTERIE_INPUT": input.path],
+                    input: .descriptor(source), output: .descriptor(run.target)
+                ) { [weak self] code in self?.exited(input.name, code) }
+                running[input.name] = run
+            }
+        } catch {
+            end(run, error: error)
         }
     }
 
-    private func ended(_ identity: FileIdentity, _ code: Int32) {
-        guard let run = running.removeValue(forKey: identity) else { return }
-        let path = outputPath(run.input)
-        if code != 0 {
-            ReplacedOutput.discard(path)
-            failed(
-                identity,
-                code >= 128 ? "the command was ended by signal \(code - 128)" : "the command ended with \(code)")
-        } else if let now = stamp(run.input.path), now != run.stamp, fileIdentity(run.input.path) == identity {
-            // The file changed while the command read it, so the result is not that of a whole file.
-            ReplacedOutput.discard(path)
-        } else {
-            do throws(CoterieError) {
-                try ReplacedOutput.commit(path)
-                candidates[identity] = nil
-                var checkpoint = Checkpoint(
-                    file: identity, offset: run.stamp.size, headLength: run.headLength, headChecksum: run.headChecksum,
-                    name: run.input.name)
-                checkpoint.modified = run.stamp.modified
-                if let error = checkpoints.save(checkpoint) { report("adapter: \(error)") }
-            } catch {
-                failed(identity, error.message)
-            }
+    /// True if an open file is still what a scan has found, and nobody writes it. Replacing it changes only its name.
+    private func isWhole(_ source: Int32, _ input: FoundFile) -> Bool {
+        var info = stat()
+        guard !isOpenForWriting(source), fstat(source, &info) == 0, FileIdentity(info) == input.identity else {
+            return false
         }
-        if running.isEmpty, let done = stopping {
-            stopping = nil
-            timer.close()
-            return done()
-        }
+        var stamp = FileStamp(info)
+        if fileIdentity(input.path) != input.identity { stamp.changed = input.stamp.changed }
+        return stamp == input.stamp
+    }
+
+    private func exited(_ name: String, _ code: Int32) {
+        guard let run = running.removeValue(forKey: name) else { return }
+        let why: String = code >= 128 ? "was ended by signal \(code - 128)" : "ended with \(code)"
+        end(run, error: code == 0 ? nil : CoterieError(.failed, "the command \(why)"))
         pump()
     }
 
-    /// Tries again at growing intervals, up to a minute.
-    private func failed(_ identity: FileIdentity, _ why: String) {
-        guard var candidate = candidates[identity] else { return }
-        let delay = min(TimeSpan.seconds(1) * (1 << min(candidate.failures, 6)), .seconds(60))
-        candidate.failures += 1
-        candidate.due = loop.now + delay
-        candidates[identity] = candidate
-        report("adapter: \(candidate.input.path) is not converted: \(why); tried again in \(delay)")
+    /// Publishes or discards the output.
+    private func end(_ run: Run, error: CoterieError?) {
+        let (input, path): (FoundFile, String) = (run.input, outputPath(run.input))
+        let wasWhole: Bool = isWhole(run.source, input)
+        close(run.source)
+        close(run.target)
+        guard wasWhole else {
+            ReplacedOutput.discard(path)
+            return waitForWriter(input.name)
+        }
+        do throws(CoterieError) {
+            if let error { throw error }
+            try ReplacedOutput.commit(path)
+        } catch {
+            ReplacedOutput.discard(path)
+            return failed(input, error.message, isLasting: error.code == .badInput)
+        }
+        if candidates[input.name]?.input == input { candidates[input.name] = nil }
+        if let error = checkpoints.save(checkpoint(input)) { report("adapter: \(error)") }
     }
 
-    func stop(_ done: @escaping () -> Void) {
-        isStopping = true
-        guard !running.isEmpty else {
-            timer.close()
-            return done()
+    /// Tries again at growing intervals, up to a minute.
+    /// - Parameter isLasting: the input itself is at fault, so the next attempt waits for a change.
+    private func failed(_ input: FoundFile, _ why: String, isLasting: Bool = false) {
+        guard var candidate = candidates[input.name], candidate.input == input else { return }
+        let problem: String = "adapter: \(input.path) is not converted: \(why)"
+        guard stopping == nil else {
+            isComplete = false
+            candidates[input.name] = nil
+            return report(problem)
         }
-        stopping = done
-        timer.start(after: .seconds(5)) { [weak self] in
-            guard let self else { return }
-            // When a killed command ends, ended() removes its temporary output.
-            for run in running.values { run.child?.kill() }
+        let delay: TimeSpan = min(TimeSpan.seconds(1) * (1 << min(candidate.failures, 6)), .seconds(60))
+        candidate.failures += 1
+        candidate.due = isLasting ? .distantFuture : loop.now + delay
+        candidates[input.name] = candidate
+        report(problem + (isLasting ? "; its output stays as it is" : "; tried again in \(delay)"))
+    }
+
+    // MARK: - The stop
+
+    func stop(after found: [FoundFile], _ done: @escaping (Bool) -> Void) {
+        stopping = (loop.now, done)
+        reconcile(found)
+    }
+
+    func cancel() {
+        guard stopping != nil else { return }
+        for run in running.values { abort(run, "the adapter was stopped twice") }
+        for candidate in candidates.values { failed(candidate.input, "the adapter was stopped twice") }
+        pump()
+    }
+
+    private func endSilentRuns() {
+        for (name, run) in running {
+            // The command shares the positions of both files with us.
+            let bytes: Int = lseek(run.source, 0, SEEK_CUR) + lseek(run.target, 0, SEEK_CUR)
+            if let progress = run.progress, progress.bytes == bytes {
+                guard loop.now - progress.at >= options.grace else { continue }
+                abort(run, "the command made no progress for \(options.grace); see --grace")
+            } else {
+                running[name]?.progress = (bytes, loop.now)
+            }
         }
+    }
+
+    private func abort(_ run: Run, _ why: String) {
+        run.child?.kill()
+        run.child?.forget()
+        running[run.input.name] = nil
+        end(run, error: CoterieError(.failed, why))
     }
 }

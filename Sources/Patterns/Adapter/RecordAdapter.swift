@@ -10,8 +10,8 @@ import EventLoop
 import Glibc
 import Model
 
-/// Turns inputs into outputs, in one of three ways: `--from` with `--to`, `--filter`, or `--convert`. All calls are
-/// made on the event loop.
+/// Turns inputs into outputs, in one of three ways: logs with `--from` and `--to`, logs with `--filter`, or whole
+/// files. All calls are made on the event loop.
 protocol AdapterEngine: AnyObject {
     /// Updates the list of inputs after a scan, and processes them.
     func reconcile(_ found: [FoundFile])
@@ -21,11 +21,14 @@ protocol AdapterEngine: AnyObject {
     func isReading(_ name: String) -> Bool
     /// Called when something may have been written to a known input.
     func pump()
-    /// Finishes the work that has begun. `done` is called when nothing runs any more.
-    func stop(_ done: @escaping () -> Void)
+    /// Processes what the last scan has found, without waiting for it to settle. `done` is called when nothing runs any
+    /// more, with false if something is left.
+    func stop(after found: [FoundFile], _ done: @escaping (Bool) -> Void)
+    /// Ends a stop at once.
+    func cancel()
 }
 
-public final class RecordAdapter {
+public final class RecordAdapter: SuppliedContainer {
     private let loop: EventLoop
     private let options: RecordAdapterOptions
     private let report: Report
@@ -41,6 +44,8 @@ public final class RecordAdapter {
     private var nextScan = MonotonicTime.zero
     private var outIdentity = FileIdentity(device: 0, inode: 0)
     private var stopped = false
+    /// Gets 1 if the adapter stops with input that it could not convert.
+    public var onExit: ((Int32) -> Void)?
 
     public init(loop: EventLoop, options: RecordAdapterOptions, report: @escaping Report = reportToStandardError) {
         self.loop = loop
@@ -54,6 +59,7 @@ public final class RecordAdapter {
         guard !options.watch.isEmpty, options.watch.count <= RecordAdapterOptions.watchLimit else {
             throw CoterieError(.badInput, "between one and \(RecordAdapterOptions.watchLimit) --watch are needed")
         }
+        try options.check()
         if mkdir(options.out, 0o755) != 0 && errno != EEXIST {
             throw CoterieError(.failed, "cannot make the directory \(options.out): \(String(cString: strerror(errno)))")
         }
@@ -61,12 +67,17 @@ public final class RecordAdapter {
             throw CoterieError(.badInput, "--out \(options.out) is not a directory")
         }
         outIdentity = out
-        for pattern in options.watch where directoryIdentity(parentDirectory(pattern)) == out {
+        for pattern in options.watch
+        where directoryIdentity(options.isReport ? ReportSearch.root(of: pattern) : parentDirectory(pattern)) == out {
             throw CoterieError(.badInput, "--watch \(pattern) would watch the adapter's own output in \(options.out)")
         }
         let checkpoints = try CheckpointFile(path: options.out + "/.coterie-adapter.checkpoints")
         self.checkpoints = checkpoints
         switch options.work {
+        case .records(let from, let to) where options.isReport:
+            let conversion = ReportConversion(from: from, to: to, options: options)
+            engine = FileConverter(
+                loop: loop, options: options, method: .builtIn(conversion), checkpoints: checkpoints, report: report)
         case .records(let from, let to):
             engine = RecordConverter(
                 loop: loop, options: options, from: from, to: to, checkpoints: checkpoints, report: report)
@@ -75,7 +86,7 @@ public final class RecordAdapter {
                 loop: loop, options: options, command: command, checkpoints: checkpoints, report: report)
         case .convert(let command):
             engine = FileConverter(
-                loop: loop, options: options, command: command, checkpoints: checkpoints, report: report)
+                loop: loop, options: options, method: .command(command), checkpoints: checkpoints, report: report)
         }
         scan()
         rescanTimer.start(every: .milliseconds(900)) { [weak self] in
@@ -84,20 +95,23 @@ public final class RecordAdapter {
         }
     }
 
-    /// Processes everything that is complete, then calls `then`.
-    public func stop(then: @escaping () -> Void = {}) {
-        guard !stopped else { return then() }
-        scan()
+    /// Processes everything that is complete, then calls `done`. A second call gives up what is left.
+    public func stop(_ done: @escaping () -> Void = {}) {
+        guard !stopped else {
+            engine?.cancel()
+            return done()
+        }
         stopped = true
         for (_, watcher) in watchers { watcher.close() }
         watchers = [:]
         rescanTimer.close()
         eventTimer.close()
-        guard let engine else { return then() }
-        engine.stop { [self] in
+        guard let engine else { return done() }
+        engine.stop(after: find(engine)) { [self] isComplete in
             self.engine = nil
             checkpoints = nil
-            then()
+            onExit?(isComplete ? 0 : 1)
+            done()
         }
     }
 
@@ -142,7 +156,12 @@ public final class RecordAdapter {
         problems.beginScan()
         for problem in search.problems() where problems.isNew(problem) { report("adapter: \(problem)") }
         var found: [FoundFile] = []
-        if case .convert = options.work {
+        if options.isReport {
+            var reports = ReportSearch(excluding: outIdentity)
+            for pattern in options.watch { reports.add(pattern) }
+            for problem in reports.problems where problems.isNew(problem) { report("adapter: \(problem)") }
+            return reports.found
+        } else if options.takesWholeFiles {
             found = search.matchingFiles()
         } else if let checkpoints {
             found = search.filesWithRotated(checkpoints, isUnchanged: engine.isUnchanged)
@@ -157,6 +176,7 @@ public final class RecordAdapter {
             if let owner = owners[file.name], owner != directory {
                 let problem =
                     "\(file.path) is left out: another input has the same name, and outputs are named as inputs"
+                    + "; --report keeps subdirectories"
                 if problems.isNew(problem) { report("adapter: \(problem)") }
                 return false
             }

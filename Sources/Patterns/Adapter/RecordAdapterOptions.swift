@@ -41,7 +41,10 @@ public enum RecordSource: Hashable, Sendable {
 /// The format of the output.
 public enum RecordForm: Hashable, Sendable {
     case json
-    /// Comma-separated values with a header line. The columns are the fields of the first record.
+    /// One array with all records of a report.
+    case jsonArray
+    /// Comma-separated values with a header line. The columns are the fields of a log's first record, or of all records
+    /// of a report.
     case csv
     case logfmt
     /// Prometheus' text exposition format. Numbers become gauges, texts become labels, and each series has its latest
@@ -50,9 +53,10 @@ public enum RecordForm: Hashable, Sendable {
     /// One line for each record, made from a template; see ``RecordTemplate``.
     case template(RecordTemplate)
 
-    /// `json`, `csv`, `logfmt`, `prometheus` or `template:TEXT`.
+    /// `json`, `json-array`, `csv`, `logfmt`, `prometheus` or `template:TEXT`.
     public init(text: String) throws(CoterieError) {
         switch text {
+        case "json-array": self = .jsonArray
         case "json": self = .json
         case "csv": self = .csv
         case "logfmt": self = .logfmt
@@ -60,7 +64,7 @@ public enum RecordForm: Hashable, Sendable {
         default:
             guard text.hasPrefix("template:") else {
                 throw CoterieError(
-                    .badInput, "unknown format", hint: "json, csv, logfmt, prometheus or template:TEXT")
+                    .badInput, "unknown format", hint: "json, json-array, csv, logfmt, prometheus or template:TEXT")
             }
             self = .template(try RecordTemplate(text: String(text.dropFirst(9))))
         }
@@ -124,8 +128,8 @@ public struct RecordAdapterOptions: Sendable {
     public enum Work: Hashable, Sendable {
         /// `--from` and `--to`.
         case records(from: RecordSource, to: RecordForm)
-        /// `--filter`: one long-lived `/bin/sh -c` command reads each record as a line, and answers it with a line. An
-        /// empty line drops the record.
+        /// `--filter`: a `/bin/sh -c` command for each output reads each record as a line, and answers it with any
+        /// number of lines. Empty lines are dropped.
         case filter(command: String)
         /// `--convert`: a `/bin/sh -c` command runs once for each whole file, from stdin to stdout.
         case convert(command: String)
@@ -138,7 +142,14 @@ public struct RecordAdapterOptions: Sendable {
     public var work: Work
     public var reading = ReadingOptions()
     public var series = SeriesOptions()
-    /// After this long without a change, a file counts as whole for `--convert`, and its last record counts as complete.
+    public var shape: RecordShape = RecordShape()
+    /// `--report`: each input is a whole document that replaces its output, and subdirectories are kept.
+    public var isReport: Bool = false
+    /// `--skip-bad-records`: a report is converted without its bad records, instead of not at all.
+    public var skipsBadRecords: Bool = false
+    /// `--grace`: how long a command that has all its input may write nothing. For `--convert`, only at the stop.
+    public var grace: TimeSpan = .seconds(30)
+    /// After this long without a change, a report counts as whole, and the last record of a log as complete.
     public var settle: TimeSpan = .seconds(1)
     /// Longest record in bytes. A longer one is reported and skipped.
     public var recordLimit = 1 << 20
@@ -147,5 +158,31 @@ public struct RecordAdapterOptions: Sendable {
         self.watch = watch
         self.out = out
         self.work = work
+    }
+
+    /// True if inputs are converted as whole files, not followed as logs.
+    var takesWholeFiles: Bool { if case .convert = work { true } else { isReport } }
+
+    /// Throws if options contradict each other or would have no effect.
+    public func check() throws(CoterieError) {
+        if case .filter = work, isReport {
+            throw CoterieError(
+                .badInput, "--filter follows logs, so it cannot have --report",
+                hint: "use --report with --convert, which gives each whole file to the command")
+        }
+        guard case .records(let from, let to) = work else {
+            guard shape == RecordShape(), !skipsBadRecords else {
+                throw CoterieError(.badInput, "--field, --records and --skip-bad-records need --from and --to")
+            }
+            return
+        }
+        guard isReport || (to != .jsonArray && !skipsBadRecords) else {
+            throw CoterieError(.badInput, "--to json-array and --skip-bad-records need --report")
+        }
+        guard from == .json || shape.path.isEmpty else { throw CoterieError(.badInput, "--records needs --from json") }
+        var names: Set<String> = []
+        for field in shape.fields where !names.insert(field.name).inserted {
+            throw CoterieError(.badInput, "--field \(field.name) is given twice", hint: "rename one, as NAME=FIELD")
+        }
     }
 }

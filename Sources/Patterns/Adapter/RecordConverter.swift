@@ -8,9 +8,11 @@ final class RecordConverter: AdapterEngine {
     private let loop: EventLoop
     private let to: RecordForm
     private let series: SeriesOptions
+    private let shape: RecordShape
     private let inputs: AdapterInputs
     private let again: LoopTimer
-    private var isStopping = false
+    /// True if an output could not be written at the stop.
+    private var hasFailed: Bool = false
 
     /// How many bytes are read in one turn of the event loop, so that other work gets its turn.
     private static let turnBytes = 2 << 20
@@ -22,6 +24,7 @@ final class RecordConverter: AdapterEngine {
         self.loop = loop
         self.to = to
         series = options.series
+        shape = options.shape
         inputs = AdapterInputs(loop: loop, options: options, source: from, checkpoints: checkpoints, report: report)
         again = LoopTimer(loop: loop)
     }
@@ -34,13 +37,18 @@ final class RecordConverter: AdapterEngine {
     func isUnchanged(_ file: FoundFile) -> Bool { inputs.isUnchanged(file) }
     func isReading(_ name: String) -> Bool { inputs.isReading(name) }
 
-    func stop(_ done: @escaping () -> Void) {
-        isStopping = true
+    func stop(after found: [FoundFile], _ done: @escaping (Bool) -> Void) {
+        inputs.isFinishing = true
+        for group in inputs.groups { group.retryAt = .zero }
+        inputs.reconcile(found)
         while work() {}
         inputs.reportSuppressed()
         again.close()
-        done()
+        done(!hasFailed)
     }
+
+    /// The stop is over when ``stop(after:_:)`` returns.
+    func cancel() {}
 
     func pump() { work() }
 
@@ -50,12 +58,13 @@ final class RecordConverter: AdapterEngine {
         var left = RecordConverter.turnBytes
         for group in inputs.groups where loop.now >= group.retryAt {
             inputs: for input in group.inputs {
-                while left > 0, let ending = inputs.read(input, in: group, isFinishing: isStopping) {
+                while left > 0, let ending = inputs.read(input, in: group) ?? emptied(input) {
                     if ending == .open { left -= max(input.file.buffer.count, 1) }
                     do throws(CoterieError) {
                         try convert(input, group, ending: ending)
                     } catch {
-                        inputs.tell("\(error.message); tried again")
+                        hasFailed = inputs.isFinishing
+                        inputs.tell(error.message + (hasFailed ? "" : "; tried again"))
                         group.retryAt = loop.now + .seconds(1)
                         group.output = nil
                         group.writer = nil
@@ -68,17 +77,23 @@ final class RecordConverter: AdapterEngine {
             }
         }
         guard inputs.openWaiting() || left <= 0 else { return false }
-        if !isStopping { again.start(after: .zero) { [weak self] in self?.pump() } }
+        if !inputs.isFinishing { again.start(after: .zero) { [weak self] in self?.pump() } }
         return true
+    }
+
+    /// An empty file has no record to read, but still removes the series of the file that it replaces.
+    private func emptied(_ input: AdapterInput) -> AdapterInput.Ending? {
+        input.isReplacement && RecordWriter.replaces(to) && input.file.size == 0 && !input.file.hasWriter
+            ? .settled : nil
     }
 
     private func convert(_ input: AdapterInput, _ group: AdapterGroup, ending: AdapterInput.Ending) throws(CoterieError)
     {
         let replaces = RecordWriter.replaces(to)
         if replaces {
-            if group.writer == nil {
-                group.writer = RecordWriter(
-                    form: to, existing: readPrefix(ofFile: group.path, limit: 16 << 20), options: series)
+            if group.writer == nil || input.isReplacement {
+                let existing: [UInt8] = input.isReplacement ? [] : readPrefix(ofFile: group.path, limit: 16 << 20)
+                group.writer = RecordWriter(form: to, existing: existing, options: series)
             }
         } else if try inputs.openOutput(of: group) || group.writer == nil {
             group.writer = RecordWriter(form: to, existing: to == .csv ? group.output?.head ?? [] : [])
@@ -86,18 +101,20 @@ final class RecordConverter: AdapterEngine {
         guard var writer = group.writer.take() else { return }
         var out: [UInt8] = []
         var hasRecords = false
-        inputs.take(from: input, ending: ending) { record, _, _ in
-            writer.add(record, to: &out)
+        inputs.take(from: input, ending: ending) { read, line, _ in
+            shape.apply(to: read, writer: &writer, out: &out) {
+                inputs.tell("\(input.file.path):\(line): skipped: \($0)")
+            }
             hasRecords = true
-            return true
         }
         for note in writer.notes.take() { inputs.tell("\(group.path): \(note)") }
         if replaces {
-            if hasRecords { try ReplacedOutput.write(group.path, writer.whole) }
+            if hasRecords || input.isReplacement { try ReplacedOutput.write(group.path, writer.whole) }
         } else if !out.isEmpty, let error = group.output?.append(out) {
             throw error
         }
         group.writer = writer
+        input.isReplacement = false
         inputs.acknowledgeAll(input, output: group.output)
     }
 }

@@ -1,43 +1,26 @@
-// `coterie adapter --filter CMD`: sends each record as a line to one long-lived command, which answers each with a
-// line. An empty line drops the record. If the command dies, a new one gets the lines that were not answered.
+// `coterie adapter --filter CMD`: sends each record as a line to a command. A process only ever gets the records of one
+// output, so whatever it prints belongs there. A few run at a time, and an idle one ends when another output needs its
+// place.
 import PatternKit
 import EventLoop
 import Model
 
 final class RecordFilter: AdapterEngine {
-    /// A line that the command has not answered yet.
-    private struct Asked {
-        var group: AdapterGroup
-        var input: AdapterInput
-        var generation: Int
-        /// How far the input is processed when this line has been answered.
-        var offset: UInt64
-        var line: UInt64
-        /// Length of the line, with its line feed.
-        var bytes: Int
-    }
-
     private let loop: EventLoop
     private let command: String
+    private let grace: TimeSpan
     private let inputs: AdapterInputs
-    private let report: Report
-    private var child: ChildCommand?
-    private let timer: LoopTimer
-    private let stall: LoopTimer
-    private var backOff = BackOff(first: .milliseconds(100), longest: .seconds(10))
-    private var generator: SeededGenerator
-    private var asked = FIFO<Asked>()
-    private var askedBytes = 0
-    private var answer: [UInt8] = []
-    private var isWaiting = false
-    private var stopping: (() -> Void)?
-    private var isStopping = false
-    private var saidStalled = false
-    private var saidUnasked = false
+    private let history: FilterHistory = FilterHistory()
+    private var sessions: [FilterSession] = []
+    /// Where in the list of groups the next search for work begins, so that busy outputs cannot starve the others.
+    private var turn: Int = 0
+    private var hasWitness: Bool = false
+    private var stopping: ((Bool) -> Void)?
+    /// The outputs whose last batch at the stop was given up.
+    private var unfinished: Set<String> = []
 
-    private static let askedLimit = 256
-    private static let askedBytesLimit = 256 << 10
-    private static let answerLimit = 16 << 20
+    private static let sessionLimit: Int = 8
+    private static let batchBytes: Int = 1 << 20
 
     init(
         loop: EventLoop, options: RecordAdapterOptions, command: String, checkpoints: CheckpointFile,
@@ -45,14 +28,10 @@ final class RecordFilter: AdapterEngine {
     ) {
         self.loop = loop
         self.command = command
-        self.report = report
+        grace = options.grace
         var options = options
         options.reading.checksEncoding = false
         inputs = AdapterInputs(loop: loop, options: options, source: .lines, checkpoints: checkpoints, report: report)
-        timer = LoopTimer(loop: loop)
-        stall = LoopTimer(loop: loop)
-        var system = SystemRandomNumberGenerator()
-        generator = SeededGenerator(seed: system.next())
     }
 
     func reconcile(_ found: [FoundFile]) {
@@ -63,179 +42,102 @@ final class RecordFilter: AdapterEngine {
     func isUnchanged(_ file: FoundFile) -> Bool { inputs.isUnchanged(file) }
     func isReading(_ name: String) -> Bool { inputs.isReading(name) }
 
-    // MARK: - Asking
-
     func pump() {
-        guard !isWaiting else { return }
+        if !hasWitness && history.accepted != nil {
+            // The filter works after all, so records that failed before can be set aside.
+            hasWitness = true
+            for group in inputs.groups { group.retryAt = .zero }
+        }
+        var needsRoom: Bool
         repeat {
-            for group in inputs.groups {
-                for input in group.inputs {
-                    take(input, group, ending: .open)
-                    while hasRoom, let ending = inputs.read(input, in: group, isFinishing: isStopping) {
-                        take(input, group, ending: ending)
-                        if ending != .open { break }
-                    }
+            removeEndedSessions()
+            needsRoom = feed()
+        } while sessions.contains(where: \.hasEnded) || (!needsRoom && inputs.openWaiting())
+        let open: Set<ObjectIdentifier> = Set(inputs.groups.lazy.map { ObjectIdentifier($0) })
+        for session in sessions {
+            let isInTheWay: Bool = needsRoom || inputs.hasWaiting || !open.contains(ObjectIdentifier(session.group))
+            let isAllRead: Bool = session.group.inputs.allSatisfy { $0.readStamp != nil }
+            if isInTheWay || (inputs.isFinishing && (isAllRead || session.isIdle)) { session.finish() }
+        }
+        if sessions.isEmpty { finish() }
+    }
+
+    private func removeEndedSessions() {
+        for session in sessions where session.hasEnded {
+            session.close()
+            guard inputs.isFinishing else { continue }
+            if session.hasFailed {
+                unfinished.insert(session.group.name)
+            } else {
+                unfinished.remove(session.group.name)
+            }
+        }
+        sessions.removeAll(where: \.hasEnded)
+    }
+
+    /// Gives a batch to each output that can take one. True if one must wait for a session.
+    private func feed() -> Bool {
+        let groups: [AdapterGroup] = inputs.groups
+        for index in groups.indices.map({ ($0 + turn) % groups.count }) {
+            let group: AdapterGroup = groups[index]
+            let known: FilterSession? = sessions.first { $0.group.name == group.name }
+            guard loop.now >= group.retryAt, known.map({ $0.isIdle && $0.group === group }) ?? true else { continue }
+            guard let (input, records) = nextBatch(of: group) else { continue }
+            guard known != nil || sessions.count < RecordFilter.sessionLimit else {
+                input.rewind()
+                turn = index
+                return true
+            }
+            (known ?? startSession(for: group)).send(records, of: input)
+        }
+        return false
+    }
+
+    private func nextBatch(of group: AdapterGroup) -> (AdapterInput, [FilterSession.Record])? {
+        for input in group.inputs {
+            var records: [FilterSession.Record] = []
+            var bytes: Int = 0
+            while bytes < RecordFilter.batchBytes, let ending = inputs.read(input, in: group) {
+                inputs.take(from: input, ending: ending) { record, line, end in
+                    records.append(FilterSession.Record(text: record.raw, line: line, end: end))
+                    bytes += record.raw.count + 1
                 }
+                if ending != .open { break }
             }
-        } while hasRoom && inputs.openWaiting()
-    }
-
-    private var hasRoom: Bool {
-        !isWaiting && asked.count < RecordFilter.askedLimit && askedBytes < RecordFilter.askedBytesLimit
-    }
-
-    /// Sends complete lines to the command, as long as there is room.
-    private func take(_ input: AdapterInput, _ group: AdapterGroup, ending: AdapterInput.Ending) {
-        guard !input.file.buffer.isEmpty, hasRoom else { return }
-        var out: [UInt8] = []
-        inputs.take(from: input, ending: ending) { record, offset, line in
-            out.append(contentsOf: record.raw)
-            out.append(10)
-            askedBytes += record.raw.count + 1
-            input.unanswered += 1
-            asked.append(
-                Asked(
-                    group: group, input: input, generation: input.file.generation, offset: offset, line: line,
-                    bytes: record.raw.count + 1))
-            return hasRoom
+            if !records.isEmpty { return (input, records) }
+            if input.position.offset != input.acknowledged.offset { inputs.acknowledgeAll(input, output: nil) }
         }
-        if input.unanswered == 0 { inputs.acknowledgeAll(input, output: nil) }
-        guard !out.isEmpty, start() else { return }
-        child?.input?.write(out)
-        if !saidStalled { stall.start(after: .seconds(10)) { [weak self] in self?.stalled() } }
+        return nil
     }
 
-    private func start() -> Bool {
-        if child != nil { return true }
-        do throws(CoterieError) {
-            let child = try ChildCommand(loop: loop, words: ["/bin/sh", "-c", command], input: .pipe, output: .pipe) {
-                [weak self] code in
-                self?.ended(code)
-            }
-            self.child = child
-            child.output?.onBytes = { [weak self] bytes in self?.received(bytes) }
-            child.output?.resumeReading()
-            return true
-        } catch {
-            failed("cannot be started: \(error.message)")
-            return false
-        }
+    private func startSession(for group: AdapterGroup) -> FilterSession {
+        let session = FilterSession(
+            loop: loop, command: command, grace: grace, group: group, inputs: inputs, history: history)
+        session.onChange = { [weak self] in self?.pump() }
+        sessions.append(session)
+        return session
     }
 
-    private func stalled() {
-        guard !asked.isEmpty else { return }
-        saidStalled = true
-        report(
-            "adapter: the filter has not answered for 10 s: it must write a line for each line at once (sed -u, stdbuf -oL)"
-        )
-    }
-
-    // MARK: - Answers
-
-    private func received(_ bytes: UnsafeRawBufferPointer) {
-        answer.append(contentsOf: bytes)
-        stall.stop()
-        var start = 0
-        var touched: [AdapterGroup] = []
-        var outputs: [ObjectIdentifier: [UInt8]] = [:]
-        var last: [ObjectIdentifier: [Asked]] = [:]
-        while let end = indexOfLineFeed(answer, from: start) {
-            let line = answer[start..<end]
-            start = end + 1
-            guard let question = asked.popFirst() else {
-                if !saidUnasked { report("adapter: the filter writes more lines than it is given; they are dropped") }
-                saidUnasked = true
-                continue
-            }
-            askedBytes -= question.bytes
-            question.input.unanswered -= 1
-            let key = ObjectIdentifier(question.group)
-            if !touched.contains(where: { $0 === question.group }) { touched.append(question.group) }
-            if !line.isEmpty {
-                outputs[key, default: []].append(contentsOf: line)
-                outputs[key, default: []].append(10)
-            }
-            last[key, default: []].removeAll { $0.input === question.input }
-            last[key, default: []].append(question)
-        }
-        answer.removeFirst(start)
-        guard answer.count <= RecordFilter.answerLimit else {
-            return failed("wrote a line of more than \(RecordFilter.answerLimit) bytes")
-        }
-        for group in touched {
-            let key = ObjectIdentifier(group)
-            do throws(CoterieError) {
-                _ = try inputs.openOutput(of: group)
-                if let bytes = outputs[key], let error = group.output?.append(bytes) { throw error }
-            } catch {
-                return failed("is stopped: \(error.message)")
-            }
-            for question in last[key] ?? [] where question.generation == question.input.file.generation {
-                inputs.acknowledge(question.input, offset: question.offset, line: question.line, output: group.output)
-                if question.input.unanswered == 0 { inputs.acknowledgeAll(question.input, output: group.output) }
-            }
-        }
-        backOff.reset()
-        if !asked.isEmpty { stall.start(after: .seconds(10)) { [weak self] in self?.stalled() } }
-        pump()
-        finishIfDone()
-    }
-
-    // MARK: - Ends
-
-    private func ended(_ code: Int32) {
-        child = nil
-        if isStopping && asked.isEmpty { return finish() }
-        failed("ended with \(code)")
-    }
-
-    /// Ends the command. A new one starts a little later and gets all lines that were not answered.
-    private func failed(_ why: String) {
-        child?.kill()
-        child?.forget()
-        child = nil
-        stall.stop()
-        answer = []
-        asked = FIFO()
-        askedBytes = 0
-        for group in inputs.groups { for input in group.inputs { input.rewind() } }
-        if isStopping { return finish() }
-        isWaiting = true
-        report("adapter: the filter \(why); started again")
-        timer.start(after: backOff.next(using: &generator)) { [weak self] in
-            self?.isWaiting = false
-            self?.pump()
-        }
-    }
-
-    func stop(_ done: @escaping () -> Void) {
-        isStopping = true
+    func stop(after found: [FoundFile], _ done: @escaping (Bool) -> Void) {
+        inputs.isFinishing = true
         stopping = done
-        pump()
-        // Some commands keep back their last answers until their input ends.
-        if hasRoom && inputs.isAllRead { child?.input?.shutdown() }
-        timer.start(after: .seconds(5)) { [weak self] in self?.finish() }
-        finishIfDone()
+        for group in inputs.groups { group.retryAt = .zero }
+        reconcile(found)
     }
 
-    private func finishIfDone() {
-        guard isStopping, stopping != nil else { return }
-        if asked.isEmpty && inputs.isAllRead {
-            finish()
-        } else if hasRoom && inputs.isAllRead {
-            child?.input?.shutdown()
+    func cancel() {
+        for session in sessions {
+            inputs.tell("\(session.group.path) is not complete: the adapter was stopped twice")
+            unfinished.insert(session.group.name)
+            session.close()
         }
+        sessions = []
+        finish()
     }
 
     private func finish() {
-        guard let done = stopping else { return }
-        stopping = nil
-        child?.kill()
-        child?.forget()
-        child = nil
-        timer.close()
-        stall.close()
+        guard let done = stopping.take() else { return }
         inputs.reportSuppressed()
-        done()
+        done(unfinished.isEmpty)
     }
 }

@@ -33,6 +33,8 @@ struct RecordReader {
     private var skipping: Skipping?
     /// The header of a CSV file; nil until it was read.
     private(set) var header: CSVHeader?
+    /// Opening minus closing brackets around the JSON records that this reader has seen.
+    private(set) var openArrays: Int = 0
     /// Doubts about records that were read nevertheless.
     var notes = Notes()
 
@@ -144,7 +146,11 @@ struct RecordReader {
     /// space. So an array of any length needs no memory, and a restart can continue in its middle.
     private mutating func object(_ bytes: [UInt8], from start: Int, isLast: Bool) -> RecordStep {
         var at = start
-        while at < bytes.count, JSONExtent.isSpace(bytes[at]) || "[],".utf8.contains(bytes[at]) { at += 1 }
+        while at < bytes.count, JSONExtent.isSpace(bytes[at]) || "[],".utf8.contains(bytes[at]) {
+            if bytes[at] == UInt8(ascii: "[") { openArrays += 1 }
+            if bytes[at] == UInt8(ascii: "]") { openArrays -= 1 }
+            at += 1
+        }
         if at > start { return .skip(end: at) }
         guard bytes[start] == UInt8(ascii: "{") else { return otherValue(bytes, from: start, isLast: isLast) }
         var extent = JSONExtent()

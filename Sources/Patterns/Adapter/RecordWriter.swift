@@ -8,7 +8,12 @@ import Wire
 struct RecordWriter {
     private let form: RecordForm
     /// The columns of a CSV output; nil until its header is written.
-    private var columns: [String]?
+    private(set) var columns: [String]?
+    /// The fields that the columns lack, in order of appearance.
+    private(set) var omitted: [String] = []
+    private var omittedNames: Set<String> = []
+    /// The number of records that were added.
+    private(set) var count: Int = 0
     private var series = PrometheusText()
     /// What the output does not show of the records, for the user.
     var notes = Notes()
@@ -25,31 +30,42 @@ struct RecordWriter {
 
     /// Appends the encoded record to `out`, or keeps its values for ``whole``.
     mutating func add(_ record: AdapterRecord, to out: inout [UInt8]) {
+        count += 1
         switch form {
         case .json:
-            // Copy JSON input unchanged, with its spacing and escapes.
-            if record.kind == .json {
-                out.append(contentsOf: record.raw)
-            } else {
-                out.append(contentsOf: JSONValue.object(record.fields).utf8)
-            }
+            out.append(contentsOf: record.json)
             out.append(10)
+        case .jsonArray:
+            out.append(contentsOf: (count == 1 ? "[\n" : ",\n").utf8)
+            out.append(contentsOf: record.json)
         case .csv: addRow(record, to: &out)
         case .logfmt: Logfmt.append(record.fields, to: &out)
         case .prometheus: series.add(record, notes: &notes)
-        case .template(let template):
-            for name in template.append(record, to: &out) {
-                notes.add("a record has no field \(name), so it is left empty")
-            }
+        case .template(let template): template.append(record, to: &out, notes: &notes)
         }
+    }
+
+    /// True if the format has no nested values.
+    var isFlat: Bool { form == .csv || form == .logfmt || form == .prometheus }
+
+    /// Writes the header of a CSV output that has none yet.
+    mutating func begin(columns names: [String], to out: inout [UInt8]) {
+        guard form == .csv, columns == nil, !names.isEmpty else { return }
+        var seen = Set<String>()
+        columns = names.filter { seen.insert($0).inserted }
+        CSV.append(columns ?? [], to: &out)
+    }
+
+    /// Appends what follows the last record of a whole document.
+    func end(to out: inout [UInt8]) {
+        if form == .jsonArray { out.append(contentsOf: (count == 0 ? "[]\n" : "\n]\n").utf8) }
+        if form == .prometheus { out.append(contentsOf: whole) }
     }
 
     private mutating func addRow(_ record: AdapterRecord, to out: inout [UInt8]) {
         if columns == nil {
             guard !record.fields.isEmpty else { return notes.add("an empty record before the header is left out") }
-            var seen = Set<String>()
-            columns = record.fields.map(\.key).filter { seen.insert($0).inserted }
-            CSV.append(columns ?? [], to: &out)
+            begin(columns: record.fields.map(\.key), to: &out)
         }
         guard let columns else { return }
         if columns.elementsEqual(record.fields.lazy.map(\.key)) {
@@ -57,7 +73,11 @@ struct RecordWriter {
         }
         var values = Dictionary(record.fields.map { ($0.key, $0.value) }, uniquingKeysWith: { $1 })
         CSV.append(columns.map { values.removeValue(forKey: $0).map(AdapterRecord.text) ?? "" }, to: &out)
-        for name in values.keys.sorted() { notes.add("the field \(name) is left out, because the header lacks it") }
+        for name in record.fields.lazy.map(\.key) where values[name] != nil {
+            guard omitted.count < CSV.fieldLimit, omittedNames.insert(name).inserted else { continue }
+            omitted.append(name)
+            notes.add("the field \(name) is left out, because the header lacks it")
+        }
     }
 
     /// The whole output, for Prometheus.

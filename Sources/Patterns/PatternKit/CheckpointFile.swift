@@ -36,7 +36,7 @@ package struct Checkpoint: Equatable {
     package var output = FileIdentity(device: 0, inode: 0)
     package var outputOffset: UInt64 = 0
     /// For `--convert`, which processes whole files, the modification time in nanoseconds. Otherwise this field of the
-    /// stored format holds ``tailChecksum``.
+    /// stored format holds ``tailChecksum`` and the checksum of ``setContentChecksum(_:)``.
     package var modified: UInt64 = 0
     /// Name of the output, or of the log.
     package var name: String
@@ -124,6 +124,19 @@ package struct Checkpoint: Equatable {
         get { modified >> 63 == 1 ? UInt32(truncatingIfNeeded: modified) : nil }
         set { modified = newValue.map { 1 << 63 | UInt64($0) } ?? 0 }
     }
+
+    /// Stores 31 bits of the CRC32C of all bytes before `offset`, in bits that earlier releases write as zero and ignore.
+    /// Call it after setting ``tailChecksum``.
+    package mutating func setContentChecksum(_ checksum: UInt32) { modified |= Checkpoint.contentBits(checksum) << 32 }
+
+    /// False if the checkpoint was made for bytes with another checksum.
+    package func fits(contentChecksum checksum: UInt32) -> Bool {
+        let isTime: Bool = tailChecksum == nil && UInt32(truncatingIfNeeded: modified) != 0
+        let stored: UInt64 = (modified >> 32) & 0x7FFF_FFFF
+        return isTime || stored == 0 || stored == Checkpoint.contentBits(checksum)
+    }
+
+    private static func contentBits(_ checksum: UInt32) -> UInt64 { UInt64(max(checksum >> 1, 1)) }
 
     /// True if an open file has the content that this checkpoint was made for.
     func describes(_ descriptor: Int32) -> Bool {

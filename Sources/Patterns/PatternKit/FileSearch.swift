@@ -4,15 +4,18 @@
 import Glibc
 import Model
 
-/// Size and modification time, which tell whether a file has changed without reading it.
+/// Size and times, which tell whether a file has changed without reading it.
 package struct FileStamp: Equatable {
     package var size: UInt64
     /// Nanoseconds since 1970.
     package var modified: UInt64
+    /// The time of the inode's last change. Unlike `modified`, a program cannot set it back.
+    package var changed: UInt64
 
     package init(_ info: stat) {
         size = UInt64(max(info.st_size, 0))
         modified = UInt64(clamping: info.st_mtim.tv_sec) &* 1_000_000_000 &+ UInt64(clamping: info.st_mtim.tv_nsec)
+        changed = UInt64(clamping: info.st_ctim.tv_sec) &* 1_000_000_000 &+ UInt64(clamping: info.st_ctim.tv_nsec)
     }
 }
 

@@ -2,6 +2,7 @@
 // it is missed. An incomplete line stays in the buffer until the rest has come.
 import Glibc
 import Model
+import Wire
 
 package final class TailedFile {
     package let identity: FileIdentity
@@ -81,16 +82,7 @@ package final class TailedFile {
 
     package var size: UInt64 { stamp.size }
 
-    /// True if a process is known to have the file open for writing. The kernel refuses a read lease in that case; it
-    /// answers only the file's owner and root.
-    package var hasWriter: Bool {
-        let (setSignal, setLease): (Int32, Int32) = (10, 1_024)
-        // A writer that comes during the lease raises a signal. SIGURG is ignored, while the default would end us.
-        guard fcntl(descriptor, setSignal, SIGURG) == 0 else { return false }
-        guard fcntl(descriptor, setLease, F_RDLCK) == 0 else { return errno == EAGAIN }
-        _ = fcntl(descriptor, setLease, F_UNLCK)
-        return false
-    }
+    package var hasWriter: Bool { isOpenForWriting(descriptor) }
 
     /// The offset after the last byte read.
     package var readOffset: UInt64 { bufferOffset + UInt64(buffer.count) }
@@ -155,6 +147,18 @@ package final class TailedFile {
         return n > 0 ? Array(bytes[..<n]) : []
     }
 
+    /// The CRC32C of the file's first `length` bytes as they are now. Nil if it is shorter, or cannot be read.
+    package func checksum(ofFirst length: UInt64) -> UInt32? {
+        var (offset, checksum): (UInt64, UInt32) = (0, 0)
+        while offset < length {
+            let chunk: [UInt8] = bytes(at: offset, length: Int(min(length - offset, 1 << 18)))
+            guard !chunk.isEmpty else { return nil }
+            checksum = CRC32C.checksum(chunk, continuing: checksum)
+            offset += UInt64(chunk.count)
+        }
+        return checksum
+    }
+
     /// False if the file was truncated or rewritten, even if it has grown beyond the old position since.
     package var isUnchanged: Bool {
         size >= readOffset && Checkpoint.tailChecksum(descriptor, before: tail.offset) == tail.checksum
@@ -171,6 +175,17 @@ package final class TailedFile {
         if isUnchanged { checkpoint.tailChecksum = Checkpoint.tailChecksum(descriptor, before: offset) }
         return checkpoint
     }
+}
+
+/// True if a process is known to have the file open for writing. The kernel refuses a read lease in that case; it
+/// answers only the file's owner and root.
+package func isOpenForWriting(_ descriptor: Int32) -> Bool {
+    let (setSignal, setLease): (Int32, Int32) = (10, 1_024)
+    // A writer that comes during the lease raises a signal. SIGURG is ignored, while the default would end us.
+    guard fcntl(descriptor, setSignal, SIGURG) == 0 else { return false }
+    guard fcntl(descriptor, setLease, F_RDLCK) == 0 else { return errno == EAGAIN }
+    _ = fcntl(descriptor, setLease, F_UNLCK)
+    return false
 }
 
 extension FileIdentity {
@@ -214,7 +229,7 @@ package func watchedDirectories(of pattern: String) -> [String] {
     return hasWildcard(parent) ? matches(of: parent) : [parent]
 }
 
-func hasWildcard(_ pattern: String) -> Bool { pattern.utf8.contains { $0 == 42 || $0 == 63 || $0 == 91 } }
+package func hasWildcard(_ pattern: String) -> Bool { pattern.utf8.contains { $0 == 42 || $0 == 63 || $0 == 91 } }
 
 /// Nil if there is no regular file at this path.
 package func fileIdentity(_ path: String) -> FileIdentity? {

@@ -91,7 +91,12 @@ struct AdapterCommand: StrictCommand {
     static let configuration = CommandConfiguration(
         commandName: "adapter", abstract: "Turn what the pod's application writes into what others read.",
         usage: "coterie adapter --watch GLOB… --out DIR (--from F --to F | --filter CMD | --convert CMD) [OPTIONS]",
-        discussion: "coterie adapter --watch '/data/*.csv' --from csv --to prometheus --out /metrics")
+        discussion: """
+            Inputs are logs that grow, or with --report whole documents. The exit code is 1 if an input is left unconverted at the stop.
+
+            coterie adapter --watch '/data/*.csv' --from csv --to prometheus --out /metrics
+            coterie adapter --report --watch /new --out /old --from json --records rows --to csv --field id --field name=customer.name
+            """)
     @Option(help: ArgumentHelp("The input files; may be repeated.", valueName: "glob"), completion: .file())
     var watch: [String]
     @Option(
@@ -103,12 +108,27 @@ struct AdapterCommand: StrictCommand {
         transform: { try RecordSource(text: $0) })
     var from: RecordSource?
     @Option(
-        help: ArgumentHelp("The outputs' form: json, csv, logfmt, prometheus or template:TEXT.", valueName: "form"),
+        help: ArgumentHelp(
+            "The outputs' form: json, json-array, csv, logfmt, prometheus or template:TEXT.", valueName: "form"),
         transform: { try RecordForm(text: $0) })
     var to: RecordForm?
+    @Flag(help: "Each input is a whole document, which replaces its output. Subdirectories are kept.")
+    var report: Bool = false
+    @Flag(help: "Convert a report without its bad records, instead of keeping its last output.")
+    var skipBadRecords: Bool = false
+    @Option(
+        help: ArgumentHelp("Where the records are in a JSON document, such as data.rows.", valueName: "path"))
+    var records: String?
+    @Option(
+        help: ArgumentHelp(
+            "An output field, as FIELD or NAME=FIELD, with :number to make text a number; may be repeated (default: all).",
+            valueName: "field"),
+        transform: { try RecordShape.Field(text: $0) })
+    var field: [RecordShape.Field] = []
     @Option(
         parsing: .unconditional,
-        help: ArgumentHelp("A long-lived command that answers each line with a line.", valueName: "command"))
+        help: ArgumentHelp(
+            "A command that gets the lines of a log, and prints those of its output.", valueName: "command"))
     var filter: String?
     @Option(
         parsing: .unconditional, help: ArgumentHelp("A command that turns one whole file.", valueName: "command"))
@@ -118,6 +138,12 @@ struct AdapterCommand: StrictCommand {
             "After so long without a change, a file counts as whole (default 1s).", valueName: "duration"),
         transform: parseDuration)
     var settle: TimeSpan?
+    @Option(
+        help: ArgumentHelp(
+            "How long a filter that has all its input, or --convert at the stop, may print nothing (default 30s).",
+            valueName: "duration"),
+        transform: parseDuration)
+    var grace: TimeSpan?
     @Option(
         help: ArgumentHelp(
             "The delimiter of CSV inputs, such as ';' or tab (default: detected in each file).", valueName: "character"),
@@ -169,15 +195,18 @@ struct AdapterCommand: StrictCommand {
         options.reading.encoding = encoding ?? .utf8
         options.series.labels = label
         options.series.hasDecimalComma = decimalComma
+        options.isReport = report
+        options.skipsBadRecords = skipBadRecords
+        if let records { options.shape.path = try RecordShape.path(text: records) }
+        options.shape.fields = field
+        if let grace { options.grace = grace }
+        try options.check()
         return options
     }
 
     func run() throws {
         let options = try options()
-        try SuppliedRun.run { _, loop in
-            let adapter = RecordAdapter(loop: loop, options: options)
-            return SuppliedRun(start: { try adapter.start() }, stop: { done in adapter.stop(then: done) })
-        }
+        try SuppliedRun.run { _, loop in SuppliedRun(RecordAdapter(loop: loop, options: options)) }
     }
 }
 

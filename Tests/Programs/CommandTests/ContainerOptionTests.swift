@@ -102,6 +102,11 @@ struct ContainerOptionTests {
         #expect(
             refusal("adapter", "--watch", "a", "--out", "b", "--filter", "cat", "--convert", "cat")
                 .contains("exactly one"))
+        #expect(refusal("adapter", "--watch", "a", "--out", "b", "--filter", "cat", "--report").contains("--convert"))
+        #expect(refusal("adapter", "--watch", "a", "--out", "b", "--convert", "cat", "--field", "x").contains("--from"))
+        #expect(
+            refusal("adapter", "--watch", "a", "--out", "b", "--from", "csv", "--to", "json-array").contains("--report")
+        )
     }
 
     @Test func theWorkerNeedsTubeAndCommand() throws {

@@ -1,0 +1,109 @@
+// `coterie adapter --report --from F --to F`: converts one whole document from a file to a file.
+import EventLoop
+import Glibc
+import Model
+
+struct ReportConversion {
+    let from: RecordSource
+    let to: RecordForm
+    let options: RecordAdapterOptions
+
+    /// A JSON object is parsed in memory, with all records that `--records` finds in it.
+    private static let documentLimit: Int = 64 << 20
+    private static let listedRejections: Int = 10
+
+    /// One pass over the input.
+    private struct Pass {
+        var reader: RecordReader
+        var writer: RecordWriter
+        var out: [UInt8] = []
+        var line: Int = 1
+        var messages: [String] = []
+        var rejections: [String] = []
+        var rejected: Int = 0
+    }
+
+    /// Returns warnings. Throws `badInput` if only a change of the input can help.
+    /// - Parameter path: the input's name in messages.
+    func run(source: Int32, path: String, target: Int32) throws(CoterieError) -> [String] {
+        var pass: Pass = try convert(source, path: path, target: target, columns: options.shape.fields.map(\.name))
+        if !pass.writer.omitted.isEmpty {
+            // Later records have more fields than the first, so the header must be written again.
+            guard ftruncate(target, 0) == 0, lseek(target, 0, SEEK_SET) == 0 else {
+                throw CoterieError(.failed, "cannot write its output: \(errnoText())")
+            }
+            let columns: [String] = (pass.writer.columns ?? []) + pass.writer.omitted
+            pass = try convert(source, path: path, target: target, columns: columns)
+        }
+        guard let first = pass.rejections.first else { return pass.messages }
+        guard pass.writer.count > 0 else { throw CoterieError(.badInput, first) }
+        guard options.skipsBadRecords else {
+            throw CoterieError(.badInput, "\(first) (--skip-bad-records converts the other records)")
+        }
+        let unlisted: Int = pass.rejected - pass.rejections.count
+        return pass.messages + pass.rejections.map { "\(path): skipped \($0)" }
+            + (unlisted > 0 ? ["\(path): skipped \(unlisted) more bad records"] : [])
+    }
+
+    private func convert(_ source: Int32, path: String, target: Int32, columns: [String]) throws(CoterieError) -> Pass {
+        let limit: Int = from == .json ? ReportConversion.documentLimit : options.recordLimit
+        var pass = Pass(
+            reader: RecordReader(source: from, limit: limit, options: options.reading),
+            writer: RecordWriter(form: to, existing: [], options: options.series))
+        pass.writer.begin(columns: columns, to: &pass.out)
+        var buffer: [UInt8] = []
+        var offset: Int = 0
+        var isLast: Bool = false
+        while !isLast {
+            // The reader scans an incomplete record from its start, so the reads grow with it.
+            var chunk = [UInt8](repeating: 0, count: max(65_536, min(buffer.count, 8 << 20)))
+            let count: Int = chunk.withUnsafeMutableBytes { pread(source, $0.baseAddress, $0.count, off_t(offset)) }
+            if count < 0 && errno == EINTR { continue }
+            guard count >= 0 else { throw CoterieError(.failed, "cannot read it: \(errnoText())") }
+            offset += count
+            isLast = count == 0
+            buffer += chunk[..<count]
+            buffer.removeFirst(take(buffer, isLast: isLast, path: path, &pass))
+            if isLast { end(path: path, &pass) }
+            if let code = writeAll(target, pass.out) {
+                throw CoterieError(.failed, "cannot write its output: \(errnoText(code))")
+            }
+            pass.out = []
+        }
+        return pass
+    }
+
+    /// Converts the whole records in the buffer, and returns their length.
+    private func take(_ buffer: [UInt8], isLast: Bool, path: String, _ pass: inout Pass) -> Int {
+        var at: Int = 0
+        while true {
+            let step: RecordStep = pass.reader.next(buffer, from: at, isLast: isLast)
+            for note in pass.reader.notes.take() { pass.messages.append("\(path):\(pass.line): \(note)") }
+            let start: Int = at
+            var reasons: [String] = []
+            switch step {
+            case .more: return at
+            case .skip(let end): at = end
+            case .bad(let error, let end): (reasons, at) = ([error.message], end)
+            case .record(let record, let end):
+                options.shape.apply(to: record, writer: &pass.writer, out: &pass.out) { reasons.append($0) }
+                at = end
+            }
+            for reason in reasons { reject(reason, &pass) }
+            pass.line += Lines.count(buffer, in: start..<at)
+        }
+    }
+
+    private func end(path: String, _ pass: inout Pass) {
+        if pass.reader.openArrays > 0 { reject("a JSON array without its end", &pass) }
+        if pass.reader.openArrays < 0 { reject("a ] without its [", &pass) }
+        if let header = pass.reader.header { pass.writer.begin(columns: header.columns, to: &pass.out) }
+        pass.writer.end(to: &pass.out)
+        pass.messages += pass.writer.notes.take().map { "\(path): \($0)" }
+    }
+
+    private func reject(_ reason: String, _ pass: inout Pass) {
+        pass.rejected += 1
+        if pass.rejected <= ReportConversion.listedRejections { pass.rejections.append("line \(pass.line): \(reason)") }
+    }
+}
