@@ -25,6 +25,14 @@ final class HTTPLogSink: LogSink {
     /// Requests stay below the smallest size that the server has refused.
     private var refusedBytes = Int.max
     private var refusals: (kept: Int, dropped: Int, why: String) = (0, 0, "")
+    /// Records that were refused one by one since the last success, and the number at which the server is tested.
+    private var refusedInRow: Int = 0
+    private var refusalsBeforeTest: Int = 0
+    private(set) var hasDropped: Bool = false
+    /// The attributes that name the pod's workload. Nothing is sent while they are nil.
+    var workload: [String: String]? {
+        didSet { if oldValue == nil && isReady { onReady?() } }
+    }
 
     var onReady: (() -> Void)?
     var onArrived: ((Int) -> Void)?
@@ -49,7 +57,8 @@ final class HTTPLogSink: LogSink {
         generator = SeededGenerator(seed: seed)
     }
 
-    var isReady: Bool { !closed && pieces.isEmpty }
+    var isReady: Bool { !closed && pieces.isEmpty && workload != nil }
+    var isAwaitingAnswer: Bool { !pieces.isEmpty && reported.isEmpty }
 
     func send(_ batch: [UInt8]) {
         pieces = [batch.split(separator: 10)[...]]
@@ -88,7 +97,8 @@ final class HTTPLogSink: LogSink {
         if target.isOTLP {
             // Outside a pod, the name is syslog's sign for an unknown value.
             let pod = options.pod == "-" ? [:] : ["k8s.pod.name": options.pod]
-            return OTLP.request(lines, attributes: options.attributes.merging(pod) { own, _ in own })
+            let found: [String: String] = pod.merging(workload ?? [:]) { own, _ in own }
+            return OTLP.request(lines, attributes: options.attributes.merging(found) { own, _ in own })
         }
         var body: [UInt8] = []
         for line in lines {
@@ -111,12 +121,16 @@ final class HTTPLogSink: LogSink {
         let size = lines.reduce(0) { $0 + $1.count }
         if size >= refusedBytes && split() { return post() }
         let body = body(lines)
+        request(body) { sink, response in sink.answered(response, body: body, size: size) }
+    }
+
+    private func request(_ body: [UInt8], then: @escaping (HTTPLogSink, HTTPClient.Response) -> Void) {
         do throws(CoterieError) {
             let headers = try HTTPLogSink.headers(target, options).map { (name: $0.name, value: $0.value) }
             client.send("POST", path, headers: headers, body: body, timeout: .seconds(30)) { [weak self] result in
                 guard let self else { return }
                 switch result {
-                case .success(let response): answered(response, body: body, size: size)
+                case .success(let response): then(self, response)
                 case .failure(let error):
                     // Some servers reset the connection before their 413 can be read.
                     if client.hasSent && !reported.isEmpty { _ = split() }
@@ -134,17 +148,21 @@ final class HTTPLogSink: LogSink {
         case 200..<300:
             if target.isOTLP, let rejection = OTLP.rejection(in: response.body) {
                 report("sidecar: \(target) dropped \(rejection)")
+                hasDropped = true
             }
             pieces.removeLast()
+            (refusedInRow, refusalsBeforeTest) = (0, 3)
         case 400, 413, 422:
             // Halving also isolates one bad record, so that its neighbours arrive.
             if split() {
                 if response.status == 413 { refusedBytes = min(refusedBytes, size) }
+            } else if response.status != 413 && refusedInRow >= refusalsBeforeTest {
+                return testServer(why: String(why))
             } else {
-                if setAside(body) { refusals.kept += 1 } else { refusals.dropped += 1 }
-                refusals.why = String(why)
-                pieces.removeLast()
+                refuse(body, why: String(why))
             }
+            // A refusal does not show that a failing server is back.
+            return post()
         default:
             let remedy =
                 switch response.status {
@@ -157,10 +175,41 @@ final class HTTPLogSink: LogSink {
             }
             return retry(kind: response.status, why + remedy, notBefore: pause ?? .zero)
         }
+        succeeded()
+    }
+
+    private func succeeded() {
         backOff.reset()
         if !reported.isEmpty { report("sidecar: \(target) is there again") }
         reported = []
         post()
+    }
+
+    private func refuse(_ body: [UInt8], why: String) {
+        if setAside(body) { refusals.kept += 1 } else { refusals.dropped += 1 }
+        refusals.why = why
+        refusedInRow += 1
+        hasDropped = true
+        pieces.removeLast()
+    }
+
+    /// Sends a plain record of the sidecar's own. A server that refuses that too refuses everything, and the records are
+    /// kept until it is corrected.
+    private func testServer(why: String) {
+        let record = LogRecord(
+            time: LogRecord.now(), container: options.ownContainer ?? "sidecar", stream: "stderr",
+            message: Array("coterie: testing this server, which has refused records".utf8))
+        var line: [UInt8] = []
+        if target.isOTLP { OTLP.append(record, to: &line) } else { record.appendJSON(pod: options.pod, to: &line) }
+        request(body([line.dropLast()])) { sink, response in
+            guard (200..<300).contains(response.status) else {
+                return sink.retry(kind: 400, "\(why), also to a test record (check the URL and the headers)")
+            }
+            sink.report("sidecar: \(sink.target) accepts a test record, after refusing one of the pod's: \(why)")
+            // The refused record gets another try, because the server may have been corrected just now.
+            sink.refusalsBeforeTest = max(sink.refusedInRow, 3) * 10
+            sink.succeeded()
+        }
     }
 
     private func retry(kind: Int, _ why: some StringProtocol, notBefore pause: TimeSpan = .zero) {

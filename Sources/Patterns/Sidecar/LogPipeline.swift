@@ -24,11 +24,15 @@ final class LogPipeline {
         let isCRI: Bool
         var files: [TailedFile] = []
         var joiner = CRIJoiner()
+        var multiline: MultilineJoiner?
 
-        init(container: String, isCRI: Bool) {
+        init(container: String, isCRI: Bool, multiline: MultilineJoiner?) {
             self.container = container
             self.isCRI = isCRI
+            self.multiline = multiline
         }
+
+        var hasOpenRecords: Bool { !joiner.open.isEmpty || multiline?.isEmpty == false }
     }
 
     /// A position in a file. The checkpoint moves there when the batch that ends at this position has arrived.
@@ -49,7 +53,11 @@ final class LogPipeline {
     let checkpoints: CheckpointFile
     private let pod: String
     private let spoolLimit: UInt64
+    private let multiline: MultilineJoiner?
     private let report: Report
+    private var hasGivenUp: Bool = false
+    /// True if a file could not be read at the last scan, or since.
+    private var hasUnreadable: Bool = false
     private var sources: [Source] = []
     private var inFlight = FIFO<Batch>()
     private var isFinishing = false
@@ -57,17 +65,22 @@ final class LogPipeline {
     private var hasScanned = false
     private var problems = LastingProblems()
 
-    private static let batchBytes = 128 << 10
     private static let readBytes = 64 << 10
     /// Longer lines are sent in pieces.
     private static let lineLimit = 1 << 20
 
     /// Called after ``finish()``, when everything in the files has arrived.
     var onFinished: (() -> Void)?
+    /// Called when a batch has arrived.
+    var onProgress: (() -> Void)?
+
+    /// True if lines will never reach the target.
+    var hasLoss: Bool { hasGivenUp || sink.hasDropped }
+    var isAwaitingAnswer: Bool { sink.isAwaitingAnswer }
 
     init(
         loop: EventLoop, target: LogTarget, sink: any LogSink, checkpoints: CheckpointFile, pod: String,
-        spoolLimit: UInt64, report: @escaping Report
+        spoolLimit: UInt64, multiline: MultilineJoiner?, report: @escaping Report
     ) {
         self.loop = loop
         self.target = target
@@ -75,21 +88,29 @@ final class LogPipeline {
         self.checkpoints = checkpoints
         self.pod = pod
         self.spoolLimit = spoolLimit
+        // The store keeps lines, and recognizes those that the node sends again when a pod has failed.
+        self.multiline = target.kind == .cluster ? nil : multiline
         self.report = report
         sink.onReady = { [weak self] in self?.pump() }
         sink.onArrived = { [weak self] count in self?.arrived(count) }
         sink.onLost = { [weak self] in self?.lost() }
     }
 
-    func close() {
+    /// Returns true if every line has arrived.
+    func close() -> Bool {
+        let unsent: UInt64 = sources.flatMap(\.files).reduce(0) { $0 + max($1.size, $1.acknowledged) - $1.acknowledged }
+        if onFinished != nil && unsent > 0 { report("sidecar: \(unsent) bytes of logs have not reached \(target)") }
+        let isComplete: Bool = (onFinished == nil || unsent == 0) && !hasLoss && !hasUnreadable
         onFinished = nil
         sink.close()
         sources = []
+        return isComplete
     }
 
     /// Updates the list of files after a scan. `found` is sorted by container, with the oldest files first.
     func reconcile(_ found: [FoundLog]) {
         problems.beginScan()
+        hasUnreadable = false
         if !hasScanned { reportMissing(found) }
         hasScanned = true
         for source in sources {
@@ -103,7 +124,7 @@ final class LogPipeline {
             if let known = sources.first(where: { $0.container == log.container && $0.isCRI == log.isCRI }) {
                 source = known
             } else {
-                source = Source(container: log.container, isCRI: log.isCRI)
+                source = Source(container: log.container, isCRI: log.isCRI, multiline: multiline)
                 sources.append(source)
             }
             guard let file = source.files.first(where: { $0.identity == log.identity }) ?? open(log) else { continue }
@@ -122,7 +143,7 @@ final class LogPipeline {
             }
             giveUp(source)
         }
-        sources.removeAll { $0.files.isEmpty && $0.joiner.open.isEmpty }
+        sources.removeAll { $0.files.isEmpty && !$0.hasOpenRecords }
         let present = Set(found.map(\.identity))
         let held = Set(sources.flatMap { $0.files.map(\.identity) })
         checkpoints.remove { !present.contains($0) && !held.contains($0) }
@@ -135,6 +156,7 @@ final class LogPipeline {
                 path: log.path, name: log.container, identity: log.identity,
                 checkpoint: checkpoints.checkpoints[log.identity])
         } catch {
+            hasUnreadable = true
             if problems.isNew(error.message) { report("sidecar: \(error.message)") }
             return nil
         }
@@ -149,6 +171,7 @@ final class LogPipeline {
             }
         }
         for name in missing.sorted() {
+            hasGivenUp = true
             report(
                 "sidecar: the last file of \(name) was removed, moved or compressed while the sidecar was down; "
                     + "its last lines may not have reached \(target)")
@@ -167,6 +190,7 @@ final class LogPipeline {
                 report(
                     "sidecar: \(size - file.acknowledged) bytes of \(file.path) are given up for \(target): over the spool limit"
                 )
+                hasGivenUp = true
                 file.acknowledged = size
                 file.rewind(to: size, line: 0)
             }
@@ -183,8 +207,8 @@ final class LogPipeline {
         defer { isPumping = false }
         while sink.isReady {
             var bytes: [UInt8] = []
-            bytes.reserveCapacity(LogPipeline.batchBytes + LogPipeline.readBytes)
-            for source in sources where bytes.count < LogPipeline.batchBytes { read(source, into: &bytes) }
+            bytes.reserveCapacity(sink.batchBytes + LogPipeline.readBytes)
+            for source in sources where bytes.count < sink.batchBytes { read(source, into: &bytes) }
             let positions = takePositions()
             if bytes.isEmpty {
                 // All lines read were empty, so there is nothing to send. The new positions hold as soon as the earlier
@@ -208,7 +232,9 @@ final class LogPipeline {
         var positions: [Position] = []
         for source in sources {
             for file in source.files {
-                let safe = min(file.bufferOffset, source.joiner.firstOpen(in: file.identity.inode) ?? .max)
+                let safe: UInt64 = min(
+                    file.bufferOffset, source.joiner.firstOpen(in: file.identity.inode) ?? .max,
+                    source.multiline?.firstOpen(in: file.identity.inode) ?? .max)
                 guard safe != file.reported else { continue }
                 file.reported = safe
                 positions.append(Position(file: file, generation: file.generation, offset: safe))
@@ -219,7 +245,7 @@ final class LogPipeline {
 
     private func read(_ source: Source, into out: inout [UInt8]) {
         for (i, file) in source.files.enumerated() {
-            reading: while out.count < LogPipeline.batchBytes {
+            reading: while out.count < sink.batchBytes {
                 switch file.read(limit: LogPipeline.readBytes) {
                 case .read:
                     file.grown = loop.now
@@ -237,12 +263,17 @@ final class LogPipeline {
                 case .truncated: break reading
                 case .failed(let why):
                     let problem = "sidecar: cannot read \(file.path): \(why)"
+                    hasUnreadable = true
                     if problems.isNew(problem) { report(problem) }
                     break reading
                 }
             }
         }
-        if isFinishing && out.count < LogPipeline.batchBytes {
+        guard out.count < sink.batchBytes else { return }
+        for record in source.multiline?.takeComplete(now: loop.now, isFinishing: isFinishing) ?? [] {
+            encode(record, at: 0, into: &out)
+        }
+        if isFinishing {
             let offsets: [UInt64] = source.joiner.open.map(\.offset)
             for (record, offset) in zip(source.joiner.finish(container: source.container), offsets) {
                 encode(record, at: offset, into: &out)
@@ -253,6 +284,7 @@ final class LogPipeline {
     private func begunAnew(_ file: TailedFile, _ source: Source) {
         report("sidecar: \(file.path) was cut; reading from its start")
         file.restart()
+        source.multiline?.forget(file: file.identity.inode)
         source.joiner.clear()
     }
 
@@ -271,8 +303,9 @@ final class LogPipeline {
     }
 
     private func takeLine(_ line: Range<Int>, _ file: TailedFile, _ source: Source, into out: inout [UInt8]) {
-        var offset = file.bufferOffset + UInt64(line.lowerBound)
-        let record: LogRecord? = file.buffer.withUnsafeBytes { bytes in
+        let lineStart: UInt64 = file.bufferOffset + UInt64(line.lowerBound)
+        var offset: UInt64 = lineStart
+        var record: LogRecord? = file.buffer.withUnsafeBytes { bytes in
             if source.isCRI, let entry = CRIEntry(bytes, line) {
                 defer { offset = source.joiner.lastStart }
                 return source.joiner.add(
@@ -284,6 +317,11 @@ final class LogPipeline {
             return LogRecord(
                 time: LogRecord.now(), container: source.container, stream: source.isCRI ? "stdout" : "file",
                 message: Array(UnsafeRawBufferPointer(rebasing: bytes[text])))
+        }
+        if source.multiline != nil, let whole = record {
+            // A long line may have begun in the file before.
+            let start: UInt64 = offset <= lineStart ? offset : 0
+            record = source.multiline?.add(whole, file: file.identity.inode, offset: start, now: loop.now)
         }
         if let record { encode(record, at: offset, into: &out) }
     }
@@ -304,6 +342,7 @@ final class LogPipeline {
             guard let batch = inFlight.popFirst() else { break }
             for position in batch.positions { acknowledge(position) }
         }
+        onProgress?()
         checkFinished()
     }
 
@@ -324,6 +363,7 @@ final class LogPipeline {
         inFlight = FIFO()
         for source in sources {
             source.joiner.clear()
+            source.multiline?.clear()
             for file in source.files { file.rewind(to: file.acknowledged, line: 0) }
         }
     }
@@ -339,7 +379,7 @@ final class LogPipeline {
     private func checkFinished() {
         guard isFinishing, inFlight.isEmpty, let onFinished else { return }
         let isAll = sources.allSatisfy { source in
-            source.joiner.open.isEmpty && source.files.allSatisfy { $0.buffer.isEmpty && $0.readOffset >= $0.size }
+            !source.hasOpenRecords && source.files.allSatisfy { $0.buffer.isEmpty && $0.readOffset >= $0.size }
         }
         guard isAll else { return }
         self.onFinished = nil

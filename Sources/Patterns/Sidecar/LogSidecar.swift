@@ -6,8 +6,9 @@ import Client
 import EventLoop
 import Glibc
 import Model
+import Wire
 
-public final class LogSidecar {
+public final class LogSidecar: SuppliedContainer {
     private let loop: EventLoop
     private let options: LogSidecarOptions
     private let client: ClusterClient?
@@ -24,8 +25,20 @@ public final class LogSidecar {
     private var stopping: (() -> Void)?
     private var stopped = false
     private var problems = LastingProblems()
+    private var hasUnreadable: Bool = false
+    /// The sinks that wait for the names of the pod's workloads.
+    private var unnamed: [HTTPLogSink] = []
+    private var nextQuestion: MonotonicTime = .zero
+    private var nextLossNotice: MonotonicTime = .zero
+    /// Gets 1 if a line has not reached a target.
+    public var onExit: ((Int32) -> Void)?
 
-    /// - Parameter client: needed for the target `coterie:`.
+    /// The client for the pod's own node; nil elsewhere, such as on Kubernetes.
+    private var node: ClusterClient? {
+        environmentVariable("COTERIE_ADDRESS")?.hasSuffix("/pod.sock") == true ? client : nil
+    }
+
+    /// - Parameter client: needed for the target `coterie:`, the name of the workload, and the pod's status.
     public init(
         loop: EventLoop, options: LogSidecarOptions, client: ClusterClient? = nil,
         report: @escaping Report = reportToStandardError
@@ -50,6 +63,7 @@ public final class LogSidecar {
         if let spool = options.spool, mkdir(spool, 0o700) != 0 && errno != EEXIST {
             throw CoterieError(.failed, "cannot make the spool directory \(spool): \(String(cString: strerror(errno)))")
         }
+        let multiline: MultilineJoiner? = try options.recordBeginning().map(MultilineJoiner.init(begins:))
         var system = SystemRandomNumberGenerator()
         for target in options.targets {
             let name = String(decoding: target.description.utf8.map { isPlain($0) ? $0 : 95 }, as: UTF8.self)
@@ -58,39 +72,42 @@ public final class LogSidecar {
             switch target.kind {
             case .syslog, .lines: sink = StreamLogSink(loop: loop, target: target, seed: system.next(), report: report)
             case .cluster:
-                guard let client, environmentVariable("COTERIE_ADDRESS")?.hasSuffix("/pod.sock") == true else {
+                guard let client = node else {
                     throw CoterieError(
                         .badInput, "--to coterie: works only in a pod that a Coterie node runs",
                         hint: "elsewhere, such as on Kubernetes, name a log server")
                 }
                 sink = ClusterLogSink(loop: loop, client: client, report: report)
             case .http(let path), .otlp(let path):
-                sink = try HTTPLogSink(
+                let http = try HTTPLogSink(
                     loop: loop, target: target, path: path, options: options,
                     refusedPath: options.spool.map { "\($0)/\(name).refused" }, seed: system.next(), report: report)
+                if target.isOTLP && node != nil { unnamed.append(http) } else { http.workload = [:] }
+                sink = http
             }
             pipelines.append(
                 LogPipeline(
                     loop: loop, target: target, sink: sink, checkpoints: checkpoints, pod: options.pod,
-                    spoolLimit: options.spoolLimit, report: report))
+                    spoolLimit: options.spoolLimit, multiline: multiline, report: report))
         }
         scan()
         rescanTimer.start(every: .seconds(1)) { [weak self] in self?.scan() }
     }
 
-    /// Sends what is left, including unfinished last lines, for at most the grace period. Then calls `then`.
-    public func stop(then: @escaping () -> Void = {}) {
-        guard stopping == nil, !stopped else { return }
-        stopping = then
+    /// Sends what is left, including unfinished last lines, for as long as it keeps arriving; in a pod, the grace period
+    /// sets the limit. A second call gives up at once.
+    public func stop(_ done: @escaping () -> Void = {}) {
+        guard stopping == nil, !stopped else {
+            end()
+            return done()
+        }
+        stopping = done
         scan()
         var left = pipelines.count
         if left == 0 { return end() }
-        graceTimer.start(after: options.grace) { [weak self] in
-            guard let self else { return }
-            report("sidecar: not everything could be sent within \(options.grace)")
-            end()
-        }
+        awaitProgress(for: options.grace)
         for pipeline in pipelines {
+            pipeline.onProgress = { [weak self, grace = options.grace] in self?.awaitProgress(for: grace) }
             pipeline.onFinished = { [weak self] in
                 left -= 1
                 if left == 0 { self?.end() }
@@ -99,20 +116,55 @@ public final class LogSidecar {
         for pipeline in pipelines { pipeline.finish() }
     }
 
+    private func awaitProgress(for span: TimeSpan) {
+        graceTimer.start(after: span) { [weak self] in
+            guard let self else { return }
+            if pipelines.contains(where: \.isAwaitingAnswer) { return awaitProgress(for: .milliseconds(100)) }
+            report("sidecar: giving up, because nothing has arrived for \(options.grace); see --grace")
+            end()
+        }
+    }
+
     private func end() {
         guard !stopped else { return }
         stopped = true
-        for pipeline in pipelines { pipeline.close() }
+        var isComplete: Bool = !hasUnreadable
+        for pipeline in pipelines where !pipeline.close() { isComplete = false }
         pipelines = []
         for (_, watcher) in watchers { watcher.close() }
         watchers = [:]
         rescanTimer.close()
         eventTimer.close()
         graceTimer.close()
-        let then = stopping
-        stopping = nil
-        then?()
+        onExit?(isComplete ? 0 : 1)
+        stopping.take()?()
     }
+
+    // MARK: - The pod's node
+
+    /// If the node does not answer, records go without the workload's name until it does.
+    private func askForWorkload() {
+        guard !unnamed.isEmpty, loop.now >= nextQuestion else { return }
+        nextQuestion = loop.now + .seconds(5)
+        node?.query("own-pod", deadline: .seconds(2)) { [weak self] result in
+            guard let self else { return }
+            let pod: JSONValue? = try? result.get()
+            let workloads: [String] = (pod?["workloads"]?.arrayValue ?? []).compactMap(\.stringValue)
+            for sink in unnamed { sink.workload = OTLP.attributes(workloads: workloads) }
+            if case .success = result { unnamed = [] }
+        }
+    }
+
+    /// Puts a loss into the status of the running pod. It is repeated, because an agent that restarts forgets it.
+    private func noteLoss() {
+        guard loop.now >= nextLossNotice, pipelines.contains(where: \.hasLoss), let container = options.ownContainer
+        else { return }
+        nextLossNotice = loop.now + .seconds(30)
+        node?.query(LogSidecar.lossPath + container, deadline: .seconds(10)) { _ in }
+    }
+
+    /// The request with which a sidecar tells its node of a loss, before the name of its container.
+    public static let lossPath: String = "own-pod/lost-logs/"
 
     // MARK: - Finding files
 
@@ -124,6 +176,7 @@ public final class LogSidecar {
         problems.beginScan()
         let unreadable =
             search.problems() + [directoryProblem(options.logsDirectory, mode: R_OK | X_OK)].compactMap { $0 }
+        hasUnreadable = !unreadable.isEmpty
         for problem in unreadable where problems.isNew(problem) { report("sidecar: \(problem)") }
         let logs = findContainerLogs()
         currentNames = []
@@ -136,6 +189,8 @@ public final class LogSidecar {
             currentNames.formUnion((logs + files).lazy.filter { $0.age == 0 }.map { lastComponent($0.path) })
             pipeline.reconcile(logs + files)
         }
+        askForWorkload()
+        noteLoss()
     }
 
     private func watch() {

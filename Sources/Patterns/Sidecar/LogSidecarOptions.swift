@@ -135,7 +135,9 @@ public struct LogSidecarOptions: Sendable {
     public var tls = ClientTLSOptions()
     /// `--attribute`: resource attributes for OTLP.
     public var attributes: [String: String] = [:]
-    /// How long ``LogSidecar/stop(then:)`` may take to send what is left.
+    /// `--multiline`: a regular expression for the first line of each record. Nil makes each line a record.
+    public var multiline: String?
+    /// How long ``LogSidecar/stop(_:)`` waits while nothing arrives.
     public var grace: TimeSpan = .seconds(5)
 
     /// Takes directories and names from the environment.
@@ -147,6 +149,15 @@ public struct LogSidecarOptions: Sendable {
         attributes["k8s.node.name"] = environmentVariable("COTERIE_NODE")
     }
 
+    func recordBeginning() throws(CoterieError) -> Regex<AnyRegexOutput>? {
+        guard let multiline else { return nil }
+        do {
+            return try Regex(multiline)
+        } catch {
+            throw CoterieError(.badInput, "--multiline \(multiline): not a regular expression: \(error)")
+        }
+    }
+
     /// Throws if an option would have no effect, or would show credentials to a second server.
     public func check() throws(CoterieError) {
         let servers = Set(targets.filter(\.isHTTP).map(\.endpoint))
@@ -154,6 +165,9 @@ public struct LogSidecarOptions: Sendable {
             throw CoterieError(
                 .badInput, "--header and --header-file need exactly one HTTP server among the targets",
                 hint: "run one sidecar for each server that needs headers")
+        }
+        guard try recordBeginning() == nil || targets.contains(where: { $0.kind != .cluster }) else {
+            throw CoterieError(.badInput, "--multiline has no effect on coterie:, which stores lines")
         }
         guard tls == ClientTLSOptions() || targets.contains(where: \.usesTLS) else {
             throw CoterieError(.badInput, "the --tls options need an https:// or otlp+https:// target")

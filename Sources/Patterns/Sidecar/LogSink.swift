@@ -16,9 +16,22 @@ protocol LogSink: AnyObject {
     var onArrived: ((Int) -> Void)? { get set }
     /// Called when all batches that have not arrived are lost, and must be sent again.
     var onLost: (() -> Void)? { get set }
+    /// The size of the batches that suit the sink.
+    var batchBytes: Int { get }
+    /// True while a server that has not failed works on a request, which has a deadline of its own.
+    var isAwaitingAnswer: Bool { get }
+    /// True if the server has refused records for good.
+    var hasDropped: Bool { get }
     /// Call this only while `isReady` is true.
     func send(_ batch: [UInt8])
     func close()
+}
+
+extension LogSink {
+    /// With one batch in flight, its size and the round trip limit the throughput. Servers commonly accept 1 MiB.
+    var batchBytes: Int { 512 << 10 }
+    var isAwaitingAnswer: Bool { false }
+    var hasDropped: Bool { false }
 }
 
 /// Sends syslog messages or JSON lines over TCP. Neither protocol has replies, so the sink must rely on what TCP knows:
@@ -42,6 +55,7 @@ final class StreamLogSink: LogSink {
     private var lastWrite: MonotonicTime
     private var widestWindow = 0
 
+    let batchBytes: Int = 128 << 10
     private static let queueLimit = 1 << 20
     private static let pendingLimit: UInt64 = 16 << 20
 

@@ -57,6 +57,18 @@ enum OTLP {
         return out
     }
 
+    /// The resource attributes for a pod's workloads, such as `job/nightly-1` and `cronjob/nightly`, outermost last.
+    static func attributes(workloads: [String]) -> [String: String] {
+        var attributes: [String: String] = [:]
+        for workload in workloads {
+            attributes["coterie.workload"] = workload
+            let kind: Substring = workload.prefix { $0 != "/" }
+            guard ["deployment", "statefulset", "daemonset", "job", "cronjob"].contains(kind) else { continue }
+            attributes["k8s.\(kind).name"] = String(workload.dropFirst(kind.count + 1))
+        }
+        return attributes
+    }
+
     /// What a successful response says about records that the server dropped; nil if it took all.
     static func rejection(in body: [UInt8]) -> String? {
         guard let partial = (try? JSONValue(parsing: body))?["partialSuccess"],

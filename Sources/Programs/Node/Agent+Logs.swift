@@ -78,7 +78,7 @@ extension Agent {
         } catch { throw CoterieError(.unavailable, "cannot start the log store: \(error)") }
     }
 
-    private func logSource(of pod: String, _ record: PodRecord?) -> LogSource {
+    func logSource(of pod: String, _ record: PodRecord?) -> LogSource {
         var workloads: [String] = []
         if let record, case .pattern(let kind, let name) = record.owner {
             workloads = ["\(kind.lowercased())/\(name)"] + (core.cronJob(of: record).map { ["cronjob/" + $0] } ?? [])

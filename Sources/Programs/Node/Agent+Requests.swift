@@ -7,6 +7,7 @@ import Model
 import NodeCore
 import Protocol
 import Security
+import Sidecar
 import Transport
 import Wire
 
@@ -21,6 +22,7 @@ extension Agent {
             case .query(let path):
                 SnapshotDownloads.serves(path) || path.hasPrefix("attempts/") || path.hasPrefix("reservations")
                     || path.hasPrefix("own-archive/") || path.hasPrefix(LogQuery.prefix)
+                    || path.hasPrefix(LogSidecar.lossPath)
             case .admin:
                 ["attempts", "stop", "credential-key", "replacement-key", "log-level"].contains(verb)
                     || TokenDesk.verbs.contains(verb ?? "")
@@ -43,6 +45,11 @@ extension Agent {
         case .query(RemoteTubeUse.path):
             clients.respond(id, .success(RemoteTubeUse.document(of: queueServer.tubeUse).utf8))
         case .query("own-pod"): clients.respond(id, ownPod(of: authority))
+        case .query(let path) where path.hasPrefix(LogSidecar.lossPath):
+            if case .pod(let name) = authority {
+                pods.noteLostLogs(of: name, container: String(path.dropFirst(LogSidecar.lossPath.count)))
+            }
+            clients.respond(id, ownPod(of: authority))
         case .query(let path) where path.hasPrefix("own-archive/"): clients.respond(id, ownArchive(path, of: authority))
         case .query("queues"): askLeaderForQueues(id, authority)
         case .query("snapshot"): input(.localRead(exports.begin(id)))
@@ -92,7 +99,9 @@ extension Agent {
                 "running": .bool(container.state == .running), "down": .bool(isDown),
             ]
         }
-        return .success(JSONValue.object([.init("containers", .array(containers))]).utf8)
+        let workloads: [JSONValue] = logSource(of: name, pods.lastRecord(of: name)).workloads.map { .string($0) }
+        return .success(
+            JSONValue.object([.init("containers", .array(containers)), .init("workloads", .array(workloads))]).utf8)
     }
 
     func address(of source: AuditSource) -> String {

@@ -76,6 +76,8 @@ final class PodAgent {
         var record: PodRecord?
         /// Shown as the message of a status that has none.
         var warning: String?
+        /// The log sidecar that has reported a loss.
+        var losingSidecar: String?
         var isGone = false
         var wasAskedToStop = false
         /// When the runtime was told to start the pod; nil once it ran.
@@ -516,6 +518,10 @@ final class PodAgent {
         guard let run = runs[key] else { return }
         var status = run.status
         if status.message.isEmpty, let warning = run.warning { status.message = warning }
+        if let spec = run.spec ?? run.record?.spec {
+            let losses: [String] = SidecarLoss.messages(status, spec: spec, pod: run.name, reported: run.losingSidecar)
+            status.message = ([status.message] + losses).filter { !$0.isEmpty }.joined(separator: "; ")
+        }
         // A program that answers SIGTERM with exit code 0 has not done its work.
         if run.wasAskedToStop, status.phase == .succeeded, runtime?.wasInterrupted(key: key) ?? false {
             (status.phase, status.reason) = (.failed, "Stopped")
@@ -557,6 +563,15 @@ final class PodAgent {
         guard let key = latestRun(of: pod), let spec = runtime?.spec(key: key), let status = runtime?.status(key: key)
         else { return nil }
         return (spec, status)
+    }
+
+    /// Shows in the pod's status that its log sidecar has lost lines. Only the first call changes anything.
+    func noteLostLogs(of pod: String, container: String) {
+        guard let key = latestRun(of: pod), let run = runs[key], run.losingSidecar == nil,
+            (run.spec ?? run.record?.spec)?.allContainers.contains(where: { $0.name == container }) == true
+        else { return }
+        runs[key]?.losingSidecar = container
+        report(key)
     }
 
     /// Runs a command in a container of a pod on this node.

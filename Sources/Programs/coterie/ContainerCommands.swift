@@ -40,7 +40,9 @@ struct SidecarLogs: StrictCommand {
         transform: parseSize)
     var spoolLimit: UInt64?
     @Option(
-        help: ArgumentHelp("How long the end may take to send what is left (default 5s).", valueName: "duration"),
+        help: ArgumentHelp(
+            "At the stop, how long to wait for a failing target while nothing arrives (default 5s).",
+            valueName: "duration"),
         transform: parseDuration)
     var grace: TimeSpan?
     @Option(
@@ -53,6 +55,10 @@ struct SidecarLogs: StrictCommand {
     var headerFile: String?
     @Option(help: ArgumentHelp("A resource attribute for OTLP targets; may be repeated.", valueName: "key=value"))
     var attribute: [String] = []
+    @Option(
+        help: ArgumentHelp(
+            "Begin a record only at a line that matches; other lines continue the one before.", valueName: "regex"))
+    var multiline: String?
     @OptionGroup(title: "TLS") var security: TLSFlags
     @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
 
@@ -63,6 +69,7 @@ struct SidecarLogs: StrictCommand {
         options.spool = spool
         if let spoolLimit { options.spoolLimit = spoolLimit }
         if let grace { options.grace = grace }
+        options.multiline = multiline
         options.headers = header
         options.headerFile = headerFile
         options.tls = try security.options() ?? ClientTLSOptions()
@@ -81,8 +88,7 @@ struct SidecarLogs: StrictCommand {
     func run() throws {
         let options = try options()
         try SuppliedRun.run { client, loop in
-            let sidecar = LogSidecar(loop: loop, options: options, client: client)
-            return SuppliedRun(start: { try sidecar.start() }, stop: { done in sidecar.stop(then: done) })
+            SuppliedRun(LogSidecar(loop: loop, options: options, client: client))
         }
     }
 }

@@ -159,6 +159,55 @@ struct HTTPLogSinkTests {
         #expect(!test.said.joined().contains("p%40w"))
     }
 
+    private func exitCode(_ test: TestLoop, _ sidecar: LogSidecar) -> Int32? {
+        var code: Int32?
+        sidecar.onExit = { code = $0 }
+        sidecar.stop()
+        #expect(test.run(within: .seconds(60)) { code != nil })
+        return code
+    }
+
+    @Test func theStopLastsAsLongAsLinesArrive() throws {
+        let test = try TestLoop()
+        let server = try Server(test, rule: "time.sleep(0.1); return 200")
+        let lines = (0..<2_000).map { "\($0) " + String(repeating: "x", count: 1_000) }
+        let sidecar = try start(test, "http://127.0.0.1:\(server.port)/v1/logs", lines: lines) {
+            $0.grace = .milliseconds(50)
+        }
+        #expect(exitCode(test, sidecar) == 0 && server.messages == lines, "\(test.said)")
+    }
+
+    @Test(arguments: [
+        ("return 503", "bytes of logs have not reached"), ("return 400 if b'bad' in body else 200", "refuses 1"),
+    ])
+    func aLossGivesAnExitCode(rule: String, message: String) throws {
+        let test = try TestLoop()
+        let server = try Server(test, rule: rule)
+        let sidecar = try start(test, "http://127.0.0.1:\(server.port)/v1/logs", lines: ["bad", "good"])
+        #expect(exitCode(test, sidecar) == 1 && test.hasSaid(message), "\(test.said)")
+    }
+
+    @Test func aServerThatRefusesEverythingLosesNothing() throws {
+        let test = try TestLoop()
+        let server = try Server(
+            test, rule: "open('asked', 'a').write('x\\n'); return 200 if os.path.exists('corrected') else 400")
+        let lines = (0..<200).map { "m\($0)" }
+        let sidecar = try start(test, "http://127.0.0.1:\(server.port)/v1/logs", lines: lines)
+        #expect(test.run { test.hasSaid("it answers 400 {}, also to a test record") }, "\(test.said)")
+        #expect(server.directory.lines("asked").count < 20)
+        server.directory.append("corrected", "")
+        #expect(test.run(within: .seconds(60)) { server.messages.last == "m199" }, "\(test.said)")
+        #expect(exitCode(test, sidecar) == 0 && server.messages.filter { $0.hasPrefix("m") } == lines)
+    }
+
+    @Test func workloadsHaveTheAttributesOfKubernetes() {
+        #expect(
+            OTLP.attributes(workloads: ["job/night-1", "cronjob/night"]) == [
+                "k8s.job.name": "night-1", "k8s.cronjob.name": "night", "coterie.workload": "cronjob/night",
+            ])
+        #expect(OTLP.attributes(workloads: ["workqueue/mail"]) == ["coterie.workload": "workqueue/mail"])
+    }
+
     @Test func retryAfterIsHonoured() throws {
         let test = try TestLoop()
         let server = try Server(

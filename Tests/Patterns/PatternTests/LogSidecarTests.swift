@@ -52,6 +52,30 @@ struct LogSidecarTests {
         stop(test, sidecar)
     }
 
+    @Test func aTracebackIsOneRecordAcrossARotationAndAnOutage() throws {
+        let test = try TestLoop()
+        let server = try ByteServer(test.loop)
+        var options = try options("tcp://\(server.address)")
+        options.multiline = "^(INFO|ERROR) "
+        logs.append("app.log.1", line("ERROR failed", stream: "stderr") + line("Traceback:", stream: "stderr"))
+        logs.append("app.log", line("INFO one") + line("KeyError: 1", stream: "stderr") + line("INFO two"))
+        server.down()
+        let sidecar = LogSidecar(loop: test.loop, options: options, report: test.report)
+        try sidecar.start()
+        try server.up()
+        #expect(test.run { server.lines.count == 3 }, "\(server.lines)")
+        logs.append("app.log", line("INFO last") + line("  more"))
+        stop(test, sidecar)
+        let again = LogSidecar(loop: test.loop, options: options, report: test.report)
+        try again.start()
+        stop(test, again)
+        #expect(test.run { server.lines.count == 4 })
+        #expect(
+            messages(server.lines) == [
+                "INFO one", "ERROR failed\nTraceback:\nKeyError: 1", "INFO two", "INFO last\n  more",
+            ])
+    }
+
     @Test func rotationAndRestartsLoseAndRepeatNothingOverTCP() throws {
         let test = try TestLoop()
         let server = try ByteServer(test.loop)

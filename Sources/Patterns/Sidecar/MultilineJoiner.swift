@@ -1,0 +1,55 @@
+// `--multiline REGEX`: joins the lines of one container or file into records, such as a message and its stack trace. No I/O.
+import Model
+
+/// A line that the expression matches begins a record, and any other continues the last one of its stream.
+struct MultilineJoiner {
+    private struct Open {
+        var record: LogRecord
+        /// The offset of its first line in each file that it spans. A checkpoint must not pass these.
+        var starts: [UInt64: UInt64]
+        var grown: MonotonicTime
+    }
+
+    private let begins: Regex<AnyRegexOutput>
+    private var open: [Open] = []
+
+    /// A longer record is sent in pieces.
+    private static let limit: Int = 256 << 10
+    /// A record is complete when no line has followed for this long.
+    private static let pause: TimeSpan = .seconds(1)
+
+    init(begins: Regex<AnyRegexOutput>) { self.begins = begins }
+
+    var isEmpty: Bool { open.isEmpty }
+
+    /// Returns the record that the line completes, if any.
+    mutating func add(_ line: LogRecord, file: UInt64, offset: UInt64, now: MonotonicTime) -> LogRecord? {
+        var complete: LogRecord?
+        if let index = open.firstIndex(where: { $0.record.stream == line.stream }) {
+            let fits: Bool = open[index].record.message.count + line.message.count < MultilineJoiner.limit
+            if fits, (try? begins.firstMatch(in: String(decoding: line.message, as: UTF8.self))) == nil {
+                open[index].record.message += [10] + line.message
+                open[index].starts[file] = open[index].starts[file] ?? offset
+                open[index].grown = now
+                return nil
+            }
+            complete = open.remove(at: index).record
+        }
+        open.append(Open(record: line, starts: [file: offset], grown: now))
+        return complete
+    }
+
+    func firstOpen(in file: UInt64) -> UInt64? { open.compactMap { $0.starts[file] }.min() }
+
+    /// Removes the records that are complete because nothing follows. Call it only at the end of the files.
+    mutating func takeComplete(now: MonotonicTime, isFinishing: Bool) -> [LogRecord] {
+        func isComplete(_ record: Open) -> Bool { isFinishing || now - record.grown >= MultilineJoiner.pause }
+        defer { open.removeAll(where: isComplete) }
+        return open.filter(isComplete).map(\.record)
+    }
+
+    /// The file has new content, in which the records' offsets mean nothing.
+    mutating func forget(file: UInt64) { for index in open.indices { open[index].starts[file] = nil } }
+
+    mutating func clear() { open = [] }
+}
