@@ -91,3 +91,12 @@ def test_csv_has_one_header(cluster: coterie.Cluster) -> None:
     table = 'name,note\nada,"two\nlines"\ngrace,x\n'
     job = cluster.submit("cat", input=table, csv=True, lines=1, keep=60)
     assert (job.result(TIMEOUT), [result.text for result in job.results()][1]) == (table, "name,note\ngrace,x\n")
+
+
+def test_a_repeated_header_is_warned_about_or_stated(cluster: coterie.Cluster) -> None:
+    def result(**options: Any) -> str:
+        return cluster.submit("echo total,unit; sed 1d", input="a,b\n1,2\n3,4\n5,6\n", csv=True, lines=1, **options).result(TIMEOUT)
+
+    with pytest.warns(coterie.JobWarning, match="header"):
+        assert result().count("total") == 3
+    assert result(output_header=1) == "total,unit\n1,2\n3,4\n5,6\n"

@@ -363,6 +363,7 @@ class Executor(concurrent.futures.Executor):
             self._backlog.put_back(again + calls[len(outcomes) :])
         _outcomes.show_output(reply)
         _outcomes.check_versions(reply.versions, result.node, self._warned)
+        _outcomes.check_files(result.discarded, result.node, self._warned)
         for call, outcome in answered:
             _outcomes.settle(call.future, outcome, result.node, self._call_timeout)
 

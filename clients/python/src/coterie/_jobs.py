@@ -33,6 +33,8 @@ class ShardResult:
     output: bytes = field(repr=False)
     stderr: str = field(repr=False)
     _archive: bytes = field(repr=False)
+    #: Names the files that the command wrote outside of `$COTERIE_OUT`.
+    discarded: str = ""
 
     @property
     def text(self) -> str:
@@ -99,8 +101,8 @@ class ResultStream:
                 return
             stderr, output, files = (reader.read(head[key]) for key in ("stderrBytes", "outputBytes", "filesBytes"))
             self.position, self.run = head["position"], head["run"]
-            is_done, text = head["state"] == "done", stderr.decode("utf-8", "replace")
-            yield ShardResult(head["shard"], is_done, head["node"], head["exitCode"], head["error"] or "", output, text, files)
+            is_done, text, discarded = head["state"] == "done", stderr.decode("utf-8", "replace"), head.get("discarded") or ""
+            yield ShardResult(head["shard"], is_done, head["node"], head["exitCode"], head["error"] or "", output, text, files, discarded)
 
 
 class Job:
@@ -179,10 +181,15 @@ class Job:
     def results(self) -> Iterator[ShardResult]:
         """Each shard's result as soon as it is stored, failed ones included. Raises `JobFailed` at the end if the job did not succeed."""
         stream, seen, done = ResultStream(self._transport, self._path, only_mine=False), set(), 0
+        has_warned = False
         for result in stream:
             if result and result.shard not in seen:
                 seen.add(result.shard)
                 done += result.ok
+                if result.discarded and not has_warned:
+                    has_warned, remedy = True, "write into $COTERIE_OUT to keep them; each result's `discarded` names its own"
+                    message = f"job {self.id}: files of shard {result.shard} were discarded: {result.discarded} ({remedy})"
+                    warnings.warn(message, JobWarning, stacklevel=2)
                 yield result
         if stream.end["state"] not in ("succeeded", "partial"):
             raise JobFailed(stream.end)

@@ -11,10 +11,12 @@ import warnings
 from concurrent.futures import Future
 from typing import Any
 
-from ._errors import RemoteError, RemoteTraceback, VersionWarning, WorkerCrashed
+from ._errors import JobWarning, RemoteError, RemoteTraceback, VersionWarning, WorkerCrashed
 from ._protocol import Kind, Outcome, Raised, Reply
 
 _FRAME_WITHOUT_SOURCE = re.compile(r'^  File "(?P<file>.+\.py|<ipython.*>)", line (?P<line>\d+), in .*\n(?!    )', re.MULTILINE)
+#: In the set of what has been warned about, beside the names of packages.
+_FILES = "discarded files"
 
 
 def show_output(reply: Reply) -> None:
@@ -34,6 +36,14 @@ def check_versions(versions: dict[str, str], node: str, warned: set[str]) -> Non
             warned.add(name)
             message = f"{node} has {name} {theirs}, and this process has {ours}; if that matters, pass {_requirement(name)}"
             warnings.warn(message, VersionWarning, stacklevel=1)
+
+
+def check_files(discarded: str, node: str, warned: set[str]) -> None:
+    """Warns once for each executor."""
+    if discarded and _FILES not in warned:
+        warned.add(_FILES)
+        message = f"calls on {node} wrote files that are not returned: {discarded} (return their content, or write to shared storage)"
+        warnings.warn(message, JobWarning, stacklevel=1)
 
 
 def _requirement(module: str) -> str:
