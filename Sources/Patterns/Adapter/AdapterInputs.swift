@@ -49,6 +49,8 @@ final class AdapterInputs {
     private var hinted: Set<String> = []
     /// True once the adapter stops: what waits for more bytes is taken as it is.
     var isFinishing: Bool = false
+    /// True if a file could not be opened or read at the stop.
+    private(set) var hasUnreadable: Bool = false
     private var reports: (since: MonotonicTime, made: Int, suppressed: Int)
 
     private static let reportsPerSecond = 20
@@ -157,6 +159,7 @@ final class AdapterInputs {
             if input.isReplacement { suggestReports(for: item) }
             return input
         } catch {
+            hasUnreadable = isFinishing
             if problems.isNew(error.message) { report("adapter: \(error.message)") }
             return nil
         }
@@ -234,6 +237,7 @@ final class AdapterInputs {
         case .truncated: return nil
         case .failed(let why):
             let problem = "cannot read \(file.path): \(why)"
+            hasUnreadable = isFinishing
             if problems.isNew(problem) { report("adapter: \(problem)") }
             return nil
         }

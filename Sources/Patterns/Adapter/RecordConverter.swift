@@ -44,7 +44,7 @@ final class RecordConverter: AdapterEngine {
         while work() {}
         inputs.reportSuppressed()
         again.close()
-        done(!hasFailed)
+        done(!hasFailed && !inputs.hasUnreadable)
     }
 
     /// The stop is over when ``stop(after:_:)`` returns.

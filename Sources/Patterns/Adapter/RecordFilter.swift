@@ -138,6 +138,6 @@ final class RecordFilter: AdapterEngine {
     private func finish() {
         guard let done = stopping.take() else { return }
         inputs.reportSuppressed()
-        done(unfinished.isEmpty)
+        done(unfinished.isEmpty && !inputs.hasUnreadable)
     }
 }

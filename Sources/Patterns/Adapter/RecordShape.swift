@@ -56,8 +56,7 @@ public struct RecordShape: Hashable, Sendable {
             var children: [JSONValue] = []
             for value in values {
                 guard let child = value[key] else {
-                    let keys: [String] = (value.objectValue ?? []).prefix(10).map { JSONValue.string($0.key).text() }
-                    reject("--records finds no field \(key) among [\(keys.joined(separator: ", "))]")
+                    reject("--records finds no field \(key) among \(RecordShape.names(of: value.objectValue ?? []))")
                     continue
                 }
                 // Go writes an empty list as null.
@@ -82,6 +81,9 @@ public struct RecordShape: Hashable, Sendable {
         _ record: AdapterRecord, to writer: inout RecordWriter, out: inout [UInt8], reject: (String) -> Void
     ) {
         guard !fields.isEmpty else { return writer.add(record, to: &out) }
+        guard fields.contains(where: { record[$0.source] != nil }) else {
+            return reject("none of the fields that --field names is among \(RecordShape.names(of: record.fields))")
+        }
         var selected: AdapterRecord = record
         selected.fields = []
         for field in fields {
@@ -95,6 +97,10 @@ public struct RecordShape: Hashable, Sendable {
         }
         if record.kind == .json { selected.raw = JSONValue.object(selected.fields).utf8 }
         writer.add(selected, to: &out)
+    }
+
+    private static func names(of members: [JSONValue.Member]) -> String {
+        "[" + members.prefix(10).map { JSONValue.string($0.key).text() }.joined(separator: ", ") + "]"
     }
 
     /// The value as a JSON number with the same digits, or null if it is empty.

@@ -21,6 +21,8 @@ struct ReportConversion {
         var messages: [String] = []
         var rejections: [String] = []
         var rejected: Int = 0
+        /// False if the reader has found neither a record, nor a header, nor an array.
+        var hasContent: Bool = false
     }
 
     /// Returns warnings. Throws `badInput` if only a change of the input can help.
@@ -34,6 +36,9 @@ struct ReportConversion {
             }
             let columns: [String] = (pass.writer.columns ?? []) + pass.writer.omitted
             pass = try convert(source, path: path, target: target, columns: columns)
+        }
+        guard pass.hasContent || pass.rejected > 0 || options.skipsBadRecords || (from != .csv && from != .json) else {
+            throw CoterieError(.badInput, "it is empty, as after a failed export (--skip-bad-records accepts that)")
         }
         guard let first = pass.rejections.first else { return pass.messages }
         guard pass.writer.count > 0 else { throw CoterieError(.badInput, first) }
@@ -83,9 +88,12 @@ struct ReportConversion {
             var reasons: [String] = []
             switch step {
             case .more: return at
-            case .skip(let end): at = end
+            case .skip(let end):
+                if from == .json && buffer[at..<end].contains(UInt8(ascii: "[")) { pass.hasContent = true }
+                at = end
             case .bad(let error, let end): (reasons, at) = ([error.message], end)
             case .record(let record, let end):
+                pass.hasContent = true
                 options.shape.apply(to: record, writer: &pass.writer, out: &pass.out) { reasons.append($0) }
                 at = end
             }
@@ -97,7 +105,10 @@ struct ReportConversion {
     private func end(path: String, _ pass: inout Pass) {
         if pass.reader.openArrays > 0 { reject("a JSON array without its end", &pass) }
         if pass.reader.openArrays < 0 { reject("a ] without its [", &pass) }
-        if let header = pass.reader.header { pass.writer.begin(columns: header.columns, to: &pass.out) }
+        if let header = pass.reader.header {
+            pass.hasContent = true
+            pass.writer.begin(columns: header.columns, to: &pass.out)
+        }
         pass.writer.end(to: &pass.out)
         pass.messages += pass.writer.notes.take().map { "\(path): \($0)" }
     }

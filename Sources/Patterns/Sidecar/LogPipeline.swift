@@ -171,7 +171,6 @@ final class LogPipeline {
             }
         }
         for name in missing.sorted() {
-            hasGivenUp = true
             report(
                 "sidecar: the last file of \(name) was removed, moved or compressed while the sidecar was down; "
                     + "its last lines may not have reached \(target)")

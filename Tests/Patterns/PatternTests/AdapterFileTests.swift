@@ -165,5 +165,6 @@ struct AdapterFileTests {
         chmod(input.path + "/a.in", 0)
         let said = try withoutRoot([input, output]) { try adapt(try options(from: "lines")) }
         #expect(said.split(separator: "\n").count == 1 && said.contains("a.in: Permission denied"), "\(said)")
+        #expect(try withoutRoot([input, output]) { try TestLoop().adaptOnce(try options(from: "lines")) } == 1)
     }
 }

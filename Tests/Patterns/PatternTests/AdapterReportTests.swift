@@ -103,6 +103,18 @@ struct AdapterReportTests {
         #expect(try test.adaptOnce(options) == 0 && output.text("a") == "n\n2\n")
     }
 
+    @Test(arguments: [
+        ("csv", "n\n", ""), ("json", "[]", ""), ("csv", "", "it is empty"), ("json", "\n", "it is empty"),
+        ("csv", "N,x\n2,3\n", #"line 2: none of the fields that --field names is among ["N", "x"]"#),
+    ])
+    func onlyAReportThatHasNoRowsEmptiesItsOutput(from: String, text: String, refusal: String) throws {
+        output.append("a", "n\n1\n")
+        input.append("a", text)
+        let code = try test.adaptOnce(try reports(from, "csv", fields: ["n"]))
+        #expect(refusal.isEmpty ? code == 0 : code == 1 && test.hasSaid(refusal), "\(test.said)")
+        #expect(output.text("a") == (refusal.isEmpty ? "n\n" : "n\n1\n"))
+    }
+
     @Test func otherOptionsConvertAgainAndTheSameDoNot() throws {
         input.append("a", "x,y\n1,2\n")
         try test.adaptOnce(try reports("csv", "csv", fields: ["y"]))
