@@ -25,11 +25,19 @@ public struct TarEntry: Hashable, Sendable {
     public var kind: Kind
     /// The permission bits.
     public var mode: UInt32
+    /// The modification time in nanoseconds since 1970; nil if the archive has none.
+    public var modified: Int64?
 
-    public init(path: String, kind: Kind, mode: UInt32) {
+    public init(path: String, kind: Kind, mode: UInt32, modified: Int64? = nil) {
+        self.modified = modified
         self.path = path
         self.kind = kind
         self.mode = mode
+    }
+
+    /// A value for ``modified``. Times beyond the year 2255 or before 1685 are clamped.
+    public static func time(seconds: Int64, nanoseconds: Int64 = 0) -> Int64 {
+        max(-9_000_000_000, min(seconds, 9_000_000_000)) * 1_000_000_000 + nanoseconds
     }
 
     /// The number of zeros between so much content and the next header.
@@ -38,18 +46,28 @@ public struct TarEntry: Hashable, Sendable {
     /// The header of a file, a directory or a link. Names that are too long for it come before, as GNU's tar writes them.
     public var header: [UInt8] {
         switch kind {
-        case .file(let bytes): TarEntry.header("0", path, mode, bytes: bytes)
-        case .directory: TarEntry.header("5", path + "/", mode)
-        case .link(let target): TarEntry.header("2", path, mode, link: target)
-        case .hardLink(let target): TarEntry.header("1", path, mode, link: target)
+        case .file(let bytes): TarEntry.header("0", path, mode, bytes: bytes, modified: modified)
+        case .directory: TarEntry.header("5", path + "/", mode, modified: modified)
+        case .link(let target): TarEntry.header("2", path, mode, link: target, modified: modified)
+        case .hardLink(let target): TarEntry.header("1", path, mode, link: target, modified: modified)
         case .special, .misnamed: []
         }
     }
 
     private static func header(
-        _ kind: Character, _ path: String, _ mode: UInt32, bytes: UInt64 = 0, link: String = ""
+        _ kind: Character, _ path: String, _ mode: UInt32, bytes: UInt64 = 0, link: String = "", modified: Int64? = nil
     ) -> [UInt8] {
         var out: [UInt8] = []
+        // The header has room for whole seconds from 1970 to 2242, and 0 there means no time.
+        let seconds: Int64 = max(0, min((modified ?? 0) / 1_000_000_000, 1 << 33 - 1))
+        if let modified, modified == 0 || modified != seconds * 1_000_000_000 {
+            let fraction: Substring = String(modified.magnitude % 1_000_000_000 + 1_000_000_000).dropFirst()
+            let field = " mtime=\(modified < 0 ? "-" : "")\(modified.magnitude / 1_000_000_000).\(fraction)\n"
+            // The length includes its own two digits.
+            let content = Array("\(field.utf8.count + 2)\(field)".utf8)
+            out += header("x", "././@PaxHeader", 0, bytes: UInt64(content.count)) + content
+            out += [UInt8](repeating: 0, count: padding(after: UInt64(content.count)))
+        }
         for (mark, name) in [(Character("K"), link), ("L", path)] where name.utf8.count > 100 {
             let content = Array(name.utf8) + [0]
             out += header(mark, "././@LongLink", 0, bytes: UInt64(content.count)) + content
@@ -72,7 +90,7 @@ public struct TarEntry: Hashable, Sendable {
             fields[124] = 0x80
             for index in 0..<8 { fields[135 - index] = UInt8(truncatingIfNeeded: bytes >> UInt64(8 * index)) }
         }
-        put(number: 0, at: 136, digits: 11)
+        put(number: UInt64(seconds), at: 136, digits: 11)
         put(String(kind), at: 156, atMost: 1)
         put(link, at: 157, atMost: 100)
         put("ustar  ", at: 257, atMost: 7)

@@ -23,6 +23,7 @@ public struct TarReader: Sendable {
     private var path: String?
     private var link: String?
     private var size: UInt64?
+    private var modified: Int64?
     /// Whether a name of the next entry is not UTF-8.
     private var isMisnamed = false
     /// Whether the mark at the end of the archive has come. Whatever follows it is ignored.
@@ -100,6 +101,7 @@ public struct TarReader: Sendable {
         case UInt8(ascii: "2"): kind = .link(to: link)
         case UInt8(ascii: "3"), UInt8(ascii: "4"), UInt8(ascii: "6"): kind = .special
         case UInt8(ascii: "5"): kind = .directory
+        case UInt8(ascii: "S"): throw sparse
         default: throw .invalid(at: position + 156, what: "kind of entry")
         }
         if case .file(let bytes) = kind {
@@ -108,10 +110,14 @@ public struct TarReader: Sendable {
             if isMisnamed { (left, padding) = (0, Int(clamping: bytes) + padding) }
         }
         if isMisnamed { kind = .misnamed }
-        (self.path, self.link, self.size, isMisnamed) = (nil, nil, nil, false)
+        let modified: Int64? = modified ?? field.modified
+        (self.path, self.link, self.size, self.modified, isMisnamed) = (nil, nil, nil, nil, false)
         _ = take(TarEntry.block)
-        return TarEntry(path: path, kind: kind, mode: mode)
+        return TarEntry(path: path, kind: kind, mode: mode, modified: modified)
     }
+
+    /// The content of such an entry is not that of its file.
+    private var sparse: WireError { .invalid(at: position, what: "entry (sparse files of tar -S are not supported)") }
 
     /// The text of a name. What is not UTF-8 is replaced in it, and then the entry is of no use but for a message.
     private mutating func text(_ bytes: some Collection<UInt8>) -> String {
@@ -151,10 +157,23 @@ public struct TarReader: Sendable {
                 case "path": path = text(value.prefix { $0 != 0 })
                 case "linkpath": link = text(value.prefix { $0 != 0 })
                 case "size": size = UInt64(String(decoding: value, as: UTF8.self))
+                case "mtime": modified = TarReader.time(value)
+                case let name where name.hasPrefix("GNU.sparse."): throw sparse
                 default: break
                 }
             }
         }
+    }
+
+    /// Reads seconds with an optional sign and fraction.
+    private static func time(_ text: ArraySlice<UInt8>) -> Int64? {
+        let whole: ArraySlice<UInt8> = text.prefix { $0 != UInt8(ascii: ".") }
+        let fraction: [UInt8] = Array(text.dropFirst(whole.count + 1).prefix(9)) + Array("000000000".utf8)
+        guard let seconds = Int64(String(decoding: whole, as: UTF8.self)),
+            let nanoseconds = Int64(String(decoding: fraction.prefix(9), as: UTF8.self))
+        else { return nil }
+        return TarEntry.time(
+            seconds: seconds, nanoseconds: text.first == UInt8(ascii: "-") ? -nanoseconds : nanoseconds)
     }
 }
 
@@ -183,6 +202,15 @@ private struct Fields {
             throw .invalid(at: position + 124, what: "size")
         }
         return field.suffix(8).reduce(0) { $0 << 8 | UInt64($1) }
+    }
+
+    /// Whole seconds in octal digits, or in binary with a sign. Archives without times have 0.
+    var modified: Int64? {
+        let field = bytes(136, 12)
+        let seconds: Int64 =
+            field[field.startIndex] >= 0x80
+            ? field.suffix(8).reduce(0) { $0 << 8 | Int64($1) } : Int64(clamping: (try? number(136, 12)) ?? 0)
+        return seconds == 0 ? nil : TarEntry.time(seconds: seconds)
     }
 
     func number(_ place: Int, _ length: Int) throws(WireError) -> UInt64 {

@@ -85,6 +85,7 @@ extension ClusterAPI {
 
     private static func invalidArchive(_ why: String) -> CoterieError {
         CoterieError(
-            .badInput, "cannot use the archive: \(why)", hint: "make it without compression: tar -cf - -C DIR .")
+            .badInput, "cannot use the archive: \(why)",
+            hint: "make it without compression: tar --format=posix -cf - -C DIR .")
     }
 }

@@ -17,7 +17,7 @@ package struct SubmitRequest {
         case inline
         case stream(JobInput, RecordFormat)
         /// One shard for each of these local files.
-        case files([String])
+        case files([ShardFile])
         /// Files and input come with later calls, perhaps from another client.
         case later
     }
@@ -89,6 +89,7 @@ extension ClusterAPI {
 
     /// Returns when the job exists. Its pods start while its input is stored. If that fails, the job is cancelled.
     package func submit(_ request: SubmitRequest) async throws(CoterieError) -> SubmittedJob {
+        let request: SubmitRequest = try await preparingShardFiles(of: request)
         let id = request.spec.name
         var seed = ScatterJob(id: id, spec: request.spec)
         if let why = ScatterPods.violation(id: id) ?? seed.spec.violation { throw CoterieError(.badInput, why) }
@@ -156,10 +157,10 @@ extension ClusterAPI {
                 offset += bytes.count
                 try await feeder.write(bytes)
             }
-        case .files(let paths):
-            for path in paths {
-                try await feeder.write(Array(ProjectTree.shippedPath(of: path).utf8) + [0])
-                try await feeder.write(from: InputSource(path: path, decompress: false))
+        case .files(let files):
+            for file in files {
+                try await feeder.write(file.head.encoded)
+                try await feeder.write(from: InputSource(path: file.path, decompress: false))
                 try await feeder.cut()
             }
         }

@@ -91,7 +91,7 @@ extension Operations {
             for path in paths where access(path, R_OK) != 0 {
                 throw CoterieError(.badInput, "cannot read \(path): \(errnoText())")
             }
-            return .files(paths)
+            return .files(paths.map { ShardFile($0) })
         case .arguments(let words):
             if let number = words.firstIndex(where: { $0.utf8.contains(0) }) {
                 throw CoterieError(.badInput, "argument \(number) contains a zero byte")

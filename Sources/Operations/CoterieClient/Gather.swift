@@ -1,6 +1,7 @@
 // A scatter job that exists in a cluster.
 import API
 import EventLoop
+import JobFiles
 import Model
 import ScatterClient
 import ScatterJobs
@@ -51,6 +52,15 @@ public struct Gather: Sendable, Identifiable {
             (joined?.warning ?? merged?.head.warning).map(onWarning)
             await reading.acknowledgeAll()
             return bytes
+        }
+    }
+
+    /// Waits for the job's end, and writes what its shards and its merge have put into `$COTERIE_OUT` into a directory, as `--out`
+    /// does. If the job failed or was cancelled, it throws after writing the files of the finished shards.
+    public func saveFiles(to directory: String) async throws {
+        try await withHandle { handle, _ in
+            handle.follow()
+            try await ResultReading(handle).installFiles(in: OutputFolder(path: directory))
         }
     }
 

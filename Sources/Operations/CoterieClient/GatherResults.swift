@@ -1,5 +1,6 @@
 // Reads the results of a scatter job.
 import EventLoop
+import JobFiles
 import Model
 import ScatterClient
 import ScatterCore
@@ -19,6 +20,8 @@ public struct ShardOutput: Hashable, Sendable {
     public var exitCode: Int32?
     /// Why the shard failed; nil if it succeeded.
     public var error: String?
+    /// The files that the shard wrote outside of `$COTERIE_OUT`, as a list for people to read; empty if there are none.
+    public var discarded: String
 
     /// The output as a string. Invalid UTF-8 is replaced.
     public var text: String { String(decoding: output, as: UTF8.self) }
@@ -30,6 +33,7 @@ public struct ShardOutput: Hashable, Sendable {
         let head = result.head
         (shard, output, node, attempts) = (head.shard, bytes, head.node, head.attempts)
         (exitCode, error) = (head.facts.exitCode, head.state == .done ? nil : head.error)
+        discarded = head.facts.leftover
     }
 }
 
@@ -127,7 +131,20 @@ final class ResultReading {
         let notes = ResultReader(handle, follows: true, onlyNotes: true)
         while let result = try await notes.next() { hasFiles = hasFiles || result.head.facts.fileBytes > 0 }
         if let failure = await failure() { throw failure }
-        return try await notes.merged()
+        let merged: StoredResult? = try await notes.merged()
+        hasFiles = hasFiles || merged?.head.facts.fileBytes ?? 0 > 0
+        return merged
+    }
+
+    /// Waits for the job's end, and installs the files of its shards and its merge.
+    func installFiles(in folder: OutputFolder) async throws(CoterieError) {
+        let notes = ResultReader(handle, follows: true, onlyNotes: true)
+        while let result = try await notes.next() {
+            try await result.installFiles(in: folder, isMerge: false, on: handle.loop)
+        }
+        if notes.releasedCount > 0 { throw removed }
+        if let failure = await failure() { throw failure }
+        try await notes.merged()?.installFiles(in: folder, isMerge: true, on: handle.loop)
     }
 
     func acknowledgeAll() async {

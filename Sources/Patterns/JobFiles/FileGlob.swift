@@ -9,28 +9,37 @@ package struct FileGlob {
 
     private let pattern: String
     private let limit: Int
-    private var found: Set<[UInt8]> = []
+    /// Each path, with the number of names in its pattern before the first wildcard.
+    private var found: [[UInt8]: Int] = [:]
+    private var fixedNames = 0
+    private var dangling: Set<[UInt8]> = []
 
     /// The regular files that match, sorted by bytes within each pattern, and each path once. Throws if a pattern matches nothing.
-    package static func expand(_ patterns: [String], limit: Int = ScatterGatherSpec.shardLimit) throws(CoterieError)
-        -> [String]
-    {
-        var paths: [String] = []
+    /// - Parameter warn: is told of each matching link that leads nowhere.
+    package static func expand(
+        _ patterns: [String], limit: Int = ScatterGatherSpec.shardLimit, warn: (String) -> Void
+    ) throws(CoterieError) -> [ShardFile] {
+        var files: [ShardFile] = []
         var seen: Set<[UInt8]> = []
         for pattern in patterns {
             var glob = FileGlob(pattern: pattern, limit: limit)
             try glob.search()
+            for path in glob.dangling.sorted(by: { $0.lexicographicallyPrecedes($1) }) where seen.insert(path).inserted
+            {
+                warn("left out \(String(decoding: path, as: UTF8.self).debugDescription): the link leads to no file")
+            }
             guard !glob.found.isEmpty else {
                 throw CoterieError(
                     .badInput, "no file matches \(pattern)",
                     hint: "patterns start in the current directory, and ** also searches subdirectories")
             }
-            paths += glob.found.subtracting(seen).sorted { $0.lexicographicallyPrecedes($1) }
-                .map { String(decoding: $0, as: UTF8.self) }
-            seen.formUnion(glob.found)
-            guard paths.count <= limit else { throw glob.tooMany }
+            for (path, fixedNames) in glob.found.sorted(by: { $0.key.lexicographicallyPrecedes($1.key) })
+            where seen.insert(path).inserted {
+                files.append(ShardFile(String(decoding: path, as: UTF8.self), fixedNames: fixedNames))
+            }
+            guard files.count <= limit else { throw glob.tooMany }
         }
-        return paths
+        return files
     }
 
     private init(pattern: String, limit: Int) { (self.pattern, self.limit) = (pattern, limit) }
@@ -42,6 +51,7 @@ package struct FileGlob {
     private mutating func search() throws(CoterieError) {
         // A name that the shell has already expanded may contain brackets or stars.
         if let info = fileStatus(pattern, followingLinks: true) {
+            fixedNames = pattern.pathComponents().count
             guard info.kind == S_IFDIR else { return try walk([], from: pattern) }
             return try walk(["**", "*"], from: pattern.utf8.last == 47 ? pattern : pattern + "/")
         }
@@ -52,6 +62,11 @@ package struct FileGlob {
                 start = String(cString: home) + "/"
                 parts.removeFirst()
             }
+            let fixed: [String] = pattern.pathComponents().prefix { name in
+                !name.utf8.contains { "*?[{".utf8.contains($0) }
+            }
+            // A leading `~` stands for the names of `start`.
+            fixedNames = fixed.count + start.pathComponents().count - (alternative.pathComponents().count - parts.count)
             try walk(PathPattern(parts).parts[...], from: start)
         }
     }
@@ -59,8 +74,10 @@ package struct FileGlob {
     /// - Parameter prefix: a file if no parts are left, and otherwise a directory with its slash, or empty.
     private mutating func walk(_ parts: ArraySlice<String>, from prefix: String) throws(CoterieError) {
         guard let part = parts.first else {
-            guard fileStatus(prefix, followingLinks: true)?.kind == S_IFREG else { return }
-            found.insert(Array(prefix.utf8))
+            let kind: mode_t? = fileStatus(prefix, followingLinks: true)?.kind
+            if kind == nil, fileStatus(prefix)?.kind == S_IFLNK { dangling.insert(Array(prefix.utf8)) }
+            guard kind == S_IFREG else { return }
+            found[Array(prefix.utf8)] = max(0, fixedNames)
             guard found.count <= limit else { throw tooMany }
             return
         }

@@ -2,10 +2,24 @@
 import EventLoop
 import Glibc
 import Model
+import Wire
 
 extension stat {
-    var kind: mode_t { st_mode & S_IFMT }
-    var permissions: UInt32 { UInt32(st_mode & 0o777) }
+    package var kind: mode_t { st_mode & S_IFMT }
+    package var permissions: UInt32 { UInt32(st_mode & 0o777) }
+    /// In nanoseconds since 1970.
+    package var modified: Int64 { st_mtim.nanoseconds }
+}
+
+extension timespec {
+    package var nanoseconds: Int64 { TarEntry.time(seconds: Int64(tv_sec), nanoseconds: Int64(tv_nsec)) }
+}
+
+/// Does not follow a link. False, with `errno` set, on failure.
+package func setModificationTime(_ time: Int64, of path: UnsafePointer<CChar>, in directory: Int32 = AT_FDCWD) -> Bool {
+    let (seconds, rest) = Int(time).quotientAndRemainder(dividingBy: 1_000_000_000)
+    let value = timespec(tv_sec: rest < 0 ? seconds - 1 : seconds, tv_nsec: rest < 0 ? rest + 1_000_000_000 : rest)
+    return utimensat(directory, path, [value, value], AT_SYMLINK_NOFOLLOW) == 0
 }
 
 /// Nil, with `errno` set, if there is no such file.
@@ -21,10 +35,14 @@ func resolvedPath(_ path: String) -> String? {
     return String(cString: resolved)
 }
 
+/// Nil, with `errno` set, if it cannot be read or is not UTF-8.
 func linkTarget(_ path: String) -> String? {
     var target = [UInt8](repeating: 0, count: Int(PATH_MAX))
     let count: Int = readlink(path, &target, target.count)
-    return count > 0 ? String(decoding: target[..<count], as: UTF8.self) : nil
+    guard count > 0 else { return nil }
+    if let text = String(validating: target[..<count], as: UTF8.self) { return text }
+    errno = EILSEQ
+    return nil
 }
 
 /// Orders paths as bytes. Swift's own order equates different spellings of one accent, which are different files.
@@ -32,6 +50,7 @@ func precedes(_ a: String, _ b: String) -> Bool { a.utf8.lexicographicallyPreced
 
 struct DirectoryEntry {
     var name: String
+    var bytes: [UInt8]
     /// If false, `name` has replacement characters and is good only for messages.
     var isUTF8: Bool
     /// Also true if the file system does not say.
@@ -53,7 +72,8 @@ struct DirectoryEntry {
             let kind = Int(entry.pointee.d_type)
             entries.append(
                 DirectoryEntry(
-                    name: name, isUTF8: String(validatingCString: start) != nil,
+                    name: name, bytes: Array(UnsafeRawBufferPointer(start: start, count: strlen(start))),
+                    isUTF8: String(validatingCString: start) != nil,
                     mayBeDirectory: kind == DT_DIR || kind == DT_UNKNOWN))
         }
         return errno == 0 ? entries.sorted { precedes($0.name, $1.name) } : nil

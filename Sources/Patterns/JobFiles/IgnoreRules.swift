@@ -29,12 +29,17 @@ struct IgnoreRules {
         try load()
         for name in names[top...] {
             if ignores(name, isDirectory: true) {
-                (rules, directory) = ([], names)
-                try load()
+                self = try IgnoreRules(startingAt: names)
                 return
             }
             self = try entering(name)
         }
+    }
+
+    /// The rules of a directory alone, given the names in its absolute path.
+    init(startingAt names: [String]) throws(CoterieError) {
+        directory = names
+        try load()
     }
 
     func entering(_ name: String) throws(CoterieError) -> IgnoreRules {

@@ -14,6 +14,9 @@ package final class OutputFolder: @unchecked Sendable {
         var isDirectory: Bool
     }
 
+    /// Stands for the merge in place of a shard's number.
+    package static let merge = -1
+
     private let path: String
     private let top: Int32
     private let describe: @Sendable (Int) -> String
@@ -26,7 +29,8 @@ package final class OutputFolder: @unchecked Sendable {
         guard access(path, W_OK) == 0, case let top = open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC), top >= 0 else {
             throw CoterieError(.badInput, "cannot write into \(path): \(errnoText())")
         }
-        (self.path, self.top, self.describe) = (path, top, describe)
+        (self.path, self.top) = (path, top)
+        self.describe = { $0 == OutputFolder.merge ? "the merge" : describe($0) }
     }
 
     deinit { close(top) }

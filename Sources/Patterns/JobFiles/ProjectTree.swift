@@ -1,4 +1,5 @@
 // Lists the files that travel with a job: those of `--workdir` and `--file`, and those that a leaf has written.
+import EventLoop
 import Glibc
 import Model
 import Transport
@@ -9,9 +10,15 @@ package struct TreeFile: Hashable, Sendable {
     package enum Source: Hashable, Sendable {
         case path(String)
         case bytes([UInt8])
+
+        /// Compares paths as bytes.
+        func isSame(as other: Source) -> Bool {
+            if case .path(let one) = self, case .path(let two) = other { return one.utf8.elementsEqual(two.utf8) }
+            return self == other
+        }
     }
 
-    /// The relative path, kind, size and mode.
+    /// The relative path, kind, size, mode and time.
     package var entry: TarEntry
     package var source: Source
 
@@ -27,7 +34,7 @@ package struct TreeFile: Hashable, Sendable {
 }
 
 /// The initializers block. Links are never followed below a directory that the user has named: one that stays inside it is kept,
-/// with a relative target, and any other is left out with a warning.
+/// with a relative target, and any other is left out with a warning. In a command's output, such a link is replaced by its content.
 package struct ProjectTree: Sendable {
     /// Sorted by the bytes of their paths, so a directory precedes its contents. Hard links come last.
     package private(set) var files: [TreeFile] = []
@@ -50,10 +57,13 @@ package struct ProjectTree: Sendable {
         var root: [String]
         /// Its path in the tree.
         var place: [String]
-        var skipsPrivateFiles = true
+        /// What a command has written: nothing in it is private, and links may lead to results elsewhere.
+        var isOutput = false
+        /// The folders whose links have led here.
+        var outer: [[String]] = []
     }
 
-    /// What a job ships. Folders lose `.git` and Coterie's keys; only `workdir` also honours `.gitignore`.
+    /// What a job ships. Folders lose `.git` and Coterie's keys; only `workdir` also loses what git ignores.
     /// - Parameters:
     ///   - paths: files and folders. Each is placed at its ``shippedPath(of:)``, and a file also under its base name, unless
     ///     something else has or wants that name.
@@ -62,7 +72,8 @@ package struct ProjectTree: Sendable {
         self.base = base
         if let workdir {
             let root: String = try ProjectTree.directory(located(workdir))
-            try list(Folder(shown: workdir, root: root.pathComponents(), place: []), at: [], IgnoreRules(in: root))
+            let filter = try ProjectFilter(in: root, warnings: &warnings)
+            try list(Folder(shown: workdir, root: root.pathComponents(), place: []), at: [], filter)
         }
         var nested: [[String]] = []
         for path in paths {
@@ -74,17 +85,19 @@ package struct ProjectTree: Sendable {
         listed = [:]
     }
 
-    /// All that a leaf has written into a directory.
+    /// All that a command has written into a directory. The files have no times: they are dated by the clock of the machine
+    /// that receives them.
     package init(output directory: String) throws(CoterieError) {
         let root: [String] = try ProjectTree.directory(directory).pathComponents()
-        try list(Folder(shown: ".", root: root, place: [], skipsPrivateFiles: false), at: [], nil)
+        try list(Folder(shown: "$COTERIE_OUT", root: root, place: [], isOutput: true), at: [], nil)
         sort()
+        for index in files.indices { files[index].entry.modified = nil }
         listed = [:]
     }
 
     /// Where a leaf finds a file: under the same path if that is relative and has no `..`, and otherwise under its base name.
     /// Empty for `.` and `..`, whose contents are shipped.
-    package static func shippedPath(of path: String) -> String {
+    static func shippedPath(of path: String) -> String {
         let names: [String] = path.pathComponents().filter { $0 != "." }
         guard path.isAbsolutePath || names.contains("..") else { return names.joined(separator: "/") }
         return names.last == ".." ? "" : names.last ?? ""
@@ -113,22 +126,23 @@ package struct ProjectTree: Sendable {
         }
         for count in place.indices.dropFirst() {
             let parent: String = try ProjectTree.directory(located(place[..<count].joined(separator: "/")))
-            try add(place[..<count], .directory, mode: 0o755, from: .path(parent))
+            guard let status = fileStatus(parent) else { throw cannotRead(parent) }
+            try add(place[..<count], .directory, status, from: .path(parent))
         }
         if info.kind == S_IFDIR {
             let root: String = try ProjectTree.directory(path)
-            if !place.isEmpty { try add(place[...], .directory, mode: info.permissions, from: .path(root)) }
+            if !place.isEmpty { try add(place[...], .directory, info, from: .path(root)) }
             try list(Folder(shown: path, root: root.pathComponents(), place: place), at: [], nil)
             return false
         }
         if info.kind == S_IFREG, info.st_size > 0, let resolved = resolvedPath(path) {
-            try add(place[...], .file(bytes: UInt64(info.st_size)), mode: info.permissions, from: .path(resolved))
+            try add(place[...], .file(bytes: UInt64(info.st_size)), info, from: .path(resolved))
         } else {
             // A pipe or a file in /proc does not tell its size.
             let bytes: [UInt8] = try readFile(path, limit: ProjectTree.pipeBytes)
             let isEmptyFile: Bool = bytes.isEmpty && info.kind == S_IFREG
             let source: TreeFile.Source = isEmptyFile ? .path(resolvedPath(path) ?? path) : .bytes(bytes)
-            try add(place[...], .file(bytes: UInt64(bytes.count)), mode: info.permissions, from: source)
+            try add(place[...], .file(bytes: UInt64(bytes.count)), info, from: source)
         }
         return true
     }
@@ -144,24 +158,24 @@ package struct ProjectTree: Sendable {
                 warnings.append("several shipped files are named \(name.debugDescription) (use their relative paths)")
                 continue
             }
-            file.entry = TarEntry(path: name, kind: .hardLink(to: file.entry.path), mode: file.entry.mode)
+            (file.entry.path, file.entry.kind) = (name, .hardLink(to: file.entry.path))
             files.append(file)
         }
     }
 
     // MARK: - Folders
 
-    private mutating func list(_ folder: Folder, at inner: [String], _ rules: IgnoreRules?) throws(CoterieError) {
+    private mutating func list(_ folder: Folder, at inner: [String], _ filter: ProjectFilter?) throws(CoterieError) {
         let directory: String = (folder.root + inner).map { "/" + $0 }.joined() + "/"
         let shownDirectory: String = ([folder.shown] + inner).joined(separator: "/")
         guard inner.count <= ProjectTree.depthLimit else {
             throw CoterieError(.tooLarge, "\(shownDirectory) is more than \(ProjectTree.depthLimit) directories deep")
         }
         guard let entries = DirectoryEntry.all(in: directory) else { throw cannotRead(shownDirectory) }
-        for entry in entries where entry.name != ".git" || !folder.skipsPrivateFiles {
+        for entry in entries where entry.name != ".git" || folder.isOutput {
             let (name, path, shown) = (entry.name, directory + entry.name, shownDirectory + "/" + entry.name)
             guard entry.isUTF8 else {
-                if rules?.ignores(name, isDirectory: entry.mayBeDirectory) == true { continue }
+                if filter?.ships(entry, isDirectory: entry.mayBeDirectory) == false { continue }
                 throw DirectoryEntry.misnamed(shown)
             }
             guard let info = fileStatus(path) else {
@@ -169,29 +183,56 @@ package struct ProjectTree: Sendable {
                 if errno == ENOENT { continue }
                 throw cannotRead(shown)
             }
-            if rules?.ignores(name, isDirectory: info.kind == S_IFDIR) == true { continue }
+            if filter?.ships(entry, isDirectory: info.kind == S_IFDIR) == false { continue }
             let place: ArraySlice<String> = (folder.place + inner + [name])[...]
             switch info.kind {
-            case S_IFDIR where folder.skipsPrivateFiles && KeyDetection.isDataDirectory(path):
+            case S_IFDIR where !folder.isOutput && KeyDetection.isDataDirectory(path):
                 leaveOut(shown, "it is a node's data directory (add it to .gitignore)")
             case S_IFDIR:
-                try add(place, .directory, mode: info.permissions, from: .path(path))
-                try list(folder, at: inner + [name], rules?.entering(name))
-            case S_IFREG where folder.skipsPrivateFiles && KeyDetection.isKey(path, name: name, size: info.st_size):
+                try add(place, .directory, info, from: .path(path))
+                let innerFilter: ProjectFilter? = try filter?.entering(name, warnings: &warnings)
+                try list(folder, at: inner + [name], innerFilter)
+            case S_IFREG where !folder.isOutput && KeyDetection.isKey(path, name: name, size: info.st_size):
                 leaveOut(shown, "it looks like a Coterie key (name it with --file to ship it anyway)")
-            case S_IFREG: try add(place, .file(bytes: UInt64(info.st_size)), mode: info.permissions, from: .path(path))
+            case S_IFREG: try add(place, .file(bytes: UInt64(info.st_size)), info, from: .path(path))
             case S_IFLNK:
                 guard let written = linkTarget(path) else { throw cannotRead(shown) }
-                if let target = ProjectTree.target(written, of: path, root: folder.root, inner: inner) {
-                    try add(place, .link(to: target), mode: 0o777, from: .path(path))
+                if let target = ProjectTree.target(written, of: path, root: folder.root, inner: inner),
+                    !folder.isOutput || resolvedPath(path) != nil
+                {
+                    try add(place, .link(to: target), info, from: .path(path))
+                } else if folder.isOutput {
+                    try addContent(ofLink: path, to: written, shown: shown, at: place, in: folder)
                 } else {
-                    let remedy: String = folder.skipsPrivateFiles ? "name it with --file" : "write a copy"
                     leaveOut(
-                        shown, "the link leads out of the folder, to \(written.debugDescription) (\(remedy) instead)")
+                        shown,
+                        "the link leads out of the folder, to \(written.debugDescription) (name it with --file instead)"
+                    )
                 }
             default: leaveOut(shown, "it is a socket, a pipe or a device")
             }
         }
+    }
+
+    private mutating func addContent(
+        ofLink path: String, to written: String, shown: String, at place: ArraySlice<String>, in folder: Folder
+    ) throws(CoterieError) {
+        func refusal(_ why: String) -> CoterieError {
+            CoterieError(
+                .badInput, "\(shown.debugDescription) is a link to \(written.debugDescription), which \(why)",
+                hint: "link to the absolute path of a result, or write a copy")
+        }
+        guard let resolved = resolvedPath(path), let info = fileStatus(resolved), access(resolved, R_OK) == 0 else {
+            throw refusal("cannot be read: \(errnoText())")
+        }
+        if info.kind == S_IFREG {
+            return try add(place, .file(bytes: UInt64(info.st_size)), info, from: .path(resolved))
+        }
+        guard info.kind == S_IFDIR else { throw refusal("is a socket, a pipe or a device") }
+        let (root, outer): ([String], [[String]]) = (resolved.pathComponents(), folder.outer + [folder.root])
+        guard !outer.contains(where: { $0.starts(with: root) }) else { throw refusal("contains the link") }
+        try add(place, .directory, info, from: .path(resolved))
+        try list(Folder(shown: shown, root: root, place: Array(place), isOutput: true, outer: outer), at: [], nil)
     }
 
     /// A target that means the same in a copy of the folder, or nil if the link leads out of it.
@@ -209,13 +250,13 @@ package struct ProjectTree: Sendable {
     }
 
     private mutating func add(
-        _ place: ArraySlice<String>, _ kind: TarEntry.Kind, mode: UInt32, from source: TreeFile.Source
+        _ place: ArraySlice<String>, _ kind: TarEntry.Kind, _ info: stat, from source: TreeFile.Source
     )
         throws(CoterieError)
     {
         let path: String = place.joined(separator: "/")
         if let old = listed[Array(path.utf8)] {
-            if old.source == source || old.entry.kind == .directory && kind == .directory { return }
+            if old.source.isSame(as: source) || old.entry.kind == .directory && kind == .directory { return }
             // What the user names replaces a link to it.
             guard case .link = old.entry.kind, case .path(let link) = old.source,
                 resolvedPath(link).map(TreeFile.Source.path) == source
@@ -229,6 +270,7 @@ package struct ProjectTree: Sendable {
                 .tooLarge, "there are more than \(ProjectTree.fileLimit) files to ship",
                 hint: "list what the job does not need in .gitignore")
         }
-        listed[Array(path.utf8)] = TreeFile(entry: TarEntry(path: path, kind: kind, mode: mode), source: source)
+        let entry = TarEntry(path: path, kind: kind, mode: info.permissions, modified: info.modified)
+        listed[Array(path.utf8)] = TreeFile(entry: entry, source: source)
     }
 }

@@ -4,7 +4,7 @@ import Glibc
 import Model
 import Wire
 
-/// Makes a tar archive piece by piece. It holds no times or owners, so the same files always give the same bytes.
+/// Makes a tar archive piece by piece. It holds no owners, so files that have not changed always give the same bytes.
 /// Calls block. Make them on any thread, one at a time.
 package final class TreeReader: @unchecked Sendable {
     private enum Item {
@@ -65,7 +65,7 @@ package final class TreeReader: @unchecked Sendable {
         var entry: TarEntry = listed.entry
         guard case .file = entry.kind else { return entry.header }
         switch listed.source {
-        case .path(let path): return beginFile(path, entry.path, mode: entry.mode)
+        case .path(let path): return beginFile(path, entry.path, mode: entry.mode, isDated: entry.modified != nil)
         case .bytes(let bytes):
             entry.kind = .file(bytes: UInt64(bytes.count))
             return entry.header + bytes + [UInt8](repeating: 0, count: TarEntry.padding(after: UInt64(bytes.count)))
@@ -87,8 +87,8 @@ package final class TreeReader: @unchecked Sendable {
         }
     }
 
-    /// The file may have changed since it was listed, so its size is taken now.
-    private func beginFile(_ path: String, _ name: String, mode: UInt32) -> [UInt8] {
+    /// The file may have changed since it was listed, so its size and time are taken now.
+    private func beginFile(_ path: String, _ name: String, mode: UInt32, isDated: Bool = false) -> [UInt8] {
         let descriptor: Int32 = open(path, O_RDONLY | O_CLOEXEC | O_NOFOLLOW | O_NONBLOCK)
         guard descriptor >= 0 else { return leaveOut(path, errnoText()) }
         var info = stat()
@@ -98,7 +98,8 @@ package final class TreeReader: @unchecked Sendable {
         }
         (file, filePath, left) = (descriptor, path, UInt64(max(0, info.st_size)))
         padding = TarEntry.padding(after: left)
-        return TarEntry(path: name, kind: .file(bytes: left), mode: mode).header
+        return TarEntry(path: name, kind: .file(bytes: left), mode: mode, modified: isDated ? info.modified : nil)
+            .header
     }
 
     private func readOn() -> [UInt8] {

@@ -13,6 +13,7 @@ package final class TreeWriter: @unchecked Sendable {
         var path: [String]
         var isDirectory: Bool
         var mode: mode_t
+        var modified: Int64?
 
         var name: String { path.last ?? "" }
         /// Bytes, because strings equate different spellings of one accent.
@@ -37,7 +38,10 @@ package final class TreeWriter: @unchecked Sendable {
     package private(set) var leftOut = 0
     /// What a job's archive has created, each path once, and a directory before its contents.
     private(set) var written: [Written] = []
-    private var writtenKeys: Set<[UInt8]> = []
+    private var writtenIndexes: [[UInt8]: Int] = [:]
+    private var setsTimes = false
+    /// How ``finish()`` has dated shipped files.
+    package private(set) var times = ArrivalTimes([])
 
     /// Unpacks what `tar` in a container sends. Entries that cannot be copied safely are left out.
     package init(
@@ -48,13 +52,14 @@ package final class TreeWriter: @unchecked Sendable {
         (label, allowedModes) = ("the archive from the container", 0o777)
     }
 
-    /// Unpacks a job's archive into an existing directory. An entry that cannot be copied safely is an error. Directories
+    /// Unpacks a job's archive, with its times, into an existing directory. An entry that cannot be copied safely is an error. Directories
     /// that the archive omits are created, and all stay writable for their owner, who must be able to remove them.
     /// - Parameter label: names the archive in errors.
     package convenience init(into directory: String, label: String = "the archive") throws(CoterieError) {
         let place: Int32 = open(directory, O_RDONLY | O_DIRECTORY | O_CLOEXEC)
         guard place >= 0 else { throw CoterieError(.failed, "cannot write into \(directory): \(errnoText())") }
         self.init(into: place, label: label, modes: 0o777)
+        setsTimes = true
     }
 
     init(into place: Int32, label: String, modes: UInt32) {
@@ -97,6 +102,12 @@ package final class TreeWriter: @unchecked Sendable {
             fchmodat(parent, path.last ?? ".", mode, 0)
             close(parent)
         }
+        guard setsTimes else { return }
+        times = ArrivalTimes(written.compactMap(\.modified))
+        // Every directory on these paths is a real one. A file system that cannot set times still gets the files.
+        for item in written {
+            _ = setModificationTime(times.local(item.modified), of: item.path.joined(separator: "/"), in: place)
+        }
     }
 
     private func endFile() {
@@ -117,6 +128,7 @@ package final class TreeWriter: @unchecked Sendable {
         defer { close(parent) }
         mode = mode_t(entry.mode & allowedModes) | (isForJob && entry.kind == .directory ? 0o700 : 0)
         var status: Int32 = 0
+        var modified: Int64? = entry.modified
         switch entry.kind {
         case .directory:
             status = mkdirat(parent, name, 0o700)
@@ -147,13 +159,20 @@ package final class TreeWriter: @unchecked Sendable {
             }
             TreeWriter.remove(name, from: parent, ifOneOf: [S_IFREG])
             status = linkat(otherParent, file, parent, name, 0)
+            modified = writtenIndexes[Array(other.joined(separator: "/").utf8)].flatMap { written[$0].modified }
         case .special, .misnamed: return try leaveOut(entry, "it is a device or a pipe")
         }
         guard status >= 0 else {
             throw CoterieError(.failed, "cannot write \(path.joined(separator: "/").debugDescription): \(errnoText())")
         }
-        let item = Written(path: path, isDirectory: entry.kind == .directory, mode: mode)
-        if isForJob, writtenKeys.insert(item.key).inserted { written.append(item) }
+        let item = Written(path: path, isDirectory: entry.kind == .directory, mode: mode, modified: modified)
+        guard isForJob else { return }
+        if let index = writtenIndexes[item.key] {
+            written[index].modified = modified
+        } else {
+            writtenIndexes[item.key] = written.count
+            written.append(item)
+        }
     }
 
     private func makeParents(of path: [String]) throws(CoterieError) {
@@ -161,7 +180,7 @@ package final class TreeWriter: @unchecked Sendable {
             throw CoterieError(.tooLarge, "\(label) has a path of more than \(TreeWriter.depthLimit) names")
         }
         let parent: String = path.dropLast().joined(separator: "/")
-        guard !parent.isEmpty, !writtenKeys.contains(Array(parent.utf8)) else { return }
+        guard !parent.isEmpty, writtenIndexes[Array(parent.utf8)] == nil else { return }
         try write(TarEntry(path: parent, kind: .directory, mode: 0o755))
     }
 

@@ -30,6 +30,8 @@ package final class StreamProcess {
 
     /// An answer, with its newlines or without its length prefix.
     package var onAnswer: ((UInt64, [UInt8]) -> Void)?
+    /// Output was read, and its answers come next, unless the callback kills the child.
+    package var onOutput: (() -> Void)?
     /// Called only if the options ask for a pipe as standard error.
     package var onStandardError: (([UInt8]) -> Void)?
     /// The child waits for more input although answers are missing. Called once per stall. The child keeps running:
@@ -176,6 +178,7 @@ package final class StreamProcess {
     // MARK: - Answers
 
     private func received(_ bytes: UnsafeRawBufferPointer) {
+        if !bytes.isEmpty, !isKilled { onOutput?() }
         guard !isKilled else { return }
         var consumed: UInt64 = writtenBytes
         if !bytes.isEmpty {
@@ -209,6 +212,7 @@ package final class StreamProcess {
         isInputClosed = true
         let report: ((Exit) -> Void)? = onExit
         (onAnswer, onStandardError, onStall, onDrain, onExit) = (nil, nil, nil, nil, nil)
+        onOutput = nil
         report?(Exit(status: status, unanswered: undelivered + answers.abandon(), fault: fault))
     }
 

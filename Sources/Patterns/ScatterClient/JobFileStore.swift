@@ -4,6 +4,7 @@ import EventLoop
 import JobFiles
 import Model
 import Protocol
+import ScatterCore
 import ScatterJobs
 import Security
 
@@ -31,8 +32,9 @@ extension JobHandle {
     }
 
     /// Unpacks shipped files into a directory.
-    public func unpack(_ blobs: [Blob], into directory: String) async throws(CoterieError) {
-        guard !blobs.isEmpty else { return }
+    @discardableResult
+    package func unpack(_ blobs: [Blob], into directory: String) async throws(CoterieError) -> ArrivalTimes {
+        guard !blobs.isEmpty else { return ArrivalTimes([]) }
         let writer = try TreeWriter(into: directory, label: "the shipped files")
         for (number, blob) in blobs.enumerated() {
             if number + 1 < blobs.count { prefetch(blobs[number + 1]) }
@@ -40,6 +42,19 @@ extension JobHandle {
             try await loop.blocking { Result { () throws(CoterieError) in try writer.take(bytes) } }.get()
         }
         try await loop.blocking { Result { () throws(CoterieError) in try writer.finish() } }.get()
+        return writer.times
+    }
+}
+
+extension StoredResult {
+    /// Installs the files that the command wrote into `$COTERIE_OUT`.
+    package func installFiles(in folder: OutputFolder, isMerge: Bool, on loop: EventLoop) async throws(CoterieError) {
+        guard head.facts.fileBytes > 0 else { return }
+        let installation = try folder.begin(shard: isMerge ? OutputFolder.merge : head.shard)
+        try await read(.files) { piece throws(CoterieError) in
+            try await loop.blocking { Result { () throws(CoterieError) in try installation.take(Array(piece)) } }.get()
+        }
+        try await loop.blocking { Result { () throws(CoterieError) in try installation.finish() } }.get()
     }
 }
 

@@ -74,6 +74,12 @@ public enum AttemptOutcome: Hashable, Sendable {
     case impossible(String)
     /// Killed because the root said so.
     case cancelled
+    /// The kernel killed one of its processes for lack of memory, whatever the exit code was.
+    case outOfMemory
+    /// The node could not store what it wrote, whatever the exit code was.
+    case notStored(String)
+
+    static let notStoredPrefix = "the node could not store its output: "
 
     /// The consequence for the shard.
     public enum Verdict: Hashable, Sendable {
@@ -83,7 +89,8 @@ public enum AttemptOutcome: Hashable, Sendable {
     public var verdict: Verdict {
         switch self {
         case .exited(let code): AttemptOutcome.verdict(ofExit: code)
-        case .signalled, .timedOut, .notStarted: .retry
+        case .signalled, .timedOut, .notStarted, .outOfMemory: .retry
+        case .notStored: .retryElsewhere
         case .cancelled: .retry
         case .impossible: .final
         }
@@ -104,7 +111,7 @@ public enum AttemptOutcome: Hashable, Sendable {
     public var hasReason: Bool {
         switch self {
         case .exited(let code): code != 0
-        case .signalled, .timedOut: true
+        case .signalled, .timedOut, .outOfMemory, .notStored: true
         case .notStarted, .impossible, .cancelled: false
         }
     }
@@ -115,7 +122,8 @@ public enum AttemptOutcome: Hashable, Sendable {
         case .exited(let code): code
         case .signalled(let number): 128 &+ number
         case .timedOut: 128 + 15
-        case .notStarted, .impossible, .cancelled: nil
+        case .outOfMemory: 128 + 9
+        case .notStarted, .impossible, .cancelled, .notStored: nil
         }
     }
 
@@ -129,6 +137,8 @@ public enum AttemptOutcome: Hashable, Sendable {
         case .notStarted(let why): "could not be started: \(why)"
         case .impossible(let why): why
         case .cancelled: "cancelled"
+        case .outOfMemory: "out of memory: one of its processes was killed; raise --memory"
+        case .notStored(let why): AttemptOutcome.notStoredPrefix + why
         }
     }
 }

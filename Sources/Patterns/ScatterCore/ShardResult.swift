@@ -21,7 +21,7 @@ public struct AttemptFacts: Hashable, Sendable {
     public var peakMemory = 0
     /// As a shell reports it; nil if no process ended.
     public var exitCode: Int32?
-    /// A file that the command left in its working directory, and that was deleted.
+    /// The files that the command wrote into its working directory, which are discarded: a list for people to read.
     public var leftover = ""
 
     public init() {}
@@ -74,6 +74,7 @@ public struct ShardResult: Hashable, Sendable {
     public static func label(of shard: Int, in spec: ScatterGatherSpec, grid: Grid?, beginning: ArraySlice<UInt8>)
         -> String
     {
+        if spec.shardsAreFiles { return FileShardHead(decoding: beginning.prefix(labelBytes)).path }
         if spec.sharder == .arguments {
             return String(decoding: beginning.prefix(labelBytes).prefix { $0 != 0 }, as: UTF8.self)
         }

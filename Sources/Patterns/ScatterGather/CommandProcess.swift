@@ -1,6 +1,6 @@
 // One run of a user's command: a shard, the setup or the merge. It runs under `/bin/sh` in a process group of its own. Its
-// output goes to a file instead of a pipe, so that a child which keeps it open cannot delay the end, and memory is bounded
-// however much it writes.
+// output comes through a pipe, so that we see a full disk even if the command would ignore it. A child that keeps the pipe open
+// does not delay the end.
 import Client
 import EventLoop
 import Glibc
@@ -11,28 +11,46 @@ import ScatterCore
 final class CommandProcess {
     struct End {
         var status: ChildProcess.ExitStatus
-        /// Differs from the status if the command was stopped.
+        /// Differs from the status if the command was stopped, or lacked memory or disk space.
         var outcome: AttemptOutcome
         var facts: AttemptFacts
         var standardError: [UInt8]
         var output: ResultBuffer
+        /// An archive of `$COTERIE_OUT`, once it is collected.
+        var files: ResultBuffer?
 
-        /// Standard error and output as the body of one result. A command that failed has no output.
+        /// Why the setup or the merge has failed, as the rest of a sentence about it.
+        var failure: String {
+            switch outcome {
+            case .outOfMemory: "ran out of memory"
+            case .notStored, .impossible: "failed: \(outcome.text)"
+            default: "ended with \(status)"
+            }
+        }
+
+        /// Standard error, output and files as the body of one result. A command that failed has no output.
         func joined(in scratch: String) throws(CoterieError) -> (AttemptFacts, ResultBuffer) {
             var facts = facts
             let body = ResultBuffer(directory: scratch)
             try body.append(standardError)
             if outcome == .exited(0) { try body.append(contentsOf: output) } else { facts.outputBytes = 0 }
+            if let files { try body.append(contentsOf: files) }
             return (facts, body)
         }
     }
+
+    /// `F_SETPIPE_SZ`, which Swift does not import.
+    private static let setPipeSize: Int32 = 1_031
 
     /// Called once, never from within a call of this class.
     var onEnd: ((End) -> Void)?
     private(set) var end: End?
     private var child: ChildProcess?
     private let loop: EventLoop
-    private let output: SpoolFile
+    private var output: ResultBuffer
+    private var isWidened = false
+    private let memory = MemoryWatch()
+    private var disk: DiskWatch?
     private var errors: CommandErrors?
     private let timer: LoopTimer
     private let began: MonotonicTime
@@ -44,16 +62,21 @@ final class CommandProcess {
         input: ChildProcess.Stream, scratch: String
     ) throws(CoterieError) {
         (self.loop, self.scratch, began) = (loop, scratch, loop.now)
-        output = try SpoolFile(in: scratch)
+        output = ResultBuffer(directory: scratch)
         timer = LoopTimer(loop: loop)
         var options = CommandProcess.options(arguments, in: directory, variables: variables, scratch: scratch)
-        (options.input, options.output) = (input, .descriptor(output.descriptor))
+        (options.input, options.output) = (input, .pipe)
         do throws(UVError) {
             child = try ChildProcess(loop: loop, options: options) { [self] status in exited(status) }
         } catch {
             throw CoterieError(.failed, "cannot run /bin/sh: \(error)")
         }
         errors = CommandErrors(loop: loop, stream: child?.error, keeping: AttemptFacts.errorLimit)
+        disk = DiskWatch(scratch, loop: loop)
+        if let child { MemoryWatch.prefer(child.pid) }
+        child?.output?.onBytes = { [weak self] in self?.store($0) }
+        child?.output?.onClose = { _ in }
+        child?.output?.resumeReading()
     }
 
     /// The environment has `PATH`, `HOME`, `LANG` and `variables`. The container's other variables are passed on only
@@ -88,7 +111,7 @@ final class CommandProcess {
     func stop(as verdict: AttemptOutcome, after delay: TimeSpan = .zero, grace: TimeSpan) {
         guard end == nil, self.verdict == nil else { return }
         timer.start(after: delay) { [weak self] in
-            self?.verdict = verdict
+            if self?.verdict == nil { self?.verdict = verdict }
             self?.child?.kill(signal: SIGTERM, group: true)
             self?.timer.start(after: grace) { self?.kill() }
         }
@@ -96,13 +119,29 @@ final class CommandProcess {
 
     func kill() { if end == nil { child?.kill(signal: SIGKILL, group: true) } }
 
+    private func store(_ bytes: UnsafeRawBufferPointer) {
+        guard verdict == nil else { return }
+        if !isWidened, output.count > 64 << 10, let descriptor = child?.output?.descriptor {
+            isWidened = true
+            _ = fcntl(descriptor, CommandProcess.setPipeSize, Int32(1 << 20))
+        }
+        do { try output.append(bytes) } catch {
+            (verdict, output) = (.notStored(error.message), ResultBuffer(directory: scratch))
+            child?.killGroup(SIGKILL)
+        }
+    }
+
     private func exited(_ status: ChildProcess.ExitStatus) {
         // Processes that the command left in its group are killed too.
         child?.killGroup(SIGKILL)
         timer.close()
         let standardError = errors?.finish() ?? []
         errors = nil
-        output.adoptSize()
+        child?.output?.readRemaining { store($0) }
+        child?.output?.close()
+        let wasFull: Bool = disk?.finish(standardError: standardError) ?? false
+        if verdict == nil, memory.hasKilled { verdict = .outOfMemory }
+        if verdict == nil, wasFull { verdict = .notStored("its disk was full") }
         var facts = AttemptFacts()
         (facts.errorBytes, facts.outputBytes, facts.exitCode) = (
             standardError.count, Int(output.count), status.shellCode
@@ -112,7 +151,7 @@ final class CommandProcess {
         )
         let end = End(
             status: status, outcome: verdict ?? AttemptOutcome(status), facts: facts, standardError: standardError,
-            output: ResultBuffer(output, directory: scratch))
+            output: output)
         self.end = end
         let report = onEnd
         onEnd = nil

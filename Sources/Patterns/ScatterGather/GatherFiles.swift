@@ -69,12 +69,6 @@ final class SpoolFile {
         return bytes
     }
 
-    /// Updates `count` after another process has written through the descriptor.
-    func adoptSize() {
-        var info = stat()
-        if fstat(descriptor, &info) == 0 { count = UInt64(max(info.st_size, 0)) }
-    }
-
     /// Moves the descriptor to the beginning, for a child process that reads the file.
     func rewind() { lseek(descriptor, 0, SEEK_SET) }
 }
@@ -152,19 +146,18 @@ final class ResultBuffer {
 
     init(_ bytes: [UInt8] = [], directory: String) { (memory, self.directory) = (bytes, directory) }
 
-    /// A small file is read, so that many waiting results hold no descriptors.
-    convenience init(_ file: SpoolFile, directory: String) {
-        let small: [UInt8]? =
-            file.count > ResultBuffer.memoryLimit ? nil : try? file.read(at: 0, limit: ResultBuffer.memoryLimit)
-        self.init(small ?? [], directory: directory)
-        if small == nil { self.file = file }
-    }
-
     var count: UInt64 { file?.count ?? UInt64(memory.count) }
 
     func append(_ bytes: [UInt8]) throws(CoterieError) { try append(bytes[...]) }
 
     func append(_ bytes: ArraySlice<UInt8>) throws(CoterieError) {
+        if file == nil && memory.count + bytes.count <= ResultBuffer.memoryLimit {
+            return memory.append(contentsOf: bytes)
+        }
+        try spilled().append(bytes)
+    }
+
+    func append(_ bytes: UnsafeRawBufferPointer) throws(CoterieError) {
         if file == nil && memory.count + bytes.count <= ResultBuffer.memoryLimit {
             return memory.append(contentsOf: bytes)
         }

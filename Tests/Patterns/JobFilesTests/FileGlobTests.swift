@@ -1,6 +1,13 @@
 import JobFiles
 import Model
+import ScatterCore
 import Testing
+
+extension FileGlob {
+    fileprivate static func expand(_ patterns: [String], limit: Int = 1_000) throws -> [String] {
+        try expand(patterns, limit: limit, warn: { _ in }).map(\.path)
+    }
+}
 
 @Suite struct FileGlobTests {
     private func photos() throws -> Sandbox {
@@ -29,6 +36,41 @@ import Testing
         try box.sh("ln -s .. p/sub/loop")
         let paths: [String] = try FileGlob.expand(["p/[1].jpg", "p/sub", "p/**/d.jpg"].map { box.path + "/" + $0 })
         #expect(paths == ["p/[1].jpg", "p/sub/d.jpg", "p/sub/deep/e.jpg"].map { box.path + "/" + $0 })
+    }
+
+    @Test func aDanglingLinkIsNamed() throws {
+        let box = try photos()
+        var warnings: [String] = []
+        _ = try FileGlob.expand([box.path + "/p/*.jpg", box.path + "/p/[cd]*"]) { warnings.append($0) }
+        #expect(warnings == ["left out \"\(box.path)/p/dangling.jpg\": the link leads to no file"])
+    }
+
+    @Test(arguments: [
+        ("*/a.jpg", ["p/a.jpg", "q/a.jpg"]), ("{p,q}/a.jpg", ["p/a.jpg", "q/a.jpg"]), ("q/*", ["a.jpg"]),
+        ("q/a.jpg", ["a.jpg"]), ("p/sub", ["d.jpg", "deep/e.jpg"]), ("q/../p/**/e.jpg", ["sub/deep/e.jpg"]),
+        ("p/s*/../*.png", ["c.png"]),
+    ])
+    func aFileKeepsItsPathBelowTheFixedPart(pattern: String, places: [String]) throws {
+        let box = try photos()
+        #expect(try FileGlob.expand([box.path + "/" + pattern], warn: { _ in }).map(\.head.path) == places)
+    }
+
+    @Test func anInputFileReplacesNoShippedFile() throws {
+        let box = try Sandbox("mkdir -p a/d b/g; echo a | tee a/f a/same a/g >b/same; echo b | tee b/f b/d >b/g/x")
+        let shipped: [TreeFile] = try ProjectTree(workdir: box.path + "/a").files
+        func prepare(_ pattern: String) throws -> [ShardFile] {
+            let files = try FileGlob.expand([box.path + "/" + pattern], warn: { _ in })
+            return try ShardFile.prepare(files, beside: shipped, withAttributes: true)
+        }
+        for pattern in ["b/f", "b/d", "b/*/x"] {
+            let error = #expect(throws: CoterieError.self) { try prepare(pattern) }
+            #expect(error?.message.contains("would replace the shipped") == true, "\(pattern)")
+        }
+        for file in try prepare("a/*") + prepare("b/same") {
+            #expect(
+                file.head.mode == 0o644 && FileShardHead(decoding: (file.head.encoded + [47, 47])[...]) == file.head)
+        }
+        #expect(FileShardHead(path: "a/b").encoded == Array("a/b\0".utf8))
     }
 
     @Test func mistakesAreErrors() throws {

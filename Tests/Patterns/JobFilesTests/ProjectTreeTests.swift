@@ -29,6 +29,10 @@ extension ProjectTree {
         try expectSameAsGit(box)
         try expectSameAsGit(box, in: "src")
         try expectSameAsGit(box, in: "doc")
+        let listed: [String] = try ProjectTree(workdir: box.path).paths
+        try box.sh("mv .git/HEAD .git/away")
+        #expect(try ProjectTree(workdir: box.path).paths == listed)
+        try box.sh("mv .git/away .git/HEAD")
         // A folder that is named counts, although its repository ignores it.
         #expect(try ProjectTree(workdir: box.path + "/build").paths.count == 6)
     }
@@ -53,7 +57,88 @@ extension ProjectTree {
                 all.append(text)
             }
             try expectSameAsGit(box, "\(all)")
+            // Without a repository, the rules are applied without git.
+            let listed: [String] = try ProjectTree(workdir: box.path).paths
+            try box.sh("mv .git/HEAD .git/away")
+            #expect(try ProjectTree(workdir: box.path).paths == listed, "\(all)")
+            try box.sh("mv .git/away .git/HEAD")
         }
+    }
+
+    @Test func gitDecidesInARepository() throws {
+        let box = try Sandbox(
+            #"""
+            git config --global user.name t; git config --global user.email t@example.com
+            git init -q library; (cd library; touch table.dat; git add .; git commit -qm a)
+            git init -q p; cd p; mkdir -p conf lib/deep empty logs skipped build
+            touch conf/base.json lib/deep/util.py deleted build/.keep; echo x >cluster.key; git add .; git commit -qm a
+            git -c protocol.file.allow=always submodule -q add ../library vendor
+            printf '%s\n' '*.json' lib/ '*.dat' '*.log' build >.gitignore
+            printf '%s\n' .env skipped >../ignore; git config core.excludesFile "$HOME/ignore"
+            echo secret >>.git/info/exclude; git worktree add -q ../tree
+            git init -q nested; echo own >nested/.gitignore
+            rm deleted; touch conf/new.json lib/new.py .env secret ../tree/secret logs/a.log nested/{a.dat,own} build/made
+            printf '#!/bin/sh\ntouch "%s/ran"\n' "$HOME" >../monitor; chmod +x ../monitor
+            git config core.fsmonitor "$HOME/monitor"
+            """#)
+        let tree = try ProjectTree(workdir: ".", files: [".env"], base: box.path + "/p")
+        #expect(
+            tree.files.map(\.entry.path) == [
+                ".env", ".gitignore", ".gitmodules", "build", "build/.keep", "conf", "conf/base.json", "empty", "lib",
+                "lib/deep", "lib/deep/util.py", "logs", "nested", "nested/.gitignore", "nested/a.dat", "vendor",
+                "vendor/table.dat",
+            ])
+        #expect(tree.warnings.count == 1 && tree.warnings[0].contains("cluster.key"))
+        #expect(try ProjectTree(workdir: box.path + "/p/conf").paths == ["base.json"])
+        #expect(try ProjectTree(workdir: box.path + "/p/build").paths == [".keep", "made"])
+        #expect(
+            try ProjectTree(workdir: box.path + "/tree").paths == [
+                "build/.keep", "conf/base.json", "deleted", "lib/deep/util.py",
+            ])
+        try box.sh("test ! -e ran")
+    }
+
+    @Test func aRepositoryThatGitRefusesFollowsItsIgnoreFilesWithAWarning() throws {
+        let box = try Sandbox("git init -q; touch a b; git add .; echo b >.gitignore; echo damaged >.git/index")
+        let tree = try ProjectTree(workdir: box.path)
+        #expect(tree.paths == [".gitignore", "a"])
+        #expect(
+            tree.warnings.count == 1 && tree.warnings[0].contains("git cannot list")
+                && tree.warnings[0].contains("index"))
+    }
+
+    @Test func aLinkInTheOutputGivesItsContentOrAnError() throws {
+        let box = try Sandbox(
+            "mkdir -p out work/d to; echo 1 >work/r; echo 2 >work/d/s; cd out; ln -s ../work/r ~/work/d .; ln -s r again"
+        )
+        let writer = try TreeWriter(into: box.path + "/to")
+        try writer.take(archive(ProjectTree(output: box.path + "/out").files))
+        try writer.finish()
+        #expect(try box.sh("mv work gone; cd to; cat r d/s again; mv ../gone ../work") == "1\n2\n1\n")
+        for (target, reason) in [("none", "cannot be read"), ("..", "contains the link"), ("/dev/null", "a device")] {
+            try box.sh("ln -sfn \(target) out/bad")
+            let error = #expect(throws: CoterieError.self) { try ProjectTree(output: box.path + "/out") }
+            #expect(error?.message.contains("$COTERIE_OUT/bad") == true && error?.message.contains(reason) == true)
+        }
+    }
+
+    @Test(arguments: ["posix", "gnu"]) func sparseEntriesAreRefused(format: String) throws {
+        let box = try Sandbox("mkdir to; truncate -s 1M f; echo x >>f; tar -S --format=\(format) -cf a.tar f")
+        let error = #expect(throws: CoterieError.self) {
+            try TreeWriter(into: box.path + "/to").take(box.bytes("a.tar"))
+        }
+        #expect(error?.message.contains("sparse") == true)
+    }
+
+    @Test func timesFromTheFutureMoveBackInOrder() {
+        let (second, now): (Int64, Int64) = (1_000_000_000, 1_800_000_000_000_000_000)
+        let past: [Int64] = [-5, 0, now - 60 * second, now - 60 * second + 1]
+        let sent: [Int64] = past + [now - second, now + 1, now + 2, now + 3_600 * second, 4 * now]
+        let times = ArrivalTimes(sent, now: now)
+        #expect(past.map(times.local) == past)
+        // The files of --files are not in the archive.
+        let local: [Int64] = (sent + [now + 60 * second, 5 * now]).sorted().map(times.local)
+        #expect(zip(local, local.dropFirst() + [now]).allSatisfy { $0 < $1 })
     }
 
     @Test func keysStayAtHome() throws {
@@ -128,9 +213,10 @@ extension ProjectTree {
             long=$(printf 'd%.0s' {1..120}); mkdir -p p/{empty,$long} ours theirs; cd p
             head -c 300001 /dev/urandom >$long/$long; echo 1 >$'e\xcc\x81'; echo 2 >é; : >$'new\nline'
             echo run >run; chmod 750 run; ln -s $long/$long link
+            touch -d '2001-01-01 00:00:00.5' run; touch -d @0 é; touch -d @-1.25 empty; touch -h -d @1000 link
             """#)
         let bytes: [UInt8] = try archive(ProjectTree(workdir: box.path + "/p").files)
-        try box.sh("cp -r --preserve=mode p copy; find copy -exec touch -h -d 2001-01-01 {} +")
+        try box.sh("cp -a p copy")
         let isSame: Bool = try archive(ProjectTree(workdir: box.path + "/copy").files) == bytes
         #expect(isSame)
         let writer = try TreeWriter(into: box.path + "/ours")
@@ -140,7 +226,7 @@ extension ProjectTree {
         try box.sh(
             """
             tar -xpf p.tar -C theirs 2>/dev/null
-            list() { find $1 -mindepth 1 -printf '%P %y %m %l\\n' | sort; }
+            list() { find $1 -mindepth 1 -printf '%P %y %m %T@ %l\\n' | sort; }
             for d in ours theirs; do diff -r p $d >&2; diff <(list p) <(list $d) >&2; done
             """)
     }
@@ -148,9 +234,10 @@ extension ProjectTree {
     @Test func aFileThatChangesIsNeverShippedInPart() throws {
         let box = try Sandbox("echo a >grows; head -c 200000 /dev/zero >shrinks")
         let files: [TreeFile] = try ProjectTree(workdir: box.path).files
-        try box.sh("echo b >>grows")
+        try box.sh("touch -r grows was; echo b >>grows; touch -r was grows")
         let reader = TreeReader(files)
-        #expect(try reader.next()[512..<517] == [97, 10, 98, 10, 0])
+        let start: Int = files[0].entry.header.count
+        #expect(try reader.next()[start..<start + 5] == [97, 10, 98, 10, 0])
         try box.sh(": >shrinks; rm grows")
         let error = #expect(throws: CoterieError.self) { try reader.next() }
         #expect(error?.message.hasSuffix("shrinks: it shrank while it was read") == true)

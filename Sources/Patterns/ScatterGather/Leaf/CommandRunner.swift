@@ -1,7 +1,6 @@
 // Runs the leaf command once for each shard, one shard at a time.
 import EventLoop
 import Glibc
-import JobFiles
 import Model
 import ScatterCore
 
@@ -92,43 +91,29 @@ final class CommandRunner: ShardRunner {
     }
 
     private func ended(_ task: ShardTask, _ end: CommandProcess.End) {
-        var result = ShardTask.Result(end.outcome)
-        if case .exited(let code) = end.outcome, spec.okExit.contains(code) { result.outcome = .exited(0) }
-        (result.facts, result.standardError) = (end.facts, end.standardError)
-        guard result.outcome == .exited(0), !task.isDropped else {
-            result.facts.outputBytes = 0
-            return finish(task, result)
-        }
-        result.output = end.output
-        guard workspace.hasOutput else { return finish(task, result) }
+        var end: CommandProcess.End = end
+        if case .exited(let code) = end.outcome, spec.okExit.contains(code) { end.outcome = .exited(0) }
+        guard end.outcome == .exited(0), !task.isDropped, workspace.hasOutput else { return finish(task, after: end) }
         loop.spawn { [self] in
-            do throws(CoterieError) {
-                let archive = try await archiveOutput(&result.standardError)
-                (result.files, result.facts.fileBytes, result.facts.errorBytes) = (
-                    archive, Int(archive.count), result.standardError.count
-                )
-            } catch { result = ShardTask.Result(.notStarted("cannot collect $COTERIE_OUT: \(error.message)")) }
-            finish(task, result)
+            await end.collectFiles(from: workspace.output, scratch: options.scratch, on: loop)
+            finish(task, after: end)
         }
     }
 
-    private func archiveOutput(_ standardError: inout [UInt8]) async throws(CoterieError) -> ResultBuffer {
-        let tree = try await loop.blocking { [path = workspace.output] in
-            Result { () throws(CoterieError) in try ProjectTree(output: path) }
-        }.get()
-        for warning in tree.warnings.prefix(10) { standardError += "coterie: \(warning)\n".utf8 }
-        let (reader, archive) = (TreeReader(tree.files), ResultBuffer(directory: options.scratch))
-        while case let bytes = try await loop.blocking({ Result { () throws(CoterieError) in try reader.next() } })
-            .get(), !bytes.isEmpty
-        {
-            try archive.append(bytes)
+    private func finish(_ task: ShardTask, after end: CommandProcess.End) {
+        var result = ShardTask.Result(end.outcome)
+        (result.facts, result.standardError) = (end.facts, end.standardError)
+        if end.outcome == .exited(0) {
+            (result.output, result.files) = (end.output, end.files)
+        } else {
+            result.facts.outputBytes = 0
         }
-        return archive
+        finish(task, result)
     }
 
     private func finish(_ task: ShardTask, _ result: ShardTask.Result) {
         var result = result
-        do { result.facts.leftover = try workspace.tidy() ?? "" } catch {
+        do { result.facts.noteDiscarded(try workspace.tidy()) } catch {
             onGiveUp?("cannot restore the working directory: \(error.message)", "")
         }
         (current, process) = (nil, nil)

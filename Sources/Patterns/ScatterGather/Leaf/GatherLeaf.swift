@@ -206,7 +206,7 @@ public final class GatherLeaf: SuppliedContainer {
         slot?.close()
         slot =
             job.spec.sharesSlots ? SlotHolder(loop: loop, transport: transport) { [weak self] in self?.advance() } : nil
-        try await handle.unpack(job.files, into: workspace.originals)
+        workspace.times = try await handle.unpack(job.files, into: workspace.originals)
         try await loop.blocking { Result { () throws(CoterieError) in try workspace.furnish() } }.get()
         if let setup = job.spec.setup {
             let variables = job.spec.environment.merging(options.variables) { $1 }
@@ -221,11 +221,13 @@ public final class GatherLeaf: SuppliedContainer {
             }
             if let end = process.end, end.outcome != .exited(0) {
                 let said = String(ending: end.standardError, limit: GatherFailure.standardErrorBytes)
-                channel?.send(.giveUp("the setup ended with \(end.status)", standardError: said))
+                let remedy: String = end.outcome == .outOfMemory ? "; raise --memory" : ""
+                channel?.send(.giveUp("the setup \(end.failure)\(remedy)", standardError: said))
                 return
             }
             try await loop.blocking { Result { () throws(CoterieError) in try workspace.keepChanges() } }.get()
         }
+        if job.spec.streamLeaf { await loop.blocking { workspace.watchAll() } }
         guard !isStopped else { return }
         (prepared, self.job) = ((job.key, job.run), job)
         use(

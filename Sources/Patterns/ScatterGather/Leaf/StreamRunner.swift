@@ -34,6 +34,9 @@ final class StreamRunner: ShardRunner {
     /// A moving average of the time for one shard, in nanoseconds.
     private var pace = Double(StreamRunner.horizon.nanoseconds)
     private var hasTimedOut = false
+    private var memory = MemoryWatch()
+    /// When the working directory may be searched for written files again.
+    private var nextSearch: ContinuousClock.Instant = .now
     private let timer: LoopTimer
 
     init(loop: EventLoop, spec: ScatterGatherSpec, options: GatherLeafOptions, workspace: Workspace) {
@@ -73,11 +76,15 @@ final class StreamRunner: ShardRunner {
 
     private func start() throws(CoterieError) -> StreamProcess {
         let variables = spec.environment.merging(options.variables) { $1 }
+        memory = MemoryWatch()
         let process = try StreamProcess(
             loop: loop,
             options: CommandProcess.options(
                 ["-c", spec.leaf], in: workspace.directory, variables: variables, scratch: options.scratch),
             framing: spec.streamFrames ? .frames : .lines, sizeLimit: StreamRunner.requestLimit)
+        MemoryWatch.prefer(process.processID)
+        // Any answer that follows a kill may be cut short.
+        process.onOutput = { [weak self] in if self?.memory.hasKilled == true { self?.process?.kill() } }
         process.onAnswer = { [weak self] _, bytes in self?.answered(bytes) }
         process.onStandardError = { [weak self] bytes in bytes.withUnsafeBytes { self?.standardError.append($0) } }
         process.onStall = { [weak self] in self?.giveUp($0) }
@@ -111,19 +118,30 @@ final class StreamRunner: ShardRunner {
         (result.facts.outputBytes, result.facts.milliseconds, result.facts.exitCode) = (
             bytes.count, Int(took.milliseconds), 0
         )
+        if sent.isEmpty { result.facts.noteDiscarded(writtenFiles()) }
         awaitAnswer()
         end(task, result)
+    }
+
+    /// Searches take at most a fiftieth of the time.
+    private func writtenFiles() -> [RawPath] {
+        let began: ContinuousClock.Instant = .now
+        guard began >= nextSearch else { return [] }
+        defer { nextSearch = began + (.now - began) * 50 }
+        return workspace.writtenFiles()
     }
 
     private func exited(_ exit: StreamProcess.Exit) {
         (process, window) = (nil, 1)
         timer.stop()
-        if let fault = exit.fault { return giveUp(fault) }
+        let ranOutOfMemory: Bool = memory.hasKilled
+        if let fault = exit.fault, !ranOutOfMemory { return giveUp(fault) }
         var unanswered = sent.takeAll()
         let culprit: ShardTask? =
             unanswered.count == 1 || hasTimedOut && !unanswered.isEmpty ? unanswered.removeFirst() : nil
         for task in unanswered { suspects.append(task) }
-        var outcome: AttemptOutcome = hasTimedOut ? .timedOut : AttemptOutcome(exit.status)
+        var outcome: AttemptOutcome =
+            hasTimedOut ? .timedOut : ranOutOfMemory ? .outOfMemory : AttemptOutcome(exit.status)
         if outcome == .exited(0) { outcome = .notStarted("the command ended without an answer to this shard") }
         hasTimedOut = false
         if let culprit { end(culprit, ShardTask.Result(outcome)) } else { probe() }

@@ -11,48 +11,43 @@ import Transport
 
 /// Sendable, because one thread at a time uses it.
 final class Workspace: @unchecked Sendable {
-    private struct Stamp: Equatable {
-        var mode: mode_t
-        /// Empty for a directory, whose entries are compared one by one.
-        var marks: [Int]
-
-        init?(_ path: String) {
-            var info = stat()
-            guard lstat(path, &info) == 0 else { return nil }
-            mode = info.st_mode
-            let times = [info.st_mtim.tv_sec, info.st_mtim.tv_nsec, info.st_ctim.tv_sec, info.st_ctim.tv_nsec]
-            marks = mode & S_IFMT == S_IFDIR ? [] : [Int(info.st_size), Int(truncatingIfNeeded: info.st_ino)] + times
-        }
-
-        var isDirectory: Bool { mode & S_IFMT == S_IFDIR }
-    }
-
-    var directory: String { top + "/work" }
-    var originals: String { top + "/files" }
+    let directory: String
+    let originals: String
     /// `$COTERIE_OUT`.
-    var output: String { top + "/out" }
+    let output: String
+    /// How the originals were dated.
+    var times = ArrivalTimes([])
 
     private let top: String
-    /// The shipped entries of each directory. Paths are empty or begin with a slash.
-    private var known: [String: [String: Stamp]] = [:]
-    /// What the setup has added. It may be large, so it is neither compared nor restored.
-    private var kept: Set<String> = []
-    private var placed: String?
-    private var arriving: String?
+    private let work: RawPath
+    /// The shipped entries of each directory. Paths are relative to ``work``.
+    private var known: [RawPath: [RawPath: FileStamp]] = [:]
+    /// What the setup has added. It may be large, so it is not restored.
+    private var kept: Set<RawPath> = []
+    /// Watches what is not restored.
+    private var watch: DirectoryWatch
+    /// The latest status change among the known files.
+    private var lastChange: Int64 = 0
+    private var placed: (path: RawPath, stamp: FileStamp?)?
+    private var arriving: RawPath?
 
     init(scratch: String) throws(CoterieError) {
         top = try makeScratch(in: scratch)
+        (directory, originals, output) = (top + "/work", top + "/files", top + "/out")
+        work = RawPath(directory)
+        watch = DirectoryWatch(work, roots: [])
         for path in [directory, originals, output] { try makeDirectory(path, mode: 0o755) }
     }
 
-    deinit { removeScratch(top) }
+    deinit { RawPath(top).remove() }
 
     // MARK: - Filling
 
     /// Adds the next piece of a file that an older client ships.
     func add(_ path: String, isExecutable: Bool, _ bytes: [UInt8], isLast: Bool) throws(CoterieError) {
-        try writeShippedFile(path, below: originals, isExecutable: isExecutable, bytes, isFirst: arriving != path)
-        arriving = isLast ? nil : path
+        try writeShippedFile(
+            path, below: originals, isExecutable: isExecutable, bytes, isFirst: arriving != RawPath(path))
+        arriving = isLast ? nil : RawPath(path)
     }
 
     func add(_ file: TreeFile) throws(CoterieError) {
@@ -61,124 +56,188 @@ final class Workspace: @unchecked Sendable {
     }
 
     /// Copies the originals into the working directory.
-    func furnish() throws(CoterieError) { for name in directoryEntries(originals) { try restore(name, in: "") } }
+    func furnish() throws(CoterieError) {
+        func list(_ folder: RawPath) {
+            for name in (RawPath(originals) / folder).entries() {
+                let stamp = FileStamp(RawPath(originals) / folder / name)
+                known[folder, default: [:]][name] = stamp
+                if stamp?.isDirectory == true { list(folder / name) }
+            }
+        }
+        list(RawPath())
+        _ = try tidy()
+    }
 
     /// Takes the directory as the setup has left it for the state that every shard finds.
-    func keepChanges(in folder: String = "") throws(CoterieError) {
-        let names = Set(directoryEntries(directory + folder))
-        known[folder] = known[folder]?.filter { names.contains($0.key) }
-        for name in names {
-            let (path, stamp) = (folder + "/" + name, Stamp(directory + folder + "/" + name))
-            guard let old = known[folder]?[name], let stamp, old.isDirectory == stamp.isDirectory else {
-                known[folder]?[name] = nil
+    func keepChanges() throws(CoterieError) {
+        try keepChanges(in: RawPath())
+        watch = DirectoryWatch(work, roots: Array(kept))
+        watch.written()
+        awaitClockTick()
+    }
+
+    private func keepChanges(in folder: RawPath) throws(CoterieError) {
+        let before: [RawPath: FileStamp] = known.removeValue(forKey: folder) ?? [:]
+        for name in (work / folder).entries() {
+            let path: RawPath = folder / name
+            guard let old = before[name], let stamp = FileStamp(work / path),
+                old.isDirectory ? stamp.isDirectory : stamp.kind == S_IFREG || stamp.kind == S_IFLNK
+            else {
                 kept.insert(path)
                 continue
             }
+            known[folder, default: [:]][name] = stamp
+            lastChange = max(lastChange, stamp.changed)
             if stamp.isDirectory {
-                known[folder]?[name] = stamp
                 try keepChanges(in: path)
             } else if stamp != old {
-                try Workspace.copy(directory + path, to: originals + path)
-                try restore(name, in: folder)
+                try Workspace.copy(work / path, to: RawPath(originals) / path)
             }
         }
     }
 
-    /// Writes a shard that is a file to its path, and returns that.
+    /// Writes a shard that is a file to its path, and returns that. If the file is there already, it stays as it is.
     func place(_ shard: ResultBuffer) throws(CoterieError) -> String {
-        let name = try shard.read(at: 0, limit: GatherLimits.pathBytes + 1).prefix { $0 != 0 }
-        let path = String(decoding: name, as: UTF8.self)
-        var offset = UInt64(name.count + 1)
+        let beginning: [UInt8] = try shard.read(at: 0, limit: FileShardHead.byteLimit)
+        let head = FileShardHead(decoding: beginning[...])
+        let start = UInt64(beginning.prefix { $0 != 0 }.count + 1)
+        let target: RawPath = work / RawPath(head.path)
+        if isShippable(head.path), FileStamp(target) != nil {
+            if try Workspace.file(target, equals: shard, from: start) { return head.path }
+            throw CoterieError(
+                .badInput,
+                "the input file would replace another \(head.path), which was shipped or made by the setup; rename one")
+        }
+        var offset: UInt64 = start
+        defer { if isShippable(head.path) { placed = (RawPath(head.path), FileStamp(target)) } }
         repeat {
             let bytes = try shard.read(at: offset, limit: 1 << 20)
-            try writeShippedFile(path, below: directory, isExecutable: false, bytes, isFirst: offset == name.count + 1)
+            try writeShippedFile(head.path, below: directory, isExecutable: false, bytes, isFirst: offset == start)
             offset += UInt64(bytes.count)
         } while offset < shard.count
-        placed = path
-        return path
+        // The command runs as the file's owner here, whoever owns it on the client.
+        if let mode = head.mode { chmod(target.c, mode | 0o400) }
+        _ = setModificationTime(times.local(head.modified), of: target.c)
+        return head.path
     }
+
+    private static func file(_ path: RawPath, equals shard: ResultBuffer, from start: UInt64) throws(CoterieError)
+        -> Bool
+    {
+        let file: Int32 = open(path.c, O_RDONLY | O_CLOEXEC | O_NONBLOCK)
+        guard file >= 0 else { return false }
+        defer { close(file) }
+        var offset: UInt64 = 0
+        while let bytes = try? readSome(file, at: off_t(offset), limit: 1 << 20).get() {
+            guard try bytes == shard.read(at: start + offset, limit: 1 << 20) else { return false }
+            if bytes.isEmpty { return true }
+            offset += UInt64(bytes.count)
+        }
+        return false
+    }
+
+    // MARK: - Stream leaves
+
+    /// For a command that runs on, so that nothing is restored.
+    func watchAll() {
+        watch = DirectoryWatch(work)
+        watch.written()
+    }
+
+    /// What has been written since the last call.
+    func writtenFiles() -> [RawPath] { watch.written() }
 
     // MARK: - After a shard
 
-    var hasOutput: Bool { !directoryEntries(output).isEmpty }
+    var hasOutput: Bool { !RawPath(output).entries().isEmpty }
 
-    /// Restores the known state. Returns one of the files that the shard had left behind, if any.
-    func tidy() throws(CoterieError) -> String? {
-        if let placed { unlink(directory + "/" + placed) }
+    /// Restores the known state. Returns the files that the shard has written outside of ``output``.
+    func tidy() throws(CoterieError) -> [RawPath] {
+        var discarded: [RawPath] = []
+        if let placed, let stamp = FileStamp(work / placed.path) {
+            if placed.stamp.map(stamp.isWritten(since:)) ?? true { discarded.append(placed.path) }
+            (work / placed.path).remove()
+        }
         placed = nil
-        for path in [directory, output] where chmod(path, 0o755) != 0 { try makeDirectory(path, mode: 0o755) }
-        for name in directoryEntries(output) { Workspace.remove(output + "/" + name) }
-        var leftover: String?
-        try tidy("", &leftover)
-        return leftover
+        for path in [directory, output] {
+            if FileStamp(RawPath(path))?.isDirectory != true {
+                unlink(path)
+                try makeDirectory(path, mode: 0o755)
+            }
+            chmod(path, 0o755)
+        }
+        for name in RawPath(output).entries() { (RawPath(output) / name).remove() }
+        try tidy(RawPath(), &discarded)
+        discarded += watch.written()
+        awaitClockTick()
+        return discarded
     }
 
-    private func tidy(_ folder: String, _ leftover: inout String?) throws(CoterieError) {
-        let shipped = known[folder] ?? [:]
+    private func tidy(_ folder: RawPath, _ discarded: inout [RawPath]) throws(CoterieError) {
+        func discard(_ path: RawPath) {
+            var contents = DirectoryWatch(work, roots: [path])
+            discarded += contents.written()
+            (work / path).remove()
+        }
+        let shipped: [RawPath: FileStamp] = known[folder] ?? [:]
         // Python's cache is valid for the next shard too.
-        for name in directoryEntries(directory + folder) where shipped[name] == nil && name != "__pycache__" {
-            let path = folder + "/" + name
-            guard !kept.contains(path) else { continue }
-            leftover = leftover ?? firstFile(at: path).map { String($0.dropFirst()) }
-            Workspace.remove(directory + path)
+        for name in (work / folder).entries() where shipped[name] == nil && name != DirectoryWatch.pythonCache {
+            if !kept.contains(folder / name) { discard(folder / name) }
         }
         for (name, stamp) in shipped {
-            if Stamp(directory + folder + "/" + name) != stamp {
-                try restore(name, in: folder)
-            } else if stamp.isDirectory {
-                try tidy(folder + "/" + name, &leftover)
+            let (path, target): (RawPath, RawPath) = (folder / name, work / folder / name)
+            let found = FileStamp(target)
+            if stamp.isDirectory {
+                if found?.isDirectory != true {
+                    discard(path)
+                    mkdir(target.c, 0o700)
+                }
+                if found?.mode != stamp.mode { chmod(target.c, 0o700) }
+                try tidy(path, &discarded)
+                if found?.mode != stamp.mode { chmod(target.c, stamp.mode & 0o777) }
+                if FileStamp(target)?.modified != stamp.modified {
+                    _ = setModificationTime(stamp.modified, of: target.c)
+                }
+            } else if found != stamp {
+                if found?.isWritten(since: stamp) == true { discard(path) }
+                try Workspace.copy(RawPath(originals) / path, to: target)
+                let restored: FileStamp = FileStamp(target) ?? stamp
+                known[folder]?[name] = restored
+                lastChange = max(lastChange, restored.changed)
             }
         }
     }
 
-    /// Hidden files are caches, which nobody misses.
-    private func firstFile(at path: String) -> String? {
-        guard !lastComponent(path).hasPrefix("."), path.utf8.count < GatherLimits.pathBytes else { return nil }
-        guard Stamp(directory + path)?.isDirectory == true else { return path }
-        return directoryEntries(directory + path).lazy.compactMap { self.firstFile(at: path + "/" + $0) }.first
+    /// A command can keep a file's size and modification time, as `cp -p` may. Only the time of the status change shows that, and
+    /// only if the clock has advanced since the file was stamped.
+    private func awaitClockTick() {
+        let latest: Int64 = max(lastChange, watch.lastChange)
+        // If the clock was set back, it differs already.
+        for _ in 0..<20 where (0..<20_000_000).contains(latest - ArrivalTimes.fileClock) { usleep(1_000) }
     }
 
-    private func restore(_ name: String, in folder: String) throws(CoterieError) {
-        let path = folder + "/" + name
-        if let original = Stamp(originals + path), original.isDirectory {
-            if Stamp(directory + path)?.isDirectory != true { Workspace.remove(directory + path) }
-            mkdir(directory + path, 0o700)
-            chmod(directory + path, original.mode & 0o777)
-            for child in directoryEntries(originals + path) { try restore(child, in: path) }
-        } else {
-            try Workspace.copy(originals + path, to: directory + path)
-            // Dated back, so that even a write within the same clock tick changes the modification time.
-            let past = timespec(tv_sec: time(nil) - 2, tv_nsec: 0)
-            utimensat(AT_FDCWD, directory + path, [past, past], AT_SYMLINK_NOFOLLOW)
+    /// Copies a file or a link, with its mode and time.
+    private static func copy(_ source: RawPath, to target: RawPath) throws(CoterieError) {
+        func failure() -> CoterieError {
+            let reason: String = errnoText()
+            return CoterieError(.failed, "cannot write \(target.text): \(reason)")
         }
-        known[folder, default: [:]][name] = Stamp(directory + path)
-    }
-
-    private static func remove(_ path: String) {
-        guard unlink(path) != 0, Stamp(path)?.isDirectory == true else { return }
-        chmod(path, 0o700)
-        for name in directoryEntries(path) { remove(path + "/" + name) }
-        rmdir(path)
-    }
-
-    /// Copies a file or a link.
-    private static func copy(_ source: String, to target: String) throws(CoterieError) {
-        let failure = { CoterieError(.failed, "cannot write \(target): \(errnoText())") }
-        remove(target)
-        guard let mode = Stamp(source)?.mode else { throw failure() }
-        if mode & S_IFMT == S_IFLNK {
+        target.remove()
+        guard let stamp = FileStamp(source) else { throw failure() }
+        if stamp.kind == S_IFLNK {
             var text = [CChar](repeating: 0, count: Int(PATH_MAX) + 1)
-            guard readlink(source, &text, Int(PATH_MAX)) > 0, symlink(text, target) == 0 else { throw failure() }
-            return
+            guard readlink(source.c, &text, Int(PATH_MAX)) > 0, symlink(text, target.c) == 0 else { throw failure() }
+        } else {
+            let (from, to) = (
+                open(source.c, O_RDONLY | O_CLOEXEC), open(target.c, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0o600)
+            )
+            defer { for descriptor in [from, to] where descriptor >= 0 { close(descriptor) } }
+            guard from >= 0, to >= 0, fchmod(to, stamp.mode & 0o777) == 0 else { throw failure() }
+            while case let bytes = try readSome(from, at: nil, limit: 256 << 10).get(), !bytes.isEmpty {
+                if writeAll(to, bytes) != nil { throw failure() }
+            }
         }
-        let (from, to) = (
-            open(source, O_RDONLY | O_CLOEXEC), open(target, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0o600)
-        )
-        defer { for descriptor in [from, to] where descriptor >= 0 { close(descriptor) } }
-        guard from >= 0, to >= 0, fchmod(to, mode & 0o777) == 0 else { throw failure() }
-        while case let bytes = try readSome(from, at: nil, limit: 256 << 10).get(), !bytes.isEmpty {
-            if writeAll(to, bytes) != nil { throw failure() }
-        }
+        guard setModificationTime(stamp.modified, of: target.c) else { throw failure() }
     }
 }
 
@@ -187,7 +246,11 @@ func writeShippedFile(_ path: String, below top: String, isExecutable: Bool, _ b
     throws(CoterieError)
 {
     guard isShippable(path) else { throw CoterieError(.badInput, "invalid name for a shipped file: \(path)") }
-    if let slash = path.lastIndex(of: "/") { try makeDirectory(top + "/" + path[..<slash], mode: 0o755) }
+    var parent: String = top
+    for name in path.pathComponents().dropLast() {
+        parent += "/" + name
+        try makeDirectory(parent, mode: 0o755)
+    }
     if isFirst { unlink(top + "/" + path) }
     let file = open(
         top + "/" + path, O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC | O_NOFOLLOW, isExecutable ? 0o755 : 0o644)

@@ -74,7 +74,7 @@ final class MergeRun {
         end.merged = try await writer.store(merged: head, body)
         if !isDone {
             fail(
-                "the merge ended with \(ended.status)",
+                "the merge \(ended.failure)",
                 String(ending: ended.standardError, limit: GatherFailure.standardErrorBytes))
         }
     }
@@ -98,6 +98,8 @@ final class MergeRun {
         let directory = try makeScratch(in: scratch)
         try await handle.unpack(handle.job.files, into: directory)
         try legacy?.copyFiles(to: directory)
+        let files = try await MergeFiles(in: directory, scratch: scratch, on: handle.loop)
+        variables["COTERIE_OUT"] = files.output
         guard !isKilled else { return nil }
         if handle.job.inputEnded { variables["COTERIE_SHARDS"] = "\(handle.job.shardCount)" }
         let process = try CommandProcess(
@@ -128,7 +130,7 @@ final class MergeRun {
         }
         process.input?.close()
         while process.end == nil { await isDrained.wait() }
-        return process.end
+        return await files.added(to: process.end)
     }
 
     private func write(_ result: StoredResult, into directory: String) async throws(CoterieError) {

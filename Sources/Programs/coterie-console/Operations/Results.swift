@@ -145,7 +145,7 @@ extension Call {
             "label": .string(result.label), "error": .string(result.error),
             "exitCode": facts.exitCode.map { JSONValue($0) } ?? .null, "milliseconds": JSONValue(facts.milliseconds),
             "stderrBytes": JSONValue(facts.errorBytes), "outputBytes": JSONValue(facts.outputBytes),
-            "filesBytes": JSONValue(facts.fileBytes),
+            "filesBytes": JSONValue(facts.fileBytes), "discarded": .string(facts.leftover),
         ]
     }
 }

@@ -30,9 +30,8 @@ final class ResultPrinter {
     private var isWidened = false
     private var isStopped = false
     private var failuresSeen = 0
-    private var leftover: ShardResult?
     private var headerWarning: String?
-    private var shardsWithFiles = 0
+    private var files = FileNotes()
     /// The shell of a shard did not find a program, perhaps within a pipeline that succeeded.
     private var hasMissingProgram = false
 
@@ -68,12 +67,16 @@ final class ResultPrinter {
         if isMerged, let merged = try await reader.merged() {
             headerWarning = merged.head.warning
             if merged.head.state == .done { show(try await merged.standardError(), of: "merge", on: merged.head.node) }
+            files.add(merge: merged.head)
+            if let folder = display.folder {
+                try await merged.installFiles(in: folder, isMerge: true, on: display.loop)
+            }
             try await merged.read(.output, write)
         }
         try await flush()
         isIncomplete = reader.releasedCount > 0 && !isMerged && !display.resumes
         let isWhole =
-            handle.job.state == .succeeded && !display.isUnmerged && (shardsWithFiles == 0 || display.folder != nil)
+            handle.job.state == .succeeded && !display.isUnmerged && (!files.hasFiles || display.folder != nil)
         if isWhole, !isIncomplete, !handle.job.isCollected {
             _ = try? await handle.send(.deliver(position: isMerged ? 0 : position.written, isWhole: true, run: run))
         } else if display.acknowledgesParts {
@@ -84,16 +87,7 @@ final class ResultPrinter {
     /// What the user should know beside the job's outcome.
     func hints(_ job: ScatterJob) -> [String] {
         var hints: [String] = headerWarning.map { [$0] } ?? []
-        if shardsWithFiles > 0, display.folder == nil {
-            hints.append(
-                "\(shardsWithFiles) of the shards wrote files; fetch them with: coterie gather result \(job.id) --out DIR"
-            )
-        }
-        if let leftover {
-            hints.append(
-                "shard \(leftover.shard) left \(leftover.facts.leftover) in its working directory, which is discarded; "
-                    + "to keep a file, write it into $COTERIE_OUT and add --out DIR")
-        }
+        hints += files.hints(job: job.id, isFetched: display.folder != nil)
         if hasMissingProgram, job.failures.isEmpty { hints.append(GatherReport.shippingHint) }
         if job.spec.resources.memoryBytes > 0,
             job.failures.contains(where: { $0.error.contains("exit code 137") || $0.error.contains("signal 9") })
@@ -119,7 +113,7 @@ final class ResultPrinter {
     /// Files that nobody has fetched must not be released with their shard's output.
     private func acknowledge(_ handle: JobHandle) async {
         guard handle.job.spec.merge == nil, position.written > handle.job.delivered,
-            shardsWithFiles == 0 || display.folder != nil
+            !files.hasFiles || display.folder != nil
         else { return }
         _ = try? await handle.send(.deliver(position: position.written, isWhole: false, run: run))
     }
@@ -149,15 +143,8 @@ final class ResultPrinter {
             }
             hasMissingProgram = hasMissingProgram || text.suffix(12) == Array(": not found\n".utf8)[...]
         }
-        if leftover == nil, !head.facts.leftover.isEmpty, head.state == .done { leftover = head }
-        guard head.facts.fileBytes > 0 else { return }
-        shardsWithFiles += 1
-        guard let installation = try display.folder?.begin(shard: head.shard) else { return }
-        let loop = display.loop
-        try await result.read(.files) { piece throws(CoterieError) in
-            try await loop.blocking { Result { () throws(CoterieError) in try installation.take(Array(piece)) } }.get()
-        }
-        try await loop.blocking { Result { () throws(CoterieError) in try installation.finish() } }.get()
+        files.add(head)
+        if let folder = display.folder { try await result.installFiles(in: folder, isMerge: false, on: display.loop) }
     }
 
     private func show(_ standardError: [UInt8], of part: String, on node: String) {

@@ -91,12 +91,12 @@ struct ScatterInputFlags: ParsableArguments {
         return plan
     }
 
-    private static func expand(_ patterns: [String]) throws(CoterieError) -> [String] {
-        let paths = try FileGlob.expand(patterns)
-        for path in paths where access(path, R_OK) != 0 {
+    private static func expand(_ patterns: [String]) throws(CoterieError) -> [ShardFile] {
+        let files = try FileGlob.expand(patterns) { writeError("coterie: scatter: \($0)") }
+        for path in files.map(\.path) where access(path, R_OK) != 0 {
             throw CoterieError(.badInput, "cannot read \(path): \(errnoMessage())")
         }
-        return paths
+        return files
     }
 }
 
@@ -107,7 +107,7 @@ struct ScatterInput: Sendable {
     /// Nil if it is still to be chosen.
     var sharder: ScatterGatherSpec.Sharder?
     var decompresses = false
-    var files: [String] = []
+    var files: [ShardFile] = []
 
     /// Aims at 64 shards of at most 16 MiB. The size of a pipe is unknown unless it ends soon, so its beginning is read and
     /// returned. Blocks.

@@ -1,0 +1,73 @@
+// The local files of `--files`, each of which is a shard.
+import Glibc
+import Model
+import ScatterCore
+
+package struct ShardFile: Hashable, Sendable {
+    /// On this machine.
+    package var path: String
+    package var head: FileShardHead
+
+    /// A leaf finds the file under the same path if that is relative and has no `..`, and otherwise under the part of its path
+    /// that lies below the pattern's fixed folders.
+    /// - Parameter fixedNames: how many names the pattern has before its first wildcard.
+    package init(_ path: String, fixedNames: Int = .max) {
+        let names: [String] = path.pathComponents()
+        var place: String = ProjectTree.shippedPath(of: path)
+        if path.isAbsolutePath || names.contains(".."), fixedNames < names.count {
+            let start: Int = max(fixedNames, names.lastIndex(of: "..").map { $0 + 1 } ?? 0)
+            place = names[start...].filter { $0 != "." }.joined(separator: "/")
+        }
+        (self.path, head) = (path, FileShardHead(path: place))
+    }
+
+    /// Refuses files that would replace a different shipped file. Blocks.
+    /// - Parameter withAttributes: add each file's mode and time to its head.
+    package static func prepare(_ files: [ShardFile], beside shipped: [TreeFile], withAttributes: Bool)
+        throws(CoterieError) -> [ShardFile]
+    {
+        let taken: [[UInt8]: TreeFile] = Dictionary(shipped.map { (Array($0.entry.path.utf8), $0) }) { $1 }
+        return try files.map { file throws(CoterieError) in
+            var file: ShardFile = file
+            guard let info = fileStatus(file.path, followingLinks: true) else { throw cannotRead(file.path) }
+            if let other = file.obstacle(among: taken) {
+                let origin: String = if case .path(let path) = other.source { " (\(path))" } else { "" }
+                throw CoterieError(
+                    .badInput, "the input file \(file.path) would replace the shipped \(other.entry.path)\(origin)",
+                    hint: "rename one, or name both by relative paths from a common folder")
+            }
+            if withAttributes { (file.head.mode, file.head.modified) = (info.permissions, info.modified) }
+            return file
+        }
+    }
+
+    /// What a link leads to is checked by the leaf.
+    private func obstacle(among shipped: [[UInt8]: TreeFile]) -> TreeFile? {
+        let place = Array(head.path.utf8)
+        for end in 1...max(1, place.count) where end >= place.count || place[end] == UInt8(ascii: "/") {
+            guard let other = shipped[Array(place.prefix(end))] else { continue }
+            switch other.entry.kind {
+            case .link: return nil
+            case .directory: if end == place.count { return other }
+            default:
+                guard end == place.count, case .path(let source) = other.source, ShardFile.areEqual(path, source) else {
+                    return other
+                }
+            }
+        }
+        return nil
+    }
+
+    private static func areEqual(_ one: String, _ other: String) -> Bool {
+        guard let a = fileStatus(one, followingLinks: true), let b = fileStatus(other, followingLinks: true),
+            a.kind == S_IFREG, a.st_size == b.st_size
+        else { return false }
+        if (a.st_dev, a.st_ino) == (b.st_dev, b.st_ino) { return true }
+        let (first, second): (Int32, Int32) = (open(one, O_RDONLY | O_CLOEXEC), open(other, O_RDONLY | O_CLOEXEC))
+        defer { for descriptor in [first, second] where descriptor >= 0 { close(descriptor) } }
+        while let piece = readChunk(first, limit: 1 << 20), piece == readChunk(second, limit: 1 << 20) {
+            if piece.isEmpty { return true }
+        }
+        return false
+    }
+}

@@ -1,0 +1,72 @@
+// Paths in a directory where a user's command works.
+import Glibc
+import JobFiles
+
+/// A path as bytes. A command may create names that are not UTF-8, and strings equate different spellings of one accent.
+struct RawPath: Hashable, Sendable {
+    /// With the zero at the end, for system calls.
+    let c: [CChar]
+
+    init(_ text: String = "") { c = Array(text.utf8CString) }
+
+    private init(c: [CChar]) { self.c = c }
+
+    /// An empty part adds nothing.
+    static func / (parent: RawPath, child: RawPath) -> RawPath {
+        if parent.c.count == 1 { return child }
+        if child.c.count == 1 { return parent }
+        var joined: [CChar] = parent.c
+        joined[joined.count - 1] = 47
+        return RawPath(c: joined + child.c)
+    }
+
+    /// For messages.
+    var text: String { String(decoding: c.dropLast().map { UInt8(truncatingIfNeeded: $0) }, as: UTF8.self) }
+
+    /// The names in this directory; none if it cannot be read.
+    func entries() -> [RawPath] {
+        guard let stream = opendir(c) else { return [] }
+        defer { closedir(stream) }
+        var names: [RawPath] = []
+        while let entry = readdir(stream) {
+            // The kernel's record is only as long as the name, so the `dirent` must not be copied.
+            let start = (UnsafeRawPointer(entry) + (MemoryLayout<dirent>.offset(of: \.d_name) ?? 19))
+                .assumingMemoryBound(to: CChar.self)
+            guard strcmp(start, ".") != 0, strcmp(start, "..") != 0 else { continue }
+            names.append(RawPath(c: Array(UnsafeBufferPointer(start: start, count: strlen(start) + 1))))
+        }
+        return names
+    }
+
+    /// Removes a directory with its contents, or anything else. Follows no link.
+    func remove() {
+        guard unlink(c) != 0, FileStamp(self)?.isDirectory == true else { return }
+        chmod(c, 0o700)
+        for name in entries() { (self / name).remove() }
+        rmdir(c)
+    }
+}
+
+/// What shows that a file has changed, without reading it.
+struct FileStamp: Equatable, Sendable {
+    var mode: mode_t
+    var size: Int
+    var inode: UInt64
+    /// In nanoseconds since 1970. A command can set `modified`, but not `changed`.
+    var modified: Int64
+    var changed: Int64
+
+    /// Does not follow a link.
+    init?(_ path: RawPath) {
+        var info = stat()
+        guard lstat(path.c, &info) == 0 else { return nil }
+        (mode, size, inode) = (info.st_mode, Int(info.st_size), UInt64(info.st_ino))
+        (modified, changed) = (info.modified, info.st_ctim.nanoseconds)
+    }
+
+    var kind: mode_t { mode & S_IFMT }
+    var isDirectory: Bool { kind == S_IFDIR }
+
+    /// False if the file has only got another mode or a second name.
+    func isWritten(since old: FileStamp) -> Bool { size != old.size || inode != old.inode || modified != old.modified }
+}

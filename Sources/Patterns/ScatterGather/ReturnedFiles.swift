@@ -1,0 +1,70 @@
+// Collects what a shard or the merge has written into `$COTERIE_OUT`.
+import EventLoop
+import JobFiles
+import Model
+import PatternKit
+import ScatterCore
+import Wire
+
+extension CommandProcess.End {
+    private static let warningLimit = 100
+
+    /// Archives the directory into ``files``. If that fails, so has the command.
+    mutating func collectFiles(from directory: String, scratch: String, on loop: EventLoop) async {
+        do throws(CoterieError) {
+            let tree = try await loop.blocking {
+                Result { () throws(CoterieError) in try ProjectTree(output: directory) }
+            }.get()
+            var warnings = Array(tree.warnings.prefix(CommandProcess.End.warningLimit))
+            if tree.warnings.count > warnings.count {
+                warnings.append("left out \(tree.warnings.count - warnings.count) more")
+            }
+            for warning in warnings { standardError += "coterie: \(warning.clipped(GatherLimits.errorBytes))\n".utf8 }
+            facts.errorBytes = standardError.count
+            guard !tree.files.isEmpty else { return }
+            let (reader, archive) = (TreeReader(tree.files), ResultBuffer(directory: scratch))
+            while case let bytes = try await loop.blocking({ Result { () throws(CoterieError) in try reader.next() } })
+                .get(),
+                !bytes.isEmpty
+            {
+                try archive.append(bytes)
+            }
+            (files, facts.fileBytes) = (archive, Int(archive.count))
+        } catch {
+            let why: String = "\(error)".clipped(GatherFailure.errorBytes)
+            outcome = error.code == .failed ? .notStored(why) : .impossible("cannot return its files: " + why)
+        }
+    }
+}
+
+/// The directories of a merge.
+struct MergeFiles {
+    /// `$COTERIE_OUT`.
+    let output: String
+    private let scratch: String
+    private let loop: EventLoop
+    private let watch: DirectoryWatch
+
+    /// - Parameter directory: the working directory, with the shipped files.
+    init(in directory: String, scratch: String, on loop: EventLoop) async throws(CoterieError) {
+        output = try makeScratch(in: scratch)
+        (self.scratch, self.loop) = (scratch, loop)
+        watch = await loop.blocking {
+            var watch = DirectoryWatch(RawPath(directory))
+            watch.written()
+            return watch
+        }
+    }
+
+    /// Adds the returned files of a merge that succeeded, and the names of those that are discarded.
+    func added(to end: CommandProcess.End?) async -> CommandProcess.End? {
+        guard var end, end.outcome == .exited(0) else { return end }
+        await end.collectFiles(from: output, scratch: scratch, on: loop)
+        let discarded: [RawPath] = await loop.blocking { [watch] in
+            var watch: DirectoryWatch = watch
+            return watch.written()
+        }
+        end.facts.noteDiscarded(discarded)
+        return end
+    }
+}
