@@ -1,4 +1,6 @@
+import gzip
 import io
+import os
 import random
 from collections.abc import Callable
 from pathlib import Path
@@ -100,3 +102,33 @@ def test_a_repeated_header_is_warned_about_or_stated(cluster: coterie.Cluster) -
     with pytest.warns(coterie.JobWarning, match="header"):
         assert result().count("total") == 3
     assert result(output_header=1) == "total,unit\n1,2\n3,4\n5,6\n"
+
+
+def test_compressed_input_is_decoded_or_warned_about(cluster: coterie.Cluster) -> None:
+    data = gzip.compress(b"line\n" * 1000)
+    with pytest.warns(coterie.JobWarning, match="compressed with gzip.*decompress=True"):
+        cluster.submit("wc -l", input=data)
+    assert cluster.submit("wc -l", input=data, decompress=True).result(TIMEOUT) == "1000\n"
+    assert cluster.submit("cat", input=data, shards=1).result_bytes(TIMEOUT) == data
+
+
+def test_times_and_modes_arrive(cluster: coterie.Cluster, tmp_path: Path) -> None:
+    for name, time in (("built", 1_700_000_000_100_000_000), ("source", 1_700_000_000_200_000_000)):
+        (tmp_path / name).touch(0o700)
+        os.utime(tmp_path / name, ns=(time, time))
+    job = cluster.submit("stat -c '%a %.1Y' built source", workdir=tmp_path)
+    assert job.result(TIMEOUT) == "700 1700000000.1\n700 1700000000.2\n"
+
+
+def test_the_files_of_a_merge_are_read_before_it_is_acknowledged(cluster: coterie.Cluster) -> None:
+    job = cluster.submit("echo part", index=2, merge='tee "$COTERIE_OUT/all"')
+    assert (job.result(TIMEOUT), job.status()["collected"]) == ("part\npart\n", False)
+    assert (job.merge_files(), job.status()["collected"]) == ({"all": b"part\npart\n"}, True)
+
+
+def test_discarded_files_are_named(cluster: coterie.Cluster) -> None:
+    with pytest.warns(coterie.JobWarning, match="discarded.*out.csv"):
+        (result,) = cluster.submit("echo 1 >out.csv").results()
+    assert "out.csv" in result.discarded
+    with pytest.warns(coterie.JobWarning, match="not returned.*out.csv"), coterie.Executor(1, cluster=cluster) as pool:
+        pool.submit(Path("out.csv").write_text, "1").result(TIMEOUT)
