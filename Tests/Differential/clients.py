@@ -1,9 +1,12 @@
 """Runs a job through the command line, a manifest, the Python package or the Swift library."""
 
+import io
 import json
 import logging
 import re
 import subprocess
+import tempfile
+import warnings
 from pathlib import Path
 
 import reference
@@ -77,6 +80,9 @@ class Client:
         """What a client does when it is killed."""
         self.read()
 
+    def new_folder(self):
+        return Path(tempfile.mkdtemp(dir=self.project.parent), "out")
+
     def execute(self, program, *words, stdin=b""):
         """Returns the exit code and the output, and notes the warnings."""
         place = {"COTERIE_ADDRESS": ",".join(f"127.0.0.1:{port}" for port in self.ports), "COTERIE_KEY_FILE": str(self.site.key_file)}
@@ -100,7 +106,7 @@ class CommandLine(Client):
         return self.execute(self.site.programs / "coterie", *words, stdin=stdin)
 
     def collect(self, *words, stdin=b""):
-        out = self.project.parent / f"out-{self.rng.getrandbits(32)}"
+        out = self.new_folder()
         code, output = self.coterie(*words, "--out", out, stdin=stdin)
         if code not in (0, 1, 7):
             raise Refusal(f"exit code {code}")
@@ -180,13 +186,14 @@ def yaml(value, indent=""):
 
 class Python(Client):
     ports = HTTP_PORTS
-    KEYWORDS = {"okExit": "ok_exit", "minSuccess": "min_success", "memoryBytes": "memory"}
+    names_discarded_files = True
+    KEYWORDS = {"okExit": "ok_exit", "minSuccess": "min_success", "memoryBytes": "memory", "outputHeader": "output_header"}
 
     @staticmethod
     def accepts(job):
         has_options = job.options.keys() <= {"merge", "setup", "env", "parallel", "retries", *Python.KEYWORDS}
-        has_sharder = has_words(job) or has_plain_lines(job) and job.sharder in ("lines", "shards", "index", "grid")
-        return has_options and has_sharder and "COTERIE_OUT" not in job.options.get("merge", "")
+        has_records = job.sharder in ("lines", "shards") and job.input.format in ("lines", "csv")
+        return has_options and (has_records or has_words(job) or job.sharder in ("index", "grid"))
 
     def __init__(self, *arguments):
         super().__init__(*arguments)
@@ -199,14 +206,18 @@ class Python(Client):
         """A forked process keeps using the connection of its parent."""
         import coterie
 
-        try:
-            self.connection = self.connection or coterie.connect([f"http://127.0.0.1:{port}" for port in self.ports], token=self.site.token)
-            return function(self.connection)
-        except coterie.JobFailed as error:
-            self.messages.append(str(error))
-            return Outcome("failed")
-        except (coterie.CoterieError, TypeError, ValueError) as error:
-            raise Refusal(str(error)) from None
+        urls = [f"http://127.0.0.1:{port}" for port in self.ports]
+        with warnings.catch_warnings():
+            warnings.simplefilter("always", UserWarning)
+            warnings.showwarning = lambda message, *_: self.messages.append(str(message))
+            try:
+                self.connection = self.connection or coterie.connect(urls, token=self.site.token)
+                return function(self.connection)
+            except coterie.JobFailed as error:
+                self.messages.append(str(error))
+                return Outcome("failed")
+            except (coterie.CoterieError, TypeError, ValueError) as error:
+                raise Refusal(str(error)) from None
 
     def submit(self, leaf):
         job = self.job
@@ -214,7 +225,10 @@ class Python(Client):
         if job.sharder == "args":
             keywords["args"] = self.words
         elif job.input:
-            keywords["input"] = self.rng.choice([Path(self.input_file), job.input.data, job.input.data.decode(errors="surrogateescape")])
+            data = job.input.data
+            forms = [data, data.decode(errors="surrogateescape"), io.BytesIO(data), iter(data.splitlines(keepends=True))]
+            keywords["input"] = self.rng.choice([self.input_file, self.rng.choice(forms)])
+            keywords |= {"csv": True} if job.input.format == "csv" else {"header": len(job.input.header)} if job.input.header else {}
         keywords |= {"decompress": True} if job.decompress else {}
         keywords |= {"name": self.name, "workdir": "." if job.tree.is_workdir else None, "files": job.tree.named}
         self.call(lambda cluster: cluster.submit(leaf, **keywords))
@@ -225,6 +239,7 @@ class Python(Client):
             output, files = job.result_bytes(), {}
             for result in job.results():
                 files |= result.files if result.ok else {}
+            files |= job.merge_files() if "COTERIE_OUT" in self.job.options.get("merge", "") else {}
             return Outcome("succeeded", output, files)
 
         return self.call(read)
@@ -233,15 +248,12 @@ class Python(Client):
         self.call(lambda cluster: cluster.job(self.name).retry(self.job.leaf))
 
 
-class Swift(CommandLine):
-    """Runs Driver/main.swift. The library cannot fetch returned files, so the command line does."""
-
-    names_discarded_files = False
-    run, run_again, follow = Client.run, Client.run_again, Client.follow
+class Swift(Client):
+    """Runs Driver/main.swift."""
 
     @staticmethod
     def accepts(job):
-        has_options = not job.options.keys() & {"streamLeaf", "mergeFiles", "outputHeader"}
+        has_options = not job.options.keys() & {"streamLeaf", "mergeFiles"}
         has_records = job.sharder in ("lines", "shards", "bytes") and (has_plain_lines(job) or job.input.format == "csv")
         return has_options and (has_records or has_words(job) or job.sharder in ("index", "files"))
 
@@ -269,8 +281,10 @@ class Swift(CommandLine):
     def read(self):
         is_joined = "merge" in self.job.options or self.job.input and self.job.input.header or self.rng.random() < 0.5
         code, output = self.drive("output" if is_joined else "results")
-        has_files = "COTERIE_OUT" in self.job.leaf + self.job.options.get("merge", "")
-        files = super().read().files if has_files else None
+        files = None
+        if "COTERIE_OUT" in self.job.leaf + self.job.options.get("merge", ""):
+            self.drive("files", f"out={(out := self.new_folder())}")
+            files = reference.files_below(out)
         return Outcome("failed" if code else "succeeded", None if code and is_joined else output, files)
 
     def retry(self):

@@ -30,10 +30,10 @@ def ambiguity(job, fault, decompresses, reference):
     if job.has_absolute_paths and {path.rpartition("/")[2] for path in job.value} & {path.rpartition("/")[2] for path in job.tree.named}:
         return Ambiguity("an input file and a shipped file have the same base name", "name", other_output=output)
     if source and not job.wants_raw_input:
-        if source.damage:
-            return Ambiguity(f"the input is {source.damage}", "truncated|incomplete|record", needs_warning=True)
         if source.compression and not (decompresses and source.compression in inputs.DECODED):
             return Ambiguity(f"the input is {source.compression}, which the client is not asked or able to decode", source.compression)
+        if source.damage:
+            return Ambiguity(f"the input is {source.damage}", "truncated|incomplete|record", needs_warning=True)
         if source.encoding == "utf-16":
             return Ambiguity("the input is UTF-16", "UTF-16")
     if reference.discarded:

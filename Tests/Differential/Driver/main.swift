@@ -1,4 +1,4 @@
-// The Swift client of the differential test: differential-driver submit|output|results|retry ID [NAME=VALUE…]
+// The Swift client of the differential test: differential-driver submit|output|results|files|retry ID [NAME=VALUE…]
 // Exits with 1 if the job has failed, and with 2 after any other error. Warnings go to standard error.
 import CoterieClient
 import Glibc
@@ -27,6 +27,7 @@ struct Arguments {
         }
         options.okExit = Set(all("okExit").compactMap { UInt8($0) })
         options.minSuccess = self["minSuccess"].flatMap { Double($0) } ?? 1
+        options.outputHeader = number("outputHeader")
         options.unordered = self["unordered"] != nil
         options.memory = UInt64(number("memoryBytes") ?? 0)
         return options
@@ -79,6 +80,7 @@ func run(_ verb: String, id: String, _ arguments: Arguments) async throws {
             arguments["leaf"] ?? "", over: try arguments.input(), options: arguments.options(name: id))
         job.warnings.forEach(say)
     case "retry": try await cluster.gather(id).retry(leaf: arguments["leaf"])
+    case "files": try await cluster.gather(id).saveFiles(to: arguments["out"] ?? "")
     case "output": send(try await cluster.gather(id).output(), to: 1)
     default: for try await result in try await cluster.gather(id).results { send(result.output, to: 1) }
     }
@@ -87,7 +89,7 @@ func run(_ verb: String, id: String, _ arguments: Arguments) async throws {
 
 let words: [String] = CommandLine.arguments
 guard words.count >= 3 else {
-    say("usage: differential-driver submit|output|results|retry ID [NAME=VALUE…]")
+    say("usage: differential-driver submit|output|results|files|retry ID [NAME=VALUE…]")
     exit(2)
 }
 do { try await run(words[1], id: words[2], Arguments(pairs: Array(words.dropFirst(3)))) } catch {
