@@ -127,6 +127,14 @@ extension Integration {
                     let head = try runner.head("GET /v1/gathers/\(path)", host: "jobs.example.org")
                     #expect(head.contains("Content-Length: \(text.count)\r\n"), "\(head)")
                 }
+                let writer = #"{"name": "files", "leaf": "touch left $COTERIE_OUT/a", "merge": "touch total"}"#
+                try await runner.ok("POST /v1/gathers", writer)
+                let notes = try runner.head("GET /v1/gathers/files/output")
+                for text in ["Coterie-Shards-With-Files: 1", "left, left by shard 0", "total, left by the merge"] {
+                    #expect(notes.contains(text), "\(notes)")
+                }
+                let encoded = try await runner.send("POST /v1/gathers", "{}".utf8, headers: ["Content-Encoding: gzip"])
+                #expect(encoded.status == 400 && encoded.text.contains("Content-Encoding"))
                 #expect(try runner.head("GET /v1/gathers/table/results").contains("X-Accel-Buffering: no\r\n"))
                 #expect(try !runner.head("HEAD /v1/gathers/table/results", version: "1.1").contains("chunked"))
                 #expect(try runner.head("GET /v1/gathers/table", host: "jobs.example.org").contains(" 200 OK"))

@@ -29,6 +29,24 @@ struct ColumnNames: Sendable {
         return hasPair && hasOnlyNames ? fields : nil
     }
 
+    /// The fields of a row of words in which a column of the input has kept its name, as the numbers below that name show:
+    /// `id,length` above `1,17`. Nil otherwise, because `country,count` above `DE,5` has the shape of rows of data.
+    func names(in other: [UInt8], above rows: [[UInt8]]) -> [[UInt8]]? {
+        let fields: [[UInt8]] = ColumnNames.fields(of: other)
+        let below: [[[UInt8]]] = rows.map(ColumnNames.fields)
+        guard fields.allSatisfy({ $0.contains(where: ColumnNames.isLetter) }), !below.isEmpty,
+            below.allSatisfy({ $0.count == fields.count })
+        else { return nil }
+        let hasNamedNumbers: Bool = fields.indices.contains { column in
+            all.contains(fields[column]) && below.allSatisfy { ColumnNames.isNumber($0[column]) }
+        }
+        return hasNamedNumbers ? fields : nil
+    }
+
+    private static func isNumber(_ field: [UInt8]) -> Bool {
+        !field.isEmpty && field.allSatisfy("0123456789+-.:/ ".utf8.contains)
+    }
+
     static func isLetter(_ byte: UInt8) -> Bool { byte >= 128 || (97...122).contains(byte | 32) }
 
     /// Splits at the delimiter that gives the most fields, or else at spaces.

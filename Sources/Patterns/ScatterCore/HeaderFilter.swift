@@ -104,7 +104,7 @@ public struct HeaderFilter: Sendable {
         var (above, offset): ([[UInt8]], Int) = ([], start)
         while let row = HeaderFilter.row(of: result, at: offset) {
             let isNextTitle: Bool = above.count < inputLines.count - 1 && inputLines[above.count] == row.text
-            if !isNextTitle, let names = columns.names(in: row.text) {
+            if !isNextTitle, let names = columns.names(in: row.text) ?? newNames(in: row, of: result, after: above) {
                 return Header(identity: above + names, end: row.end, terminatorBytes: row.terminatorBytes)
             }
             guard titles.contains(row.text) || marker != nil && row.text.first == marker else { return nil }
@@ -112,6 +112,18 @@ public struct HeaderFilter: Sendable {
             offset = row.end
         }
         return nil
+    }
+
+    /// Column names that only the rows below them, or the first result, show to be such.
+    private func newNames(in row: Row, of result: [UInt8], after above: [[UInt8]]) -> [[UInt8]]? {
+        let fields: [[UInt8]] = ColumnNames.fields(of: row.text)
+        if first?.header?.identity == above + fields { return fields }
+        var (below, offset): ([[UInt8]], Int) = ([], row.end)
+        while below.count < 8, let next = HeaderFilter.row(of: result, at: offset), next.end < windowBytes {
+            below.append(next.text)
+            offset = next.end
+        }
+        return columns.names(in: row.text, above: below)
     }
 
     private struct Row {

@@ -37,6 +37,14 @@ private func joined(_ header: String, _ results: [String], stated: Int? = nil) -
         for header in ["id,note\n", "4\n", "3,4\n"] { #expect(joined(header, results) == (results.joined(), nil)) }
     }
 
+    @Test func oneKeptNameAmongNewOnesCountsOnlyAboveNumbers() {
+        let kept = joined("id;note\n", ["id,length\n1,17\n", "id,length\n", "id,length\n2,4\n"])
+        #expect(kept == ("id,length\n1,17\n2,4\n", nil))
+        for result in ["id,abc\nrows,5\n", "id,abc\nid,xyz\n", "id,abc\n5\n", "id,abc\n"] {
+            #expect(joined("id;note\n", [result, result]).text == result + result)
+        }
+    }
+
     @Test func unusualLineEndsAndQuotes() {
         let header = "\"a\nb\",c\r\n"
         #expect(joined(header, [header + "1\n", header, header + "2\n"]) == (header + "1\n2\n", nil))

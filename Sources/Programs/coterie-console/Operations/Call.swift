@@ -73,6 +73,11 @@ final class Call {
         }
         parameters = .object(members)
         try Schema.object(operation.parameters).check(parameters, at: "")
+        let encoding: String = exchange.request.header("content-encoding")?.lowercased() ?? "identity"
+        guard ["", "identity"].contains(encoding) || operation.path.hasSuffix("/input") else {
+            throw CoterieError(
+                .badInput, "only a job's input may have a Content-Encoding", hint: "send the body uncompressed")
+        }
         guard case .json(let schema) = operation.body else { return try setKey(body: []) }
         let bytes = try await exchange.readAll(limit: Call.jsonLimit)
         do { body = bytes.isEmpty ? .object([]) : try JSONValue(parsing: bytes) } catch {

@@ -70,14 +70,19 @@ extension Call {
         }
         try await handle.checkOutputIsStored()
         let reader = ResultReader(handle, follows: false)
-        if let merged = try await reader.merged() { return try await send(.output, of: merged) }
+        var notes = try await OutputNotes(of: handle)
+        if let merged = try await reader.merged() {
+            notes.add(merge: merged.head)
+            return try await send(.output, of: merged, headers: notes.headers)
+        }
         guard !job.results.contains(where: { $0.blobs.contains(where: \.isReleased) }) else {
             throw CoterieError(
                 .notFound, "results of gather \(name) were delivered, and have been removed to make room")
         }
         var output = try await JoinedOutput(handle)
         let (bytes, warning): (Int, String?) = try await output.measure(handle)
-        exchange.beginStream(type: Call.binary, bytes: bytes, warning: warning)
+        notes.add(warning: warning)
+        exchange.beginStream(type: Call.binary, bytes: bytes, headers: notes.headers)
         while let result = try await reader.next() {
             guard result.head.state == .done else { continue }
             try await output.pass(result) { piece throws(CoterieError) in try await exchange.write(piece) }
@@ -102,8 +107,10 @@ extension Call {
     }
 
     /// Begins the response, unless it has begun.
-    private func send(_ part: StoredResult.Part, of result: StoredResult) async throws(CoterieError) {
-        exchange.beginStream(type: Call.binary, bytes: result.size(of: part), warning: result.head.warning)
+    private func send(_ part: StoredResult.Part, of result: StoredResult, headers: [(name: String, value: String)] = [])
+        async throws(CoterieError)
+    {
+        exchange.beginStream(type: Call.binary, bytes: result.size(of: part), headers: headers)
         try await result.read(part) { piece throws(CoterieError) in try await exchange.write(piece) }
     }
 

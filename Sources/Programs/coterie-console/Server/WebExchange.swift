@@ -91,15 +91,11 @@ final class WebExchange {
 
     /// Begins a response whose body follows in parts.
     /// - Parameter bytes: its length. Without one, an HTTP/1.0 client such as a proxy cannot tell a cut body from a whole one.
-    func beginStream(type: String, bytes: Int? = nil, warning: String? = nil) {
+    func beginStream(type: String, bytes: Int? = nil, headers: [(name: String, value: String)] = []) {
         guard response == nil else { return }
         var head = HTTPResponse(type: type, body: [])
         // Otherwise nginx holds events and results back.
-        if bytes == nil { head.headers.append(("X-Accel-Buffering", "no")) }
-        if let warning {
-            head.headers.append(
-                ("Coterie-Warning", String(warning.unicodeScalars.map { $0.isASCII ? Character($0) : "?" })))
-        }
+        head.headers = headers + (bytes == nil ? [("X-Accel-Buffering", "no")] : [])
         (response, isStream, length) = (head, true, (bytes, 0))
         resume()
     }
