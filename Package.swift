@@ -12,7 +12,9 @@ let ground = inFolder(
         .systemLibrary(name: "COpenSSL", pkgConfig: "openssl", providers: [.apt(["libssl-dev"])]),
         .systemLibrary(name: "CYAML", pkgConfig: "yaml-0.1", providers: [.apt(["libyaml-dev"])]),
         .systemLibrary(name: "CResolver"),
-        .systemLibrary(name: "CCompression", pkgConfig: "libzstd", providers: [.apt(["libzstd-dev", "zlib1g-dev"])]),
+        .systemLibrary(
+            name: "CCompression", pkgConfig: "libzstd",
+            providers: [.apt(["libzstd-dev", "zlib1g-dev", "liblzma-dev", "libbz2-dev"])]),
         .target(
             name: "CPlatform",
             cSettings: [.define("COTERIE_COMMIT", to: "\"\(Context.environment["COTERIE_COMMIT"] ?? "")\"")]),

@@ -16,6 +16,7 @@ extension ClusterAPI {
     )
         async throws(CoterieError) -> ApplyResponse.Outcome
     {
+        for warning in spec.warnings { onWarning("ScatterGather \(spec.name): \(warning)") }
         if try await scatterSupport().isDurable {
             if spec.input == nil, Sharder.readsInput(spec.sharder) {
                 onWarning(

@@ -30,7 +30,8 @@ extension Cluster {
                     hint: "run the newest release on every node; see: coterie status")
             }
             let tree = try await operations.tree(workdir: options.workdir, files: options.files)
-            var request = SubmitRequest(spec, input: try operations.open(input))
+            var request = SubmitRequest(
+                spec, input: try operations.open(input, sharder: spec.sharder, decompress: options.decompress))
             request.files = tree.files
             // The leaves of a pool are not on its node.
             if support.isPool { request.spec.sharesSlots = false }
@@ -49,7 +50,7 @@ extension Cluster {
                 throw error
             }
         }
-        return Gather(id: spec.name, warnings: warnings, cluster: self)
+        return Gather(id: spec.name, warnings: spec.warnings + options.warnings(for: input) + warnings, cluster: self)
     }
 
     /// Finds a job that any client has submitted. Throws `notFound` if there is none.
@@ -82,7 +83,9 @@ extension Operations {
         }
     }
 
-    fileprivate func open(_ input: ScatterInput) throws(CoterieError) -> SubmitRequest.Input {
+    fileprivate func open(_ input: ScatterInput, sharder: ScatterGatherSpec.Sharder, decompress: Bool?)
+        throws(CoterieError) -> SubmitRequest.Input
+    {
         let source: InputSource
         let records: RecordFormat
         switch input {
@@ -98,9 +101,14 @@ extension Operations {
             }
             (source, records) = (InputSource(bytes: words.flatMap { Array($0.utf8) + [0] }), .init(.nulTerminated))
         case .data(let bytes, _, let format):
-            (source, records) = (InputSource(bytes: bytes), format == .csv ? .csv : .lines)
+            records = format == .csv ? .csv : .lines
+            source = InputSource(bytes: bytes, decompress: decompress ?? records.impliesDecompression(with: sharder))
         case .file(let path, _, let format):
-            (source, records) = (try InputSource(path: path, decompress: true), format == .csv ? .csv : .lines)
+            (source, records) = (
+                try InputSource(path: path, decompress: decompress ?? true), format == .csv ? .csv : .lines
+            )
+            // Programs written for release 0.2.0 unpack other formats in their one leaf.
+            if decompress == nil, sharder == .shards(1) { source.formats = [.gzip, .zstd] }
         }
         var format: RecordFormat = records
         format.isHeaderAssumed = records.headerLines > 0

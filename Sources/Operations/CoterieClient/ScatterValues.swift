@@ -25,7 +25,7 @@ public enum ScatterInput: Hashable, Sendable {
     case count(Int)
     /// The leaf reads its shard from standard input.
     case data([UInt8], Split, format: Format = .lines)
-    /// The same for a local file, which is streamed. gzip and zstd are decompressed.
+    /// The same for a local file, which is streamed. See ``ScatterOptions/decompress`` for compressed files.
     case file(String, Split, format: Format = .lines)
     /// A shard for each local file, whose path the leaf gets as `$1`.
     case files([String])
@@ -87,6 +87,9 @@ public struct ScatterOptions: Hashable, Sendable {
     public var memory: UInt64 = 0
     /// How long the job is kept after its end; seven days if nil.
     public var keep: Duration?
+    /// Whether input in gzip, zstd, xz or bzip2 is decompressed. If nil, a file is, and so is CSV in memory. But with
+    /// `.shards(1)`, only a file in gzip or zstd is.
+    public var decompress: Bool?
 
     public init(
         name: String? = nil, merge: String? = nil, setup: String? = nil, environment: [String: String] = [:],
@@ -95,6 +98,14 @@ public struct ScatterOptions: Hashable, Sendable {
         (self.name, self.merge, self.setup, self.environment) = (name, merge, setup, environment)
         (self.workdir, self.files, self.image) = (workdir, files, image)
         (self.parallel, self.retries) = (parallel, retries)
+    }
+
+    /// Options that have no effect on this input.
+    func warnings(for input: ScatterInput) -> [String] {
+        switch input {
+        case .data, .file: []
+        case .arguments, .count, .files: decompress == true ? ["decompress has an effect only on .data and .file"] : []
+        }
     }
 
     func spec(leaf: String, input: ScatterInput) throws(CoterieError) -> ScatterGatherSpec {

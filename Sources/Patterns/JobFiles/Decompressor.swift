@@ -1,9 +1,9 @@
-// Decompresses gzip with zlib, and zstd with libzstd. Both formats allow several members in a row.
+// Decompresses gzip with zlib, zstd with libzstd, xz with liblzma and bzip2 with libbz2. All allow several members in a row.
 import CCompression
 import Model
 
 protocol Decompressor: AnyObject {
-    /// Whether the input may end here.
+    /// Whether a member has just ended.
     var isComplete: Bool { get }
     /// Decompresses as much as `input` and `output` allow. The error's message is the library's reason.
     func run(_ input: UnsafeRawBufferPointer, into output: UnsafeMutableRawBufferPointer) throws(CoterieError)
@@ -13,7 +13,14 @@ protocol Decompressor: AnyObject {
 final class GzipDecompressor: Decompressor {
     /// zlib needs the stream at a fixed address.
     private let stream = UnsafeMutablePointer<z_stream>.allocate(capacity: 1)
+    /// The first bytes of the current member.
+    private var header: [UInt8] = []
     private(set) var isComplete = false
+
+    /// BGZF, which bgzip writes, has many small members, and marks its end with an empty one.
+    var lacksEndBlock: Bool {
+        header.dropFirst(12).elementsEqual([0x42, 0x43, 2, 0]) && header[3] & 4 != 0 && stream.pointee.total_out > 0
+    }
 
     init() throws(CoterieError) {
         stream.initialize(to: z_stream())
@@ -32,10 +39,9 @@ final class GzipDecompressor: Decompressor {
         -> (read: Int, written: Int)
     {
         if isComplete {
-            // Like gzip itself, accept zeros as padding after a member.
-            let zeros: Int = input.prefix { $0 == 0 }.count
-            guard zeros == 0, !input.isEmpty else { return (zeros, 0) }
+            if let padding = input.padding { return (padding, 0) }
             inflateReset(stream)
+            header = []
         }
         let (available, room) = (UInt32(clamping: input.count), UInt32(clamping: output.count))
         stream.pointee.next_in = UnsafeMutablePointer(mutating: input.baseAddress?.assumingMemoryBound(to: UInt8.self))
@@ -47,7 +53,9 @@ final class GzipDecompressor: Decompressor {
             throw CoterieError(.badInput, stream.pointee.msg.map { String(cString: $0) } ?? "zlib error \(status)")
         }
         isComplete = status == Z_STREAM_END
-        return (Int(available - stream.pointee.avail_in), Int(room - stream.pointee.avail_out))
+        let read = Int(available - stream.pointee.avail_in)
+        header += input.prefix(min(read, 16 - header.count))
+        return (read, Int(room - stream.pointee.avail_out))
     }
 }
 
@@ -76,4 +84,100 @@ final class ZstdDecompressor: Decompressor {
         isComplete = status == 0
         return (source.pos, target.pos)
     }
+}
+
+final class XZDecompressor: Decompressor {
+    /// Enough for a dictionary of 128 MiB, twice that of `xz -9`.
+    private static let memoryLimit: UInt64 = 129 << 20
+
+    private let stream = UnsafeMutablePointer<lzma_stream>.allocate(capacity: 1)
+    private(set) var isComplete = false
+
+    init() throws(CoterieError) {
+        stream.initialize(to: lzma_stream())
+        try start()
+    }
+
+    deinit {
+        lzma_end(stream)
+        stream.deallocate()
+    }
+
+    private func start() throws(CoterieError) {
+        guard lzma_stream_decoder(stream, XZDecompressor.memoryLimit, 0) == LZMA_OK else {
+            throw CoterieError(.failed, "cannot start liblzma")
+        }
+    }
+
+    func run(_ input: UnsafeRawBufferPointer, into output: UnsafeMutableRawBufferPointer) throws(CoterieError)
+        -> (read: Int, written: Int)
+    {
+        if isComplete {
+            if let padding = input.padding { return (padding, 0) }
+            try start()
+        }
+        stream.pointee.next_in = input.baseAddress?.assumingMemoryBound(to: UInt8.self)
+        stream.pointee.avail_in = input.count
+        stream.pointee.next_out = output.baseAddress?.assumingMemoryBound(to: UInt8.self)
+        stream.pointee.avail_out = output.count
+        let status: lzma_ret = lzma_code(stream, LZMA_RUN)
+        switch status {
+        case LZMA_OK, LZMA_STREAM_END, LZMA_BUF_ERROR: isComplete = status == LZMA_STREAM_END
+        case LZMA_MEMLIMIT_ERROR:
+            throw CoterieError(.badInput, "its dictionary is larger than 128 MiB", hint: "decompress it with: xz -dc")
+        case LZMA_FORMAT_ERROR: throw CoterieError(.badInput, "it contains data that is not xz")
+        case LZMA_DATA_ERROR: throw CoterieError(.badInput, "the data is corrupt")
+        default: throw CoterieError(.badInput, "liblzma error \(status.rawValue)")
+        }
+        return (input.count - stream.pointee.avail_in, output.count - stream.pointee.avail_out)
+    }
+}
+
+/// The format bounds the memory at 4 MB.
+final class Bzip2Decompressor: Decompressor {
+    /// libbz2 needs the stream at a fixed address.
+    private let stream = UnsafeMutablePointer<bz_stream>.allocate(capacity: 1)
+    private(set) var isComplete = false
+
+    init() throws(CoterieError) {
+        stream.initialize(to: bz_stream())
+        try start()
+    }
+
+    deinit {
+        BZ2_bzDecompressEnd(stream)
+        stream.deallocate()
+    }
+
+    private func start() throws(CoterieError) {
+        guard BZ2_bzDecompressInit(stream, 0, 0) == BZ_OK else { throw CoterieError(.failed, "cannot start libbz2") }
+    }
+
+    func run(_ input: UnsafeRawBufferPointer, into output: UnsafeMutableRawBufferPointer) throws(CoterieError)
+        -> (read: Int, written: Int)
+    {
+        if isComplete {
+            if let padding = input.padding { return (padding, 0) }
+            BZ2_bzDecompressEnd(stream)
+            try start()
+        }
+        let (available, room) = (UInt32(clamping: input.count), UInt32(clamping: output.count))
+        stream.pointee.next_in = UnsafeMutablePointer(mutating: input.baseAddress?.assumingMemoryBound(to: CChar.self))
+        stream.pointee.avail_in = available
+        stream.pointee.next_out = output.baseAddress?.assumingMemoryBound(to: CChar.self)
+        stream.pointee.avail_out = room
+        let status: Int32 = BZ2_bzDecompress(stream)
+        switch status {
+        case BZ_OK, BZ_STREAM_END: isComplete = status == BZ_STREAM_END
+        case BZ_DATA_ERROR_MAGIC: throw CoterieError(.badInput, "it contains data that is not bzip2")
+        case BZ_DATA_ERROR: throw CoterieError(.badInput, "the data is corrupt")
+        default: throw CoterieError(.badInput, "libbz2 error \(status)")
+        }
+        return (Int(available - stream.pointee.avail_in), Int(room - stream.pointee.avail_out))
+    }
+}
+
+extension UnsafeRawBufferPointer {
+    /// The number of zeros at the start, which gzip and xz accept after a member. Nil if the next member begins here.
+    fileprivate var padding: Int? { first ?? 0 == 0 ? prefix { $0 == 0 }.count : nil }
 }

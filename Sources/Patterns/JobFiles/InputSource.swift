@@ -9,15 +9,17 @@ package final class InputSource: @unchecked Sendable {
     private let descriptor: Int32
     private let ownsDescriptor: Bool
     private var mustDetect: Bool
-    private var decompressor: (any Decompressor)?
+    private var decompression: Decompression?
     /// Bytes that were read from the descriptor and not used yet.
     private var pending: ArraySlice<UInt8>
     private var hasEnded = false
 
+    /// The formats that `decompress` applies to. Set it before the first ``read(limit:)``.
+    package var formats: [Compression] = Compression.allCases
     /// The format that is being decompressed. Known after the first ``read(limit:)``.
     package private(set) var compression: Compression?
 
-    /// - Parameter decompress: whether to decompress the input if its first bytes are those of gzip or zstd.
+    /// - Parameter decompress: whether to decompress the input if its first bytes are those of a compressed format.
     package init(path: String, decompress: Bool) throws(CoterieError) {
         // Standard input cannot be opened by name if it is a socket or another user's pipe.
         let descriptor: Int32 = path == "/dev/stdin" ? fcntl(0, F_DUPFD_CLOEXEC, 3) : open(path, O_RDONLY | O_CLOEXEC)
@@ -36,8 +38,8 @@ package final class InputSource: @unchecked Sendable {
     }
 
     /// Input that is in memory.
-    package convenience init(bytes: [UInt8]) {
-        self.init(descriptor: -1, name: "the input", begun: bytes, decompress: false)
+    package convenience init(bytes: [UInt8], decompress: Bool = false) {
+        self.init(descriptor: -1, name: "the input", begun: bytes, decompress: decompress)
         hasEnded = true
     }
 
@@ -47,7 +49,7 @@ package final class InputSource: @unchecked Sendable {
     package func read(limit: Int = 256 << 10) throws(CoterieError) -> [UInt8] {
         precondition(limit > 0)
         if mustDetect { try detect() }
-        if let decompressor { return try decompress(with: decompressor, limit: limit) }
+        if let decompression { return try read(from: decompression, limit: limit) }
         guard !pending.isEmpty else { return try readRaw(limit: limit) }
         defer { pending = pending.dropFirst(limit) }
         return Array(pending.prefix(limit))
@@ -64,41 +66,21 @@ package final class InputSource: @unchecked Sendable {
         // A slow producer's short first line must not be held back.
         while !hasEnded, Compression.isUndecided(by: pending) { pending += try readRaw() }
         mustDetect = false
-        compression = Compression(beginning: pending)
-        switch compression {
-        case .gzip: decompressor = try GzipDecompressor()
-        case .zstd: decompressor = try ZstdDecompressor()
-        case nil: break
-        }
+        guard let format = Compression(beginning: pending), formats.contains(format) else { return }
+        (compression, decompression) = (format, try Decompression(format, name: name))
+        decompression?.append(pending)
+        pending = []
     }
 
-    private func decompress(with decompressor: any Decompressor, limit: Int) throws(CoterieError) -> [UInt8] {
-        let format: String = compression?.rawValue ?? ""
-        var output = [UInt8](repeating: 0, count: limit)
+    private func read(from decompression: Decompression, limit: Int) throws(CoterieError) -> [UInt8] {
         while true {
-            let step: Result<(read: Int, written: Int), CoterieError> = output.withUnsafeMutableBytes { output in
-                pending.withUnsafeBytes { input in
-                    Result { () throws(CoterieError) in try decompressor.run(input, into: output) }
-                }
+            let bytes: [UInt8] = try decompression.next(limit: limit)
+            guard bytes.isEmpty else { return bytes }
+            guard !hasEnded else {
+                try decompression.finish()
+                return []
             }
-            switch step {
-            case .failure(let error):
-                throw CoterieError(
-                    .badInput, "cannot decompress \(name): \(error.message)", hint: "check it with: \(format) -t")
-            case .success(let (read, written)):
-                pending = pending.dropFirst(read)
-                guard written == 0 else {
-                    output.removeLast(limit - written)
-                    return output
-                }
-            }
-            guard pending.isEmpty else { continue }
-            pending = try readRaw()[...]
-            guard hasEnded else { continue }
-            if decompressor.isComplete { return [] }
-            throw CoterieError(
-                .badInput, "\(name) is truncated: it ends in the middle of its \(format) data",
-                hint: "copy or download it again")
+            decompression.append(try readRaw()[...])
         }
     }
 }

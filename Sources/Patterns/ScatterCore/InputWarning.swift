@@ -2,18 +2,48 @@
 
 public enum InputWarning: Hashable, Sendable, CustomStringConvertible {
     case compressed(Compression)
-    case utf16
+    /// An archive or another format that has no lines.
+    case binary(String, remedy: String)
+    /// Text in which a line break has several bytes. The name is that of `iconv`.
+    case encoding(String)
+    /// Lines end with a carriage return alone.
+    case carriageReturns
+    /// Records should end with a zero byte, but the input has lines instead.
+    case noZeroByte
+    /// No line has the prefix that begins a record.
+    case noRecordStart
+    /// The input ends after so many of the lines of a record.
+    case incompleteRecord(lines: Int, of: Int)
+    /// The header is assumed to be the first row of CSV, but this row seems to hold the column names.
+    case lateColumnNames(row: Int)
     /// Plain lines are cut into several shards, but the input is CSV with a line break in the field at this position.
     case multilineCSV(at: UInt64)
     /// CSV ends inside the quotes that open at this position.
     case unclosedQuote(at: UInt64)
 
+    public static let utf16 = InputWarning.encoding("UTF-16")
+
     public var description: String {
         switch self {
         case .compressed(let format):
-            "the input is compressed with \(format.rawValue), so its shards are unreadable pieces (decompress it first)"
-        case .utf16:
-            "the input is UTF-16, so its shards are unreadable pieces (convert it with: iconv -f UTF-16 -t UTF-8)"
+            "the input is compressed with \(format.rawValue), but is cut as if it were text "
+                + "(decompress it first, or give the job the option --decompress)"
+        case .binary(let name, let remedy):
+            "the input is \(name), but is cut as if it were text (\(remedy); to pass it on whole, ask for one shard)"
+        case .encoding(let name):
+            "the input is \(name), so its shards are unreadable pieces (convert it with: iconv -f \(name) -t UTF-8)"
+        case .carriageReturns:
+            "the lines of the input end with a carriage return alone, so all of it is one record "
+                + #"(convert it with: tr '\r' '\n')"#
+        case .noZeroByte: "the input has lines but no zero byte, so all of it is one record (leave out -0)"
+        case .noRecordStart:
+            "no line of the input begins with the text of --record-start, so all of it is one record (check that text)"
+        case .incompleteRecord(let lines, let whole):
+            "the last record of the input has only \(lines) of its \(whole) lines "
+                + "(check whether the input is truncated, or has a header or blank lines)"
+        case .lateColumnNames(let row):
+            "the column names seem to be in row \(row) of the input, but only row 1 goes to every shard "
+                + "(use --header \(row), or --header 1 if that is intended)"
         case .multilineCSV(let position):
             "the input looks like CSV with a line break inside the quotes at byte \(position), "
                 + "so a shard may end in the middle of a row (use --csv)"
@@ -23,42 +53,67 @@ public enum InputWarning: Hashable, Sendable, CustomStringConvertible {
     }
 }
 
-/// Inspects the beginning of the input, so that its cost does not grow with the input.
+/// Inspects the beginning of the input and its first record, so that its cost does not grow with the input.
 struct InputProbe: Sendable {
     static let sampleBytes: UInt64 = 1 << 20
 
-    private var magic: [UInt8] = []
+    private let records: RecordFormat.Records
+    private let isHeaderAssumed: Bool
+    private var beginning: [UInt8] = []
     private var csv: CSVScanner?
+    /// The positions of the first terminator, and of the first line break of another kind before it.
+    private var firstTerminator: UInt64?
+    private var firstOtherBreak: UInt64?
 
-    init(checksQuotes: Bool) { csv = checksQuotes ? CSVScanner(delimiter: nil, headerRows: 1) : nil }
-
-    var compression: Compression? { Compression(beginning: magic) }
-
-    var isUTF16: Bool { InputProbe.isUTF16(magic) }
-
-    static func isUTF16(_ beginning: [UInt8]) -> Bool {
-        beginning.starts(with: [0xFF, 0xFE]) || beginning.starts(with: [0xFE, 0xFF])
+    init(_ format: RecordFormat) {
+        (records, isHeaderAssumed) = (format.records, format.isHeaderAssumed)
+        csv = records == .lines ? CSVScanner(delimiter: nil, headerRows: 1) : nil
     }
 
-    var multilineField: UInt64? {
-        guard let csv, csv.hasSeenDelimiter, compression == nil else { return nil }
-        return csv.firstMultilineField
+    /// Set if the input is no text that can be cut.
+    var wrongFormat: InputWarning? { InputWarning(beginning: beginning, records: records) }
+
+    /// Set if the input is a table that is harmed by cutting it.
+    var wrongTable: InputWarning? {
+        if isHeaderAssumed { return RecordFormat.lateColumnNames(in: beginning).map { .lateColumnNames(row: $0.row) } }
+        guard let csv, csv.hasSeenDelimiter else { return nil }
+        return csv.firstMultilineField.map { .multilineCSV(at: $0) }
+    }
+
+    /// Set if the whole input is one record, although it has several lines of another kind.
+    func wrongTerminator(inputBytes: UInt64) -> InputWarning? {
+        if case .csv = records { return nil }
+        guard let other = firstOtherBreak else { return nil }
+        if records == .nulTerminated { return firstTerminator == nil && other + 1 < inputBytes ? .noZeroByte : nil }
+        // An editor may have added a line feed at the end.
+        let end: UInt64 = firstTerminator ?? inputBytes
+        return other + 1 < end && end + 1 >= inputBytes ? .carriageReturns : nil
     }
 
     /// - Parameter base: the position of `bytes` in the input.
     mutating func feed(_ bytes: UnsafeRawBufferPointer, base: UInt64) {
+        if firstTerminator == nil { findFirstBreaks(in: bytes, base: base) }
         guard base < InputProbe.sampleBytes else { return }
-        magic += bytes.prefix(Compression.magicBytes - magic.count)
+        beginning += bytes.prefix(RecordFormat.bytesToCheck - beginning.count)
         guard var scanner = csv else { return }
         let sample = UnsafeRawBufferPointer(rebasing: bytes.prefix(Int(InputProbe.sampleBytes - base)))
         var offset = 0
         // A byte order mark would hide a quote at the start of the first field.
-        if base < 3, RecordFormat.byteOrderMark.starts(with: magic.prefix(3)) {
+        if base < 3, RecordFormat.byteOrderMark.starts(with: beginning.prefix(3)) {
             offset = min(3 - Int(base), sample.count)
         }
         while !scanner.isMalformed, scanner.nextRow(in: sample, base: base, offset: &offset) {
             guard scanner.hasSeenDelimiter else { return csv = nil }
         }
         csv = scanner
+    }
+
+    private mutating func findFirstBreaks(in bytes: UnsafeRawBufferPointer, base: UInt64) {
+        let (terminator, other): (UInt8, UInt8) = records == .nulTerminated ? (0, 10) : (10, 13)
+        let end: Int? = bytes.find(terminator, from: 0)
+        firstTerminator = end.map { base + UInt64($0) }
+        guard firstOtherBreak == nil else { return }
+        let before = UnsafeRawBufferPointer(rebasing: bytes.prefix(end ?? bytes.count))
+        firstOtherBreak = before.find(other, from: 0).map { base + UInt64($0) }
     }
 }

@@ -1,4 +1,5 @@
 // What a record of a job's input is. A shard never splits one.
+import Model
 
 public struct RecordFormat: Hashable, Sendable {
     public enum Records: Hashable, Sendable {
@@ -35,6 +36,12 @@ public struct RecordFormat: Hashable, Sendable {
     /// Plain lines keep every byte, and NUL-terminated items are not text.
     var skipsByteOrderMark: Bool { records == .lines ? headerLines > 0 : records != .nulTerminated }
 
+    /// Whether compressed input is decompressed unless the user says otherwise. Plain lines keep every byte, and so does a job
+    /// that asks for one shard.
+    public func impliesDecompression(with sharder: ScatterGatherSpec.Sharder) -> Bool {
+        self != .lines && sharder != .shards(1)
+    }
+
     /// The leaf's `$1` for a shard of the `arguments` sharder: without a trailing carriage return, and without the input's
     /// byte order mark. NUL-terminated items stay as they are.
     /// - Parameter range: where `bytes` stand in the input.
@@ -42,33 +49,5 @@ public struct RecordFormat: Hashable, Sendable {
         guard records != .nulTerminated else { return bytes }
         let hasMark: Bool = range.start == 0 && bytes.starts(with: RecordFormat.byteOrderMark)
         return Array(bytes.dropFirst(hasMark ? 3 : 0).dropLast(bytes.last == 13 ? 1 : 0))
-    }
-}
-
-public enum Compression: String, Hashable, Sendable {
-    case gzip, zstd
-
-    /// So many bytes identify a format.
-    static let magicBytes = 4
-
-    /// Whether more bytes could still show that data with this beginning is compressed.
-    public static func isUndecided(by beginning: some Collection<UInt8>) -> Bool {
-        guard beginning.count < magicBytes else { return false }
-        let magics: [[UInt8]] = [[0x1F, 0x8B, 0x08, 0], [0x28, 0xB5, 0x2F, 0xFD], [0x50, 0x2A, 0x4D, 0x18]]
-        return magics.contains { Compression(beginning: Array(beginning) + $0.dropFirst(beginning.count)) != nil }
-    }
-
-    /// The format of data that begins with these bytes, if it is compressed.
-    public init?(beginning: some Collection<UInt8>) {
-        let magic: [UInt8] = Array(beginning.prefix(Compression.magicBytes))
-        // pzstd begins with a skippable frame.
-        let isSkippable: Bool = magic.dropFirst().elementsEqual([0x2A, 0x4D, 0x18]) && magic[0] & 0xF0 == 0x50
-        if magic.starts(with: [0x1F, 0x8B, 0x08]) {
-            self = .gzip
-        } else if magic == [0x28, 0xB5, 0x2F, 0xFD] || isSkippable {
-            self = .zstd
-        } else {
-            return nil
-        }
     }
 }

@@ -44,7 +44,17 @@ struct RecordScanner: Sendable {
 
     /// Whether each terminator ends a record, so that a caller may jump over bytes without showing them to the scanner.
     var isStateless: Bool { method == .terminators && group == 1 }
-    var openQuote: UInt64? { csv.openQuote }
+
+    /// What is wrong with the records of an input that has ended.
+    func warning(hasRecords: Bool, lastByte: UInt8) -> InputWarning? {
+        switch method {
+        case .rows: return csv.openQuote.map { .unclosedQuote(at: $0) }
+        case .prefix: return hasRecords && !hasSeenPrefix ? .noRecordStart : nil
+        case .terminators:
+            let lines: Int = seen + (lastByte == terminator ? 0 : 1)
+            return hasRecords && lines % group != 0 ? .incompleteRecord(lines: lines, of: group) : nil
+        }
+    }
 
     /// Whether a record that ends the input with this byte has its terminator.
     func terminates(_ byte: UInt8) -> Bool { byte == terminator || method == .rows && byte == 13 }

@@ -37,7 +37,7 @@ public struct Sharder: Sendable {
     public init(_ kind: ScatterGatherSpec.Sharder, format: RecordFormat = .lines) {
         self.kind = kind
         scanner = RecordScanner(format)
-        probe = InputProbe(checksQuotes: format.records == .lines)
+        probe = InputProbe(format)
         if case .shards(let count) = kind {
             boundaries = RecordBoundaries(limit: max(1 << 16, min(count, ScatterGatherSpec.shardLimit) * 8))
         } else {
@@ -54,15 +54,17 @@ public struct Sharder: Sendable {
     /// at its end. Set by the call that emits the first shard, at the latest.
     public var header: ShardRange? { scanner.header }
 
-    /// What is suspicious about the input so far. A warning never goes away. Only the first MiB is searched for CSV.
+    /// What is suspicious about the input; complete after ``finish(emit:)``. Only the first MiB is searched for CSV.
     public var warnings: [InputWarning] {
-        var found: [InputWarning] = []
-        // A single shard is the whole input, which a leaf can read in any format.
-        if shardCount > 1, let format = probe.compression { found.append(.compressed(format)) }
-        if shardCount > 1, probe.isUTF16 { found.append(.utf16) }
-        if shardCount > 1, let field = probe.multilineField { found.append(.multilineCSV(at: field)) }
-        if isFinished, let quote = scanner.openQuote { found.append(.unclosedQuote(at: quote)) }
-        return found
+        // A job that asks for one shard passes on its whole input, which the leaf can read in any format.
+        if let cause = probe.wrongFormat ?? (isFinished ? probe.wrongTerminator(inputBytes: position) : nil) {
+            return kind == .shards(1) ? [] : [cause]
+        }
+        var found: [InputWarning?] = [shardCount > 1 ? probe.wrongTable : nil]
+        if isFinished, let header {
+            found.append(scanner.warning(hasRecords: position > header.end, lastByte: lastByte))
+        }
+        return found.compactMap { $0 }
     }
 
     /// Takes the next bytes; `emit` gets each shard that is complete now.

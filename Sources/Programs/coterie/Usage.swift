@@ -91,7 +91,7 @@ extension Coterie {
     }
 
     /// The options that take one value. The parser does not list them, but each is a stored property of the command.
-    private static func singleOptions(of arguments: Any) -> [String] {
+    static func singleOptions(of arguments: Any) -> [String] {
         Mirror(reflecting: arguments).children.flatMap { child -> [String] in
             if let group = child.value as? any ArgumentGroup { return singleOptions(of: group.content) }
             guard let option = child.value as? any ValueOption, !option.isList, let name = child.label else {

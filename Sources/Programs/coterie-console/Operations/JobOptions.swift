@@ -96,7 +96,22 @@ enum JobOptions {
         return invalid.map { "env: \($0.key.debugDescription) is no name, or has a zero byte" }
     }
 
-    static let formatParameters: [Field] = [.optional("records", .string), .optional("header", .range(0, 10_000))]
+    static let formatParameters: [Field] = [
+        .optional("records", .string), .optional("header", .range(0, 10_000)), .optional("decompress", .flag),
+    ]
+
+    /// A warning for each option that is given with several values.
+    static func repeated(in options: JSONValue) -> [String] {
+        var (first, names): ([String: JSONValue], Set<String>) = ([:], [])
+        for member in options.objectValue ?? [] {
+            if let value = first[member.key] {
+                if value != member.value { names.insert(member.key) }
+            } else {
+                first[member.key] = member.value
+            }
+        }
+        return names.sorted().map { "\($0) is given more than once, and only its first value counts" }
+    }
 
     static func format(_ parameters: JSONValue, for spec: ScatterGatherSpec) throws(CoterieError) -> RecordFormat {
         let text = parameters.string("records") ?? "lines"

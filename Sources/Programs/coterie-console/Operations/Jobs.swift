@@ -12,7 +12,7 @@ extension Schema {
     static let job = Schema.document([
         .required("id", .string),
         .required("state", .choice(["running", "succeeded", "partial", "failed", "cancelled"])),
-        .optional("run", .count), .optional("mine", .boolean),
+        .optional("run", .count), .optional("mine", .boolean), .optional("warnings", .list(.string, limit: .max)),
     ])
 }
 
@@ -32,7 +32,11 @@ extension Operation {
         Operation(
             method: "PUT", path: "/v1/gathers/{id}/input", summary: "Give an open job its whole input",
             parameters: JobOptions.formatParameters, body: .bytes("application/octet-stream"),
-            response: .json(.object([.required("shards", .count), .required("warnings", .list(.string, limit: .max))]))
+            response: .json(
+                .object([
+                    .required("shards", .count), .required("warnings", .list(.string, limit: .max)),
+                    .optional("compression", .string),
+                ]))
         ) { try await $0.storeInput() },
         Operation(
             method: "POST", path: "/v1/gathers/{id}/shards", summary: "Append shards to an open job",
@@ -143,8 +147,9 @@ extension Call {
         let job = try await api.submit(SubmitRequest(spec, input: body.isSet("open") ? .later : .inline))
         defer { job.handle.close() }
         job.handle.failOnObstacle()
-        _ = try await job.upload.value()
-        return try await jobDocument(spec.name)
+        let aboutInput: [String] = try await job.upload.value().map(\.description)
+        let warnings: [JSONValue] = (JobOptions.repeated(in: body) + spec.warnings + aboutInput).map { .string($0) }
+        return .object((try await jobDocument(spec.name).objectValue ?? []) + [.init("warnings", .array(warnings))])
     }
 
     fileprivate func storeFiles() async throws -> JSONValue {
@@ -171,8 +176,11 @@ extension Call {
             handle.keepFeeding()
             let feeder = JobFeeder(handle, format: format, isReplay: true)
             let body = try VerifiedBody(exchange)
+            let input = try InputBody(self, format: format, spec: before.spec) { () throws(CoterieError) in
+                try await body.read()
+            }
             var count = 0
-            while case let piece = try await body.read(), !piece.isEmpty {
+            while case let piece = try await input.read(), !piece.isEmpty {
                 guard Sharder.readsInput(before.spec.sharder) else {
                     throw CoterieError(.badInput, "index and grid take no input", hint: "send an empty body")
                 }
@@ -181,10 +189,7 @@ extension Call {
                 try await feeder.write(piece)
             }
             try await feeder.finish()
-            return [
-                "shards": JSONValue(handle.job.shardCount),
-                "warnings": .array(feeder.warnings.map { .string("\($0)") }),
-            ]
+            return input.answer(shards: handle.job.shardCount, warnings: feeder.warnings)
         }
     }
 

@@ -57,6 +57,7 @@ struct ScatterCommand: ParsableCommand {
     @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
 
     func run() throws {
+        for warning in try ignoredFlags(in: Invocation.options.rest) { writeError("coterie: scatter: \(warning)") }
         if let to { return try ServiceRequests(to: to, self).run() }
         guard let leaf else { throw CoterieError(.badInput, "scatter: --leaf or --to is needed") }
         let id = name ?? String(hexadecimal(.random(in: 0 ... .max)).prefix(10))
@@ -71,6 +72,7 @@ struct ScatterCommand: ParsableCommand {
         (spec.image, spec.nodeSelector) = (image, try parsePairs(on, for: "--on"))
         spec.resources = ResourceAmounts(memoryBytes: min(memory ?? 0, 1 << 50), cpuMilli: cpus ?? 0)
         (spec.grid, spec.shardsAreFiles) = (source.grid, !source.files.isEmpty)
+        for warning in spec.warnings { writeError("coterie: scatter: \(warning)") }
         let files = try shipped.list()
         let template: ManifestFile? = try readTemplate()
         let command = UnsafeTransfer(self)
@@ -104,12 +106,16 @@ struct ScatterCommand: ParsableCommand {
                 .badInput, "the leaves of a pool are running already, so they cannot take --template",
                 hint: "put it into spec.template of the ScatterGather that the pool is expanded from")
         }
+        if support.isPool, image != ImageReference.host || memory != nil {
+            writeError("coterie: scatter: --image and --memory do not change the leaves of a pool, which run already")
+        }
         // No input is read before a cluster has answered.
         var (spec, begun): (ScatterGatherSpec, [UInt8]) = (spec, [])
         if plan.sharder == nil { (spec.sharder, begun) = await loop.blocking { plan.chooseSharder() } }
         guard support.isDurable else {
             try spec.requireOnlyLegacyOptions(
-                needsMore: plan.format != .lines || shipped.workdir != nil || output.out != nil || templateFile != nil)
+                needsMore: plan.format != .lines || source.decompress || shipped.workdir != nil || output.out != nil
+                    || templateFile != nil)
             var options = GatherClientOptions(id: spec.name)
             if Sharder.readsInput(spec.sharder) {
                 options.input = plan.path.map { .path($0) } ?? .descriptor(0, begun: begun)

@@ -40,7 +40,7 @@ struct ScatterInputFlags: ParsableArguments {
     var null = false
     @Flag(
         help:
-            "Decompress gzip or zstd. This is the default unless plain lines are cut with --lines, --shards, --bytes or --args."
+            "Decompress gzip, zstd, xz or bzip2. This is the default unless plain lines are cut with --lines, --shards, --bytes or --args."
     )
     var decompress = false
 
@@ -115,15 +115,38 @@ struct ScatterInput: Sendable {
         func sharder(for size: Int) -> ScatterGatherSpec.Sharder { .bytes(UInt64(min(max(size / 64, 1), 16 << 20))) }
         var info = stat()
         guard path.map({ stat($0, &info) }) ?? fstat(0, &info) == 0 else { return (.bytes(1 << 20), []) }
-        if info.st_mode & S_IFMT == S_IFREG { return (sharder(for: Int(info.st_size)), []) }
+        if info.st_mode & S_IFMT == S_IFREG {
+            let beginning: [UInt8] = beginningOfFile()
+            return (sharder(for: ScatterInput.plainSize(of: Int(info.st_size), beginning: beginning)), [])
+        }
         var (begun, piece): ([UInt8], [UInt8]) = ([], Array(repeating: 0, count: 64 << 10))
         var entry = pollfd(fd: 0, events: Int16(POLLIN), revents: 0)
         while path == nil, begun.count < 16 << 20, poll(&entry, 1, begun.isEmpty ? -1 : 500) > 0 {
             let count = read(0, &piece, piece.count)
-            guard count > 0 else { return (sharder(for: begun.count), begun) }
+            guard count > 0 else {
+                return (sharder(for: ScatterInput.plainSize(of: begun.count, beginning: begun)), begun)
+            }
             begun += piece[..<count]
         }
         return (.bytes(begun.count < 16 << 20 ? 64 << 10 : 1 << 20), begun)
+    }
+
+    /// Up to 1 MiB of a regular file. Standard input keeps its position.
+    private func beginningOfFile() -> [UInt8] {
+        let descriptor: Int32 = path.map { Glibc.open($0, O_RDONLY | O_CLOEXEC) } ?? 0
+        defer { if path != nil, descriptor >= 0 { close(descriptor) } }
+        var bytes = [UInt8](repeating: 0, count: 1 << 20)
+        let count: Int = pread(descriptor, &bytes, 1 << 20, max(0, lseek(descriptor, 0, SEEK_CUR)))
+        return Array(bytes.prefix(max(0, count)))
+    }
+
+    /// Estimates the size after decompression, which for a log in xz can be a thousand times as much.
+    private static func plainSize(of size: Int, beginning: [UInt8]) -> Int {
+        guard Compression(beginning: beginning) != nil else { return size }
+        let source = InputSource(bytes: beginning, decompress: true)
+        var plain = 0
+        while plain < 16 << 20, let piece = try? source.read(), !piece.isEmpty { plain += piece.count }
+        return max(size, plain * min(max(size / beginning.count, 1), 1 << 20))
     }
 
     /// Whether the input can be opened again, so that a second submission needs no copy.

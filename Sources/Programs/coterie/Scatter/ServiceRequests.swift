@@ -6,6 +6,7 @@ import JobFiles
 import Model
 import Manifests
 import Protocol
+import ScatterCore
 import ScatterGather
 import Wire
 
@@ -43,8 +44,15 @@ struct ServiceRequests: Sendable {
             var connection: RootConnection = try await connect(client, loop)
             var pending: ArraySlice<UInt8> = []
             var number = 0
+            // Only for its warnings about the input.
+            var sharder = Sharder(linesPerRequest.map { .lines($0) } ?? .shards(1))
+            defer {
+                sharder.finish { _ in }
+                for warning in sharder.warnings { writeError("coterie: \(name): \(warning)") }
+            }
             while let request = try await nextRequest(&pending, loop) {
                 number += 1
+                sharder.feed(request) { _ in }
                 // A root closes a connection that is idle for long.
                 if connection.isClosed { connection = try await connect(client, loop) }
                 let patience: TimeSpan = (deadline ?? .zero) + Invocation.options.timeout

@@ -1,0 +1,60 @@
+// The body of `PUT /v1/gathers/ID/input` as the job's input: without its Content-Encoding, and decompressed if the job wants that.
+import Model
+import ScatterClient
+import ScatterCore
+import Wire
+
+struct InputBody {
+    private let stream: DecodedStream
+    private let ownWarnings: [String]
+
+    /// - Parameter source: returns the next piece of the body as it was sent; empty at the end.
+    init(
+        _ call: Call, format: RecordFormat, spec: ScatterGatherSpec,
+        source: @escaping () async throws(CoterieError) -> [UInt8]
+    ) throws(CoterieError) {
+        let encoding: Compression? = try call.contentEncoding()
+        let body = DecodedStream(
+            encoding.map { .always($0) } ?? .never, name: "the request's body", loop: call.loop, source: source)
+        let isAsked: Bool? = call.parameters["decompress"] == nil ? nil : call.parameters.isSet("decompress")
+        let decompresses: Bool = isAsked ?? format.impliesDecompression(with: spec.sharder)
+        stream = DecodedStream(decompresses ? .ifCompressed : .never, name: "the input", loop: call.loop) {
+            () throws(CoterieError) in try await body.read()
+        }
+        let isIgnored: Bool = !Sharder.readsInput(spec.sharder) && (format != .lines || isAsked == true)
+        ownWarnings =
+            JobOptions.repeated(in: call.parameters)
+            + (isIgnored ? ["records, header and decompress have no effect, because index and grid take no input"] : [])
+    }
+
+    /// The next piece; empty at the end.
+    func read() async throws(CoterieError) -> [UInt8] { try await stream.read() }
+
+    /// The answer to the request.
+    func answer(shards: Int, warnings: [InputWarning]) -> JSONValue {
+        let texts: [String] = ownWarnings + warnings.map(\.description)
+        var members: [JSONValue.Member] = [
+            .init("shards", JSONValue(shards)), .init("warnings", .array(texts.map { .string($0) })),
+        ]
+        if let format = stream.remainingCompression { members.append(.init("compression", .string(format.rawValue))) }
+        return .object(members)
+    }
+}
+
+extension Call {
+    /// Nil if the body is not encoded. Throws for an encoding that cannot be decoded.
+    func contentEncoding() throws(CoterieError) -> Compression? {
+        let text: String = exchange.request.header("content-encoding") ?? ""
+        // Some clients name their character set here.
+        let names: [Substring] = text.lowercased().split { $0 == "," || $0.isWhitespace }.filter {
+            !["identity", "utf-8", "utf8"].contains($0)
+        }
+        guard let name = names.first else { return nil }
+        guard names.count == 1, let format = Compression(rawValue: name == "x-gzip" ? "gzip" : String(name)) else {
+            throw CoterieError(
+                .badInput, "Content-Encoding \(String(text.prefix(80)).debugDescription) is not supported",
+                hint: "send the body without one; the input of a job may also be gzip or zstd")
+        }
+        return format
+    }
+}
