@@ -42,8 +42,14 @@ struct AmbassadorRedis: StrictCommand {
     var discover: Endpoint?
     @Option(help: ArgumentHelp("Where reads go.", valueName: "servers")) var reads = RedisAmbassadorOptions.Reads
         .replicas
-    @Flag(help: "After a write of this pod, reads go to the master until a replica has that write.")
+    @Flag(help: "A replica serves a read only if it has this pod's earlier writes. This is the default.")
     var readYourWrites = false
+    @Flag(help: "Let replicas serve reads although they may lack this pod's writes.")
+    var noReadYourWrites: Bool = false
+    @Option(
+        help: ArgumentHelp("A replica that is further behind gets no reads (default 10s).", valueName: "duration"),
+        transform: parsePositiveDuration)
+    var maxLag: TimeSpan?
     @Option(
         help: ArgumentHelp(
             "Refuse these commands, such as FLUSHALL,'CONFIG SET', and all scripts; may be repeated.",
@@ -62,7 +68,12 @@ struct AmbassadorRedis: StrictCommand {
     func options() throws(CoterieError) -> RedisAmbassadorOptions {
         var options = RedisAmbassadorOptions(servers: try servers())
         if let listen { options.listen = try resolveAddress(listen, for: "--listen") }
-        options.readYourWrites = readYourWrites
+        guard !(readYourWrites && noReadYourWrites) else {
+            throw CoterieError(.badInput, "--read-your-writes and --no-read-your-writes exclude each other")
+        }
+        options.readYourWrites = !noReadYourWrites
+        if let maxLag { options.maxLag = maxLag }
+        guard options.maxLag >= .seconds(1) else { throw CoterieError(.badInput, "--max-lag must be at least 1s") }
         options.tls = try security.options() ?? (tls ? ClientTLSOptions() : nil)
         options.policy.reads = reads
         options.policy.allowsScripts = allowScripts

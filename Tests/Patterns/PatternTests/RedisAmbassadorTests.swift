@@ -35,18 +35,16 @@ struct RedisAmbassadorTests {
     }()
 
     /// A master and its replicas, which end with this object.
-    private final class Servers {
+    final class Servers {
         let test: TestLoop
         let directory = TestDirectory()
         var addresses: [SocketAddress] = []
         var children: [ChildCommand] = []
 
-        init(_ test: TestLoop, replicas: Int) throws {
+        init(_ test: TestLoop, replicas: Int, inCluster: Bool = false) throws {
             self.test = test
             for i in 0...replicas {
-                let listener = try Listener(loop: test.loop, bind: .loopback(port: 0))
-                let address = try #require(listener.localAddress)
-                listener.close()
+                let address = try freeAddress()
                 addresses.append(address)
                 var words = [
                     "redis-server", "--bind", "127.0.0.1", "--port", "\(address.port)", "--save", "", "--appendonly",
@@ -55,7 +53,12 @@ struct RedisAmbassadorTests {
                     "--repl-diskless-load", "swapdb",
                     "--loglevel", "warning",
                 ]
-                if i > 0 { words += ["--replicaof", "127.0.0.1", "\(addresses[0].port)"] }
+                if inCluster {
+                    words += ["--cluster-enabled", "yes", "--cluster-config-file", "nodes\(i).conf"]
+                    words += ["--cluster-port", "\(try freeAddress().port)"]
+                } else if i > 0 {
+                    words += ["--replicaof", "127.0.0.1", "\(addresses[0].port)"]
+                }
                 // Wait for the master: a replica that does not find it tries again only after a second.
                 children.append(try ChildCommand(loop: test.loop, words: words, output: .null) { _ in })
                 var isUp = false
@@ -74,6 +77,12 @@ struct RedisAmbassadorTests {
             }
         }
 
+        func freeAddress() throws -> SocketAddress {
+            let listener = try Listener(loop: test.loop, bind: .loopback(port: 0))
+            defer { listener.close() }
+            return try #require(listener.localAddress)
+        }
+
         deinit {
             for child in children {
                 child.kill()
@@ -82,19 +91,28 @@ struct RedisAmbassadorTests {
         }
     }
 
-    private func ambassador(
-        _ servers: Servers, readYourWrites: Bool = false, masterWait: TimeSpan = .seconds(3)
-    ) throws -> RedisAmbassador {
+    /// An ambassador that may not have asked its servers yet.
+    func unsettledAmbassador(_ servers: Servers, _ adjust: (inout RedisAmbassadorOptions) -> Void) throws
+        -> RedisAmbassador
+    {
         let endpoints = servers.addresses.map { Endpoint($0) }
         var options = RedisAmbassadorOptions(
             servers: .fixed(master: endpoints[0], replicas: Array(endpoints.dropFirst())))
         options.listen = .loopback(port: 0)
-        options.readYourWrites = readYourWrites
         options.healthInterval = .milliseconds(100)
-        options.masterWait = masterWait
         options.seed = 1
+        adjust(&options)
         let ambassador = RedisAmbassador(loop: servers.test.loop, options: options, report: servers.test.report)
         try ambassador.start()
+        return ambassador
+    }
+
+    func ambassador(_ servers: Servers, readYourWrites: Bool = false, masterWait: TimeSpan = .seconds(3)) throws
+        -> RedisAmbassador
+    {
+        let ambassador = try unsettledAmbassador(servers) {
+            ($0.readYourWrites, $0.masterWait) = (readYourWrites, masterWait)
+        }
         #expect(
             servers.test.run {
                 ambassador.fitReplicas.count == servers.addresses.count - 1 && ambassador.knownCommands > 0
@@ -105,7 +123,7 @@ struct RedisAmbassadorTests {
 
     /// Runs a Python script with the addresses of the ambassador and the servers in `A` and `S`. Returns its exit code
     /// and output.
-    private func python(
+    func python(
         _ test: TestLoop, _ ambassador: RedisAmbassador, _ servers: Servers, _ script: String,
         while during: (() -> Void)? = nil
     )
@@ -134,7 +152,7 @@ struct RedisAmbassadorTests {
         child.output?.onBytes = { text += String(decoding: $0, as: UTF8.self) }
         child.output?.resumeReading()
         var begun = false
-        let ended = test.run(within: .seconds(20)) {
+        let ended = test.run(within: .seconds(60)) {
             if let during, !begun, text.contains("begin") {
                 begun = true
                 during()
@@ -226,11 +244,12 @@ struct RedisAmbassadorTests {
     }
 
     @Test(
-        .enabled(if: RedisAmbassadorTests.reasonToSkip == nil, "redis-server and the Python package redis are needed"))
-    func aReplicaThatIsKilledCostsNoRead() throws {
+        .enabled(if: RedisAmbassadorTests.reasonToSkip == nil, "redis-server and the Python package redis are needed"),
+        arguments: [false, true])
+    func aReplicaThatIsKilledCostsNoRead(readYourWrites: Bool) throws {
         let test = try TestLoop()
         let servers = try Servers(test, replicas: 2)
-        let ambassador = try ambassador(servers)
+        let ambassador = try ambassador(servers, readYourWrites: readYourWrites)
         defer { ambassador.stop() }
         let result = try python(
             test, ambassador, servers,

@@ -53,6 +53,20 @@ struct ContainerOptionTests {
         #expect(refusal("ambassador", "redis", "--master", "a:1", "--tls-key", "k").contains("--tls-cert"))
     }
 
+    @Test func redisReadsItsOwnWritesUnlessToldOtherwise() throws {
+        let usual = try parse("ambassador", "redis", "--master", "a:1", as: AmbassadorRedis.self).options()
+        #expect(usual.readYourWrites && usual.maxLag == .seconds(10))
+        let stale = try parse(
+            "ambassador", "redis", "--master", "a:1", "--no-read-your-writes", "--max-lag", "1m",
+            as: AmbassadorRedis.self
+        ).options()
+        #expect(!stale.readYourWrites && stale.maxLag == .seconds(60))
+        #expect(refusal("ambassador", "redis", "--master", "a:1", "--max-lag", "10ms").contains("at least 1s"))
+        #expect(
+            refusal("ambassador", "redis", "--master", "a:1", "--read-your-writes", "--no-read-your-writes").contains(
+                "exclude"))
+    }
+
     @Test func theRedisConfigurationAddsToTheFlags() throws {
         let flags = try parse(
             "ambassador", "redis", "--master", "a:1", "--deny", "KEYS,debug", as: AmbassadorRedis.self

@@ -61,6 +61,7 @@ struct RESPRequestParser {
     mutating func rewind(to mark: Int) {
         start = mark
         count = -1
+        streaming = false
     }
 
     /// Removes and returns all unread bytes, for a connection that continues as a raw stream.

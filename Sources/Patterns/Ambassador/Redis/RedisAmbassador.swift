@@ -17,9 +17,7 @@ public final class RedisAmbassador {
     private var sessions: [UInt64: RedisSession] = [:]
     private var nextSession: UInt64 = 0
     var generator: SeededGenerator
-    /// For read-your-writes: when a write of any client was last acknowledged. One time is enough, because all clients
-    /// are in the same pod.
-    var lastWrite: MonotonicTime?
+    private var hasReportedCheck: Bool = false
 
     public init(loop: EventLoop, options: RedisAmbassadorOptions, report: @escaping Report = reportToStandardError) {
         self.loop = loop
@@ -88,6 +86,21 @@ public final class RedisAmbassador {
         sessions[nextSession] = session
         nextSession += 1
         session.start()
+    }
+
+    /// Makes later reads wait for what the master has now. With `askSoon` false, the next read or health check asks for the offset.
+    func noteWrite(askSoon: Bool) {
+        guard options.readYourWrites else { return }
+        topology.probe.clock.noteWrite()
+        if askSoon, policy.reads == .replicas, topology.hasFitReplica { topology.probe.askSoon() }
+    }
+
+    func noteRefusedCheck(by server: RedisServer, _ error: String) {
+        guard !hasReportedCheck else { return }
+        hasReportedCheck = true
+        report(
+            "ambassador: a client's reads go to the master, because \(server.endpoint) does not tell its user how current it is "
+                + "(\(error)); allow that user +info, or accept stale reads with --no-read-your-writes")
     }
 
     func sessionClosed(_ session: RedisSession) { sessions[session.id] = nil }

@@ -39,9 +39,10 @@ public struct RedisAmbassadorOptions: Sendable {
     public var policyFile: PolicyFile?
     /// `--tls`: for all connections to servers and Sentinels.
     public var tls: ClientTLSOptions?
-    /// `--read-your-writes`: after a write of this pod, reads go to the master until a replica is known to have that
-    /// write.
-    public var readYourWrites = false
+    /// A replica serves a read only if it has all earlier writes of this pod. `--no-read-your-writes` turns this off.
+    public var readYourWrites: Bool = true
+    /// `--max-lag`: a replica that is further behind the master gets no reads.
+    public var maxLag: TimeSpan = .seconds(10)
     /// User and password for the ambassador's own connections (health checks, command table): `$COTERIE_REDIS_USERNAME`
     /// and `$COTERIE_REDIS_PASSWORD`. If they are not set, the ambassador uses the credentials of the client that
     /// authenticated last.

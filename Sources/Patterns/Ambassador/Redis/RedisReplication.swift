@@ -2,33 +2,39 @@
 import PatternKit
 import Model
 
+/// A place in a replication stream. Offsets of different streams cannot be compared.
+struct ReplicationPosition: Equatable {
+    /// The replication id, which changes when a master restarts or a replica is promoted.
+    var id: String
+    /// Bytes of the replication stream written (master) or applied (replica).
+    var offset: Int64
+
+    func includes(_ other: ReplicationPosition) -> Bool { offset >= other.offset && id == other.id }
+}
+
 /// The fields of `INFO replication` that the ambassador uses.
 struct RedisReplicationInfo: Equatable {
+    static let request: [String] = ["INFO", "replication"]
+
     enum Role: Equatable {
         case master
         case replica(of: Endpoint?, linkUp: Bool, syncing: Bool)
     }
 
     var role: Role
-    var replicationID: String
-    /// Bytes of the replication stream written (master) or applied (replica).
-    var offset: Int64
+    var position: ReplicationPosition
     /// The replicas that a master lists as online; at most 64.
     var replicas: [Endpoint]
 
     /// Nil if the text contains no role.
     init?(_ text: String) {
-        var fields: [Substring: Substring] = [:]
-        for line in text.split(whereSeparator: \.isNewline).prefix(1_000) {
-            guard let colon = line.firstIndex(of: ":") else { continue }
-            fields[line[..<colon]] = line[line.index(after: colon)...]
-        }
-        replicationID = String(fields["master_replid"] ?? "")
+        let fields = infoFields(text)
+        position = ReplicationPosition(id: String(fields["master_replid"] ?? ""), offset: 0)
         replicas = []
         switch fields["role"] {
         case "master":
             role = .master
-            offset = fields["master_repl_offset"].flatMap { Int64($0) } ?? 0
+            position.offset = fields["master_repl_offset"].flatMap { Int64($0) } ?? 0
             for i in 0..<64 {
                 guard let line = fields["slave\(i)"] else { break }
                 var parts: [Substring: Substring] = [:]
@@ -50,37 +56,87 @@ struct RedisReplicationInfo: Equatable {
             role = .replica(
                 of: master, linkUp: fields["master_link_status"] == "up",
                 syncing: fields["master_sync_in_progress"] != "0")
-            offset = fields["slave_repl_offset"].flatMap { Int64($0) } ?? 0
+            position.offset = fields["slave_repl_offset"].flatMap { Int64($0) } ?? 0
         default: return nil
         }
     }
 
-    /// Why this server must not serve reads; nil if it may. Takes the master's replication id, if that is known.
-    func unfitness(masterReplicationID: String?) -> String? {
+    /// Why this server must not serve reads; nil if it may. While the master is down, no replica has a link to it.
+    func unfitness(by clock: ReplicationClock, masterIsUp: Bool) -> String? {
         guard case .replica(_, let linkUp, let syncing) = role else { return "it is no replica" }
         if syncing { return "it is still copying the master's data" }
-        if !linkUp { return "its link to the master is down" }
-        if let masterReplicationID, replicationID != masterReplicationID { return "it follows another master" }
-        return nil
+        if !linkUp && (masterIsUp || clock.overdue == nil) { return "its link to the master is down" }
+        guard let overdue = clock.overdue else { return nil }
+        if position.id != overdue.id { return linkUp ? "it follows another master" : "its link to the master is down" }
+        return clock.isOverdue(position) ? "it is more than \(clock.maxLag) behind the master" : nil
     }
 }
 
-/// Tells how fresh a replica is, in the time of our own clock. It stores offsets of the master with the times at which
-/// they were requested, and compares them with the offset that a replica has applied.
-struct ReplicationClock {
-    private var samples: [(sent: MonotonicTime, offset: Int64)] = []
+/// The `name:value` lines of a reply to INFO or CLUSTER INFO.
+func infoFields(_ text: String) -> [Substring: Substring] {
+    var fields: [Substring: Substring] = [:]
+    for line in text.utf8.split(whereSeparator: { $0 == 13 || $0 == 10 }).prefix(1_000) {
+        guard let colon = line.firstIndex(of: UInt8(ascii: ":")) else { continue }
+        fields[Substring(line[..<colon])] = Substring(line[line.index(after: colon)...])
+    }
+    return fields
+}
 
-    /// Stores the master's reply to a request that was sent at `sent`. All writes acknowledged before `sent` lie below
-    /// `offset`.
-    mutating func masterAt(_ offset: Int64, sent: MonotonicTime) {
-        if let last = samples.last, offset < last.offset { samples = [] }
-        if samples.count == 64 { samples.removeFirst() }
-        samples.append((sent, offset))
+/// Relates the master's replication offsets to the application's writes and to our own clock, and so tells how far a replica
+/// must be to serve a read.
+struct ReplicationClock {
+    /// The longest time between two samples.
+    static let interval: TimeSpan = .milliseconds(250)
+
+    let maxLag: TimeSpan
+    /// Counts the acknowledged writes of the application.
+    private(set) var writes: UInt64 = 0
+    /// The first offset seen after that many writes. The first one of a stream covers the writes from before the ambassador started.
+    private var measured: (writes: UInt64, offset: Int64)?
+    /// The offsets that are not overdue yet, with the times at which they were requested.
+    private var samples = FIFO<(sent: MonotonicTime, offset: Int64)>()
+    private var highest: Int64 = 0
+    /// A replica before this position is more than `maxLag` behind. Nil until the master has answered.
+    private(set) var overdue: ReplicationPosition?
+
+    init(maxLag: TimeSpan) { self.maxLag = maxLag }
+
+    /// The position that has all writes of the application and is not overdue. Nil while it is unknown.
+    var required: ReplicationPosition? {
+        guard let overdue, let measured, measured.writes == writes else { return nil }
+        return ReplicationPosition(id: overdue.id, offset: max(overdue.offset, measured.offset))
     }
 
-    mutating func reset() { samples = [] }
+    func isOverdue(_ position: ReplicationPosition) -> Bool {
+        overdue.map { position.id == $0.id && position.offset < $0.offset } ?? false
+    }
 
-    /// A replica that has applied `offset` has all writes that were acknowledged before this time. Nil if nothing is
-    /// known.
-    func freshness(ofReplicaAt offset: Int64) -> MonotonicTime? { samples.last { $0.offset <= offset }?.sent }
+    mutating func noteWrite() { writes += 1 }
+
+    /// Takes the master's reply to a request that was sent when `count` writes had been acknowledged.
+    mutating func master(at position: ReplicationPosition, afterWrites count: UInt64) {
+        if position.id != overdue?.id {
+            reset()
+            overdue = ReplicationPosition(id: position.id, offset: 0)
+        }
+        if measured.map({ $0.writes < count }) ?? true { measured = (count, position.offset) }
+    }
+
+    /// Notes that the stream had reached `position` at `sent`. Without such calls nothing becomes overdue, so replicas keep
+    /// serving while the master is down.
+    mutating func sample(_ position: ReplicationPosition, sent: MonotonicTime) {
+        guard position.id == overdue?.id else { return }
+        if position.offset > highest {
+            highest = position.offset
+            samples.append((sent, position.offset))
+        }
+        // A write is sampled up to one interval late, and a replica is asked up to one interval after that.
+        while let oldest = samples.first, sent - oldest.sent >= maxLag - ReplicationClock.interval * 2 {
+            overdue?.offset = oldest.offset
+            samples.popFirst()
+        }
+    }
+
+    /// Forgets the stream, because the master is another server.
+    mutating func reset() { (measured, samples, highest, overdue) = (nil, FIFO(), 0, nil) }
 }

@@ -5,9 +5,16 @@ import Model
 
 extension RedisSession: RedisUpstreamOwner {
     private static let attemptLimit = 6
+    /// After this many replicas that were behind, a read goes to the master.
+    private static let staleLimit: Int = 3
 
     func reply(to number: UInt64, from upstream: RedisUpstream, bytes: UnsafeRawBufferPointer, isLast: Bool) {
         guard slots.contains(number) else { return }
+        if slots[number].isOnReplica, let required = slots[number].required, !upstream.check.confirms(required) {
+            guard isLast else { return }
+            slots.leaveReplica(number)
+            return sendAgain(number, toMaster: slots[number].attempts >= RedisSession.staleLimit)
+        }
         slots.take(bytes, for: number, isLast: isLast, into: &outgoing)
         if isLast { completed(number, upstream) }
     }
@@ -26,10 +33,16 @@ extension RedisSession: RedisUpstreamOwner {
             return release()
         }
         slots.complete(number)
-        if slot.mayWrite { owner.lastWrite = loop.now }
+        if slot.mayWrite { owner.noteWrite(askSoon: true) }
         switch slot.kind {
         case .plain:
-            if slot.isError && slot.mayWrite && slot.held.starts(with: "-READONLY".utf8) { topology.noteDemotion() }
+            // A blocking read such as XREAD returns a write of another application, which later reads must see too.
+            if slot.isBarrier && !slot.mayWrite { owner.noteWrite(askSoon: true) }
+            if slot.isError && slot.mayWrite,
+                ["-READONLY", "-MOVED"].contains(where: { slot.held.starts(with: $0.utf8) })
+            {
+                topology.noteDemotion()
+            }
         case .refused: break
         case .state(let change): if !slot.isError { apply(change, from: upstream) }
         case .exec:
@@ -55,9 +68,10 @@ extension RedisSession: RedisUpstreamOwner {
 
     /// True for errors that a replica may give where the master would not.
     private func shouldAskMaster(_ error: [UInt8]) -> Bool {
-        ["-LOADING", "-MASTERDOWN", "-NOSCRIPT", "-READONLY", "-NOAUTH", "-NOPERM", "-BUSY"].contains {
-            error.starts(with: $0.utf8)
-        }
+        ["-LOADING", "-MASTERDOWN", "-NOSCRIPT", "-READONLY", "-NOAUTH", "-NOPERM", "-BUSY", "-MOVED", "-CLUSTERDOWN"]
+            .contains {
+                error.starts(with: $0.utf8)
+            }
     }
 
     /// Moves the complete replies at the head to the client's output.
@@ -103,7 +117,7 @@ extension RedisSession: RedisUpstreamOwner {
             } else if slots[number].isRead {
                 slots.forgetReply(number)
                 if slots[number].attempts >= RedisSession.attemptLimit {
-                    complete(number, with: unreachable(why))
+                    complete(number, with: unreachable(why, for: number))
                 } else if wasMaster && !wasConnected {
                     slots[number].attempts += 1
                 } else {
@@ -121,6 +135,13 @@ extension RedisSession: RedisUpstreamOwner {
 
     private func unreachable(_ why: CoterieError) -> [UInt8] { RESP.error("ERR coterie: \(why.message)") }
 
+    private func unreachable(_ why: CoterieError, for number: UInt64) -> [UInt8] {
+        guard slots[number].isRead, owner.options.readYourWrites, topology.hasFitReplica else {
+            return unreachable(why)
+        }
+        return RESP.error("ERR coterie: \(why.message), and no replica is known to have this application's writes")
+    }
+
     /// Answers a request that no server will answer.
     func complete(_ number: UInt64, with reply: [UInt8]) {
         if case .exec = slots[number].kind { _ = router.takeQueued() }
@@ -130,13 +151,13 @@ extension RedisSession: RedisUpstreamOwner {
     /// Sends a read again, to another server.
     private func sendAgain(_ number: UInt64, toMaster: Bool) {
         slots[number].attempts += 1
-        let replica = toMaster || router.isPinned || owner.options.readYourWrites ? nil : topology.pickReplica()
-        guard let upstream = replica.map({ replicaConnection($0) }) ?? masterConnection() else {
+        if !toMaster, sendToReplica(number) { return }
+        guard let upstream = masterConnection() else {
             // A request without an upstream is sent as soon as there is a master.
             slots[number].upstream = nil
             return waitForMaster()
         }
-        slots.assign(number, to: upstream, isReplica: replica != nil)
+        slots.assign(number, to: upstream, isReplica: false)
         upstream.send(slots[number].request, slot: number)
     }
 
@@ -177,9 +198,13 @@ extension RedisSession: RedisUpstreamOwner {
     private func sendWaiting() {
         masterRetry?.close()
         masterRetry = nil
+        // A replica may have become able to serve a read, for example because it has caught up.
+        for number in slots.waiting where slots[number].isRead && slots[number].attempts < RedisSession.attemptLimit {
+            if sendToReplica(number) { slots[number].attempts += 1 }
+        }
         let waiting = slots.waiting
         if hasWaitedTooLong {
-            for number in waiting { complete(number, with: unreachable(lastFailure)) }
+            for number in waiting { complete(number, with: unreachable(lastFailure, for: number)) }
             if case .draining = mode {
                 slots.append(answer: unreachable(lastFailure))
                 return end()

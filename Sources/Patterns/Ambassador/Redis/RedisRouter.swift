@@ -57,6 +57,14 @@ enum RedisRoute: Equatable {
     case reset
     case quit
 
+    var mayWrite: Bool {
+        switch self {
+        case .master(let mayWrite), .blocking(let mayWrite): mayWrite
+        case .exec: true
+        case .read, .state, .tunnel, .reset, .quit: false
+        }
+    }
+
     /// True if the commands that follow may run in another database or as another user, or may have to wait for long.
     var changesContext: Bool {
         switch self {

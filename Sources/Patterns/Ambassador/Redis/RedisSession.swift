@@ -1,5 +1,5 @@
 // Serves one client of the Redis ambassador: takes its requests and sends each to a server. RedisReplies.swift has the
-// way back.
+// way back, and RedisReads.swift the choice of replicas.
 //
 //     client ── requests ──▶ slots ──▶ master connection (writes, transactions, blocking, state)
 //        ▲                     │  └──▶ replica connections (reads)
@@ -42,12 +42,19 @@ final class RedisSession {
     var bodyTarget: RedisUpstream?
     /// The replica for the reads in this batch of requests. A pipeline goes to one replica, so that it stays one
     /// packet.
-    private var batchReplica: RedisServer?
+    var batchReplica: RedisServer?
     private var inTurn = false
-    /// True while the next command waits until replicas have answered all reads. The command changes the connection's
-    /// state: a read that had to be repeated after it would run in the wrong database or inside a transaction.
+    /// True while the next command waits. A read waits for the master's offset. A write or a change of the connection's state waits
+    /// until replicas have answered all reads, which could otherwise see that write, or be repeated in the wrong database or inside a
+    /// transaction.
     private var isStalled = false
+    /// A read waits only once: other clients may have written again meanwhile, and may go on doing so.
+    var hasWaitedForOffset: Bool = false
+    /// What the client sent during a stall, and whether it then closed its side.
+    private var backlog: [UInt8] = []
+    private var hasEndedInStall: Bool = false
 
+    private static let backlogLimit: Int = 1 << 30
     private static let slotLimit = 1 << 18
     private static let heldLimit = 8 << 20
 
@@ -97,8 +104,11 @@ final class RedisSession {
             return
         case .tunnel, .ending, .closed: return
         }
+        if isStalled {
+            backlog.append(contentsOf: bytes)
+            return updateClientReading()
+        }
         parser.feed(bytes)
-        if isStalled { return }
         parse()
         flushAll()
     }
@@ -119,7 +129,10 @@ final class RedisSession {
                 case .body(let range, let ends):
                     bodyTarget?.sendBody(parser.batch[range])
                     if ends { bodyTarget = nil }
-                case .needMore: break parsing
+                case .needMore:
+                    guard !backlog.isEmpty else { break parsing }
+                    backlog.withUnsafeBytes { parser.feed($0) }
+                    backlog = []
                 }
                 if isStalled {
                     parser.rewind(to: mark)
@@ -133,10 +146,10 @@ final class RedisSession {
         inTurn = false
     }
 
-    private func refuse(_ refusal: String) {
+    private func refuse(_ refusal: String, code: String) {
         // The rest of a streamed command is dropped.
         bodyTarget = nil
-        let reply = RESP.error("NOPERM \(refusal)")
+        let reply = RESP.error("\(code) \(refusal)")
         guard router.inMulti else { return slots.append(answer: reply) }
         // As with Redis' own refusals, EXEC must fail: the rest of the transaction must not run without this command.
         var slot = RedisSlot()
@@ -147,20 +160,29 @@ final class RedisSession {
     /// Handles a command. False if the command has to wait; then nothing has changed.
     private func handle(_ arguments: RedisArguments, bytes: ArraySlice<UInt8>) -> Bool {
         if let refusal = owner.policy.refusal(of: arguments) {
-            refuse(refusal)
+            refuse(refusal, code: "NOPERM")
             return true
         }
         var next = router
         let route = next.route(arguments, table: topology.table)
-        if slots.replicaReads > 0 && arguments.isWhole && (route.changesContext || next.inMulti != router.inMulti) {
-            return false
+        if let why = topology.unsupported, route == .read || route.mayWrite && route != .exec {
+            refuse("coterie: \(why)", code: "ERR")
+            return true
         }
+        if slots.replicaReads > 0 {
+            if route.changesContext || next.inMulti != router.inMulti { return false }
+            if route.mayWrite && owner.options.readYourWrites { return false }
+        }
+        if route == .read, waitsForOffset() { return false }
         router = next
         switch route {
         case .read:
             var slot = RedisSlot()
             slot.isRead = true
-            append(slot, bytes, to: readTarget())
+            let replica = replicaForRead(preferring: batchReplica)
+            batchReplica = replica?.upstream.server
+            slot.required = replica?.required
+            append(slot, bytes, to: replica?.upstream)
         case .master(let mayWrite):
             var slot = RedisSlot()
             slot.mayWrite = mayWrite
@@ -190,31 +212,22 @@ final class RedisSession {
             slots.append(answer: RESP.ok)
             end()
         case .tunnel:
-            mode = .draining(Array(bytes) + parser.takePending())
+            // A subscriber may read next what was published before its subscription, which takes a moment to reach the master.
+            if topology.probe.master != nil { owner.noteWrite(askSoon: false) }
+            mode = .draining(Array(bytes) + parser.takePending() + backlog)
+            backlog = []
             client.pauseReading()
         }
         return true
     }
 
-    /// The replica for the next read; nil for the master.
-    private func readTarget() -> RedisServer? {
-        guard owner.policy.reads == .replicas, slots.barriers == 0, !router.isPinned else { return nil }
-        var freshAt: MonotonicTime?
-        if owner.options.readYourWrites {
-            if slots.writes > 0 { return nil }
-            freshAt = owner.lastWrite
-        }
-        if let chosen = batchReplica, chosen.isFit { return chosen }
-        batchReplica = topology.pickReplica(freshAt: freshAt)
-        return batchReplica
-    }
-
-    /// Takes a slot, and sends the command to a replica or, if `server` is nil, to the master.
-    private func append(_ slot: RedisSlot, _ bytes: ArraySlice<UInt8>, to server: RedisServer?, isWhole: Bool = true) {
+    /// Takes a slot, and sends the command to a replica or, if that is nil, to the master.
+    private func append(_ slot: RedisSlot, _ bytes: ArraySlice<UInt8>, to replica: RedisUpstream?, isWhole: Bool = true)
+    {
         var slot = slot
         if isWhole { slot.request = bytes }
-        let upstream = server.map { replicaConnection($0) } ?? masterConnection()
-        let number = slots.append(slot, to: upstream, isReplica: server != nil)
+        let upstream = replica ?? masterConnection()
+        let number = slots.append(slot, to: upstream, isReplica: replica != nil)
         guard let upstream else {
             // There is no connection to a master now. Whole commands wait for one. A streamed command cannot wait,
             // because it is not kept.
@@ -228,19 +241,6 @@ final class RedisSession {
         }
         upstream.send(bytes, slot: number)
         if !isWhole { bodyTarget = upstream }
-    }
-
-    func replicaConnection(_ server: RedisServer) -> RedisUpstream {
-        let upstream: RedisUpstream
-        if let known = replicas.first(where: { $0.server === server }) {
-            upstream = known
-        } else {
-            upstream = RedisUpstream(
-                loop: loop, server: server, tls: topology.tls, timeout: owner.options.connectTimeout, owner: self)
-            replicas.append(upstream)
-        }
-        if upstream.stateVersion != state.version { upstream.replay(state) }
-        return upstream
     }
 
     func masterConnection() -> RedisUpstream? {
@@ -265,13 +265,18 @@ final class RedisSession {
         master = nil
         for replica in replicas { replica.close() }
         replicas = []
-        let tunnel = RedisTunnel(client: client, server: server) { [unowned owner] in owner.policy }
+        // A tunnel may carry writes, and a message often announces a write of another application.
+        let tunnel = RedisTunnel(
+            client: client, server: server, policy: { [unowned owner] in owner.policy },
+            onTraffic: { [unowned owner] in owner.noteWrite(askSoon: false) })
         mode = .tunnel(tunnel)
         tunnelServer = upstream.server
         tunnel.start(pending: bytes) { [weak self] in self?.close() }
     }
 
     private func clientEnded() {
+        hasEndedInStall = isStalled
+        if isStalled { return }
         switch mode {
         case .commands, .draining:
             // Close at once if a blocking command is open. Otherwise it could still take an element off a list, for a
@@ -315,6 +320,8 @@ final class RedisSession {
         if isStalled && slots.replicaReads == 0 {
             isStalled = false
             parse()
+            if hasEndedInStall { clientEnded() }
+            if case .closed = mode { return }
             release()
         }
         flushOutgoing()
@@ -341,8 +348,10 @@ final class RedisSession {
     /// write a long pipeline before it reads the first reply, and both sides would wait forever.
     func updateClientReading() {
         guard case .commands = mode else { return }
+        // For the same reason a stall stops it only while the client takes the replies that end the stall.
+        let waits = isStalled && (!client.isCongested || backlog.count >= RedisSession.backlogLimit)
         let isFull =
-            isStalled || slots.count >= RedisSession.slotLimit || (master?.isCongested ?? false)
+            waits || slots.count >= RedisSession.slotLimit || (master?.isCongested ?? false)
             || replicas.contains { $0.isCongested }
         if isFull { client.pauseReading() } else { client.resumeReading() }
     }

@@ -11,8 +11,10 @@ final class RedisServer {
     fileprivate(set) var info: RedisReplicationInfo?
     /// Why reads must not go to this server; nil if they may.
     fileprivate(set) var unfit: String? = "it has not been asked yet"
-    /// This server has all writes that were acknowledged before this time.
-    fileprivate(set) var freshness: MonotonicTime?
+    /// Whether the server runs in cluster mode; nil until it has told.
+    fileprivate(set) var isInCluster: Bool?
+    /// A connection has found this server behind. Others do not check it again before this time.
+    var nextCheck: MonotonicTime = .zero
     fileprivate var control: RedisControl?
     fileprivate var loginError: String?
     fileprivate var asked: MonotonicTime?
@@ -39,7 +41,9 @@ final class RedisTopology {
     /// All known servers, in the order in which they were found.
     private(set) var servers: [RedisServer] = []
     private(set) var master: RedisServer?
-    private var clock = ReplicationClock()
+    let probe: RedisOffsetProbe
+    /// Why no command may touch data; nil if the servers are supported.
+    private(set) var unsupported: String?
     private var tableFrom: RedisServer?
     private var credentials: [String]
 
@@ -64,13 +68,12 @@ final class RedisTopology {
         self.report = report
         generator = SeededGenerator(seed: seed)
         timer = LoopTimer(loop: loop)
+        probe = RedisOffsetProbe(loop: loop, maxLag: options.maxLag)
         tls = options.tls.map { ClientTLS($0) }
         credentials = options.password.map { password in options.username.map { [$0, password] } ?? [password] } ?? []
     }
 
-    private var interval: TimeSpan {
-        options.readYourWrites ? min(options.healthInterval, .milliseconds(100)) : options.healthInterval
-    }
+    private var interval: TimeSpan { min(options.healthInterval, ReplicationClock.interval) }
 
     func start() {
         switch options.servers {
@@ -87,6 +90,7 @@ final class RedisTopology {
     func stop() {
         stopped = true
         timer.close()
+        probe.close()
         sentinel?.close()
         subscription?.close()
         for server in servers { server.control?.close() }
@@ -94,14 +98,11 @@ final class RedisTopology {
         onServerFailed = nil
     }
 
-    /// A random replica that may serve reads. With `freshAt`, one that has all writes acknowledged before that time.
-    func pickReplica(freshAt: MonotonicTime? = nil) -> RedisServer? {
-        let fit = servers.filter { server in
-            guard server.isFit, server !== master else { return false }
-            guard let freshAt else { return true }
-            return server.freshness.map { $0 >= freshAt } ?? false
-        }
-        return fit.randomElement(using: &generator)
+    var hasFitReplica: Bool { servers.contains { $0.isFit && $0 !== master } }
+
+    /// A random one of the replicas that may serve reads and that `accepts` takes.
+    func pickReplica(where accepts: (RedisServer) -> Bool) -> RedisServer? {
+        servers.filter { $0.isFit && $0 !== master && accepts($0) }.randomElement(using: &generator)
     }
 
     /// Called when a session's connection to this server has failed. No reads go there until it answers again.
@@ -160,19 +161,52 @@ final class RedisTopology {
             }
             server.control = control
             server.loginError = nil
+            server.isInCluster = nil
             if !credentials.isEmpty {
                 control.ask(["AUTH"] + credentials) { [weak server] in server?.loginError = (try? $0.get())?.errorText }
             }
         }
         server.asked = now
-        server.control?.ask(["INFO", "replication"]) { [weak self, weak server] result in
+        askAboutCluster(server)
+        let writes = probe.clock.writes
+        server.control?.ask(RedisReplicationInfo.request) { [weak self, weak server] result in
             guard let self, let server, case .success(let value) = result else { return }
             server.asked = nil
-            answered(server, value, sent: now)
+            answered(server, value, sent: now, afterWrites: writes)
         }
     }
 
-    private func answered(_ server: RedisServer, _ value: RESPValue, sent: MonotonicTime) {
+    private func askAboutCluster(_ server: RedisServer) {
+        if server.isInCluster == nil {
+            server.control?.ask(["INFO", "cluster"]) { [weak self, weak server] result in
+                guard let self, let server, let text = (try? result.get())?.text else { return }
+                server.isInCluster = infoFields(text)["cluster_enabled"] == "1"
+                askAboutCluster(server)
+            }
+        } else if server === master, server.isInCluster == true {
+            server.control?.ask(["CLUSTER", "INFO"]) { [weak self, weak server] result in
+                guard let self, let server, server === master, let text = (try? result.get())?.text else { return }
+                note(masters: infoFields(text)["cluster_size"].flatMap { Int($0) } ?? 1, of: server)
+            }
+        } else if server === master {
+            note(masters: 1, of: server)
+        }
+    }
+
+    /// With several masters, each has only a part of the keys. Serving that part would look like a working Redis.
+    private func note(masters: Int, of server: RedisServer) {
+        var why: String?
+        if masters > 1 {
+            why =
+                "\(server.endpoint) is one of \(masters) masters of a Redis Cluster, and several masters are not supported; "
+                + "give all slots to one master, or connect a cluster client to Redis directly"
+        }
+        guard why != unsupported else { return }
+        unsupported = why
+        report("ambassador: \(why ?? "there is one master again, so commands pass")")
+    }
+
+    private func answered(_ server: RedisServer, _ value: RESPValue, sent: MonotonicTime, afterWrites writes: UInt64) {
         guard let info = value.text.flatMap({ RedisReplicationInfo($0) }) else {
             markUnfit(server, server.loginError ?? value.errorText ?? "it does not tell about its replication")
             return
@@ -181,16 +215,22 @@ final class RedisTopology {
         server.lastSeen = loop.now
         if server === master {
             masterProblems = []
-            if info.role == .master { clock.masterAt(info.offset, sent: sent) }
+            probe.clock.master(at: info.position, afterWrites: writes)
+            probe.clock.sample(info.position, sent: sent)
+            probe.use(master: server.control)
             if tableFrom !== server { learnTable(server) }
+        } else if master?.info == nil, case .replica(_, linkUp: true, _) = info.role {
+            // The master may be out of reach only for us. Then the replica that is furthest ahead sets the pace.
+            probe.clock.sample(info.position, sent: sent)
         }
         chooseMaster()
-        if server !== master, let why = info.unfitness(masterReplicationID: master?.info?.replicationID) {
+        if server !== master, let why = info.unfitness(by: probe.clock, masterIsUp: master?.info != nil) {
             markUnfit(server, why)
+            // If the address is that of a Service, a new connection may lead to a current replica.
+            if probe.clock.isOverdue(info.position) { server.control.take()?.close() }
         } else if server !== master {
             if !server.isFit { report("ambassador: reads may go to \(server.endpoint)") }
             server.unfit = nil
-            server.freshness = clock.freshness(ofReplicaAt: info.offset)
         }
         if case .discover = options.servers { discoverFrom(info) }
     }
@@ -226,7 +266,7 @@ final class RedisTopology {
             report("ambassador: cannot query the master \(server.endpoint): \(why)")
         }
         server.unfit = why
-        server.freshness = nil
+        if server === master { probe.use(master: nil) }
     }
 
     // MARK: - Discovery
@@ -266,11 +306,11 @@ final class RedisTopology {
         let first = master == nil
         master = server
         tableFrom = nil
-        clock.reset()
-        for other in servers { other.freshness = nil }
+        probe.clock.reset()
+        probe.use(master: nil)
         server.unfit = "it is the master"
         if !first { report("ambassador: the master is \(server.endpoint) now") }
-        if server.info != nil { learnTable(server) } else { ask(server) }
+        ask(server)
         onMasterChange?()
     }
 

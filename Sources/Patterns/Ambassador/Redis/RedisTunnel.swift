@@ -41,13 +41,17 @@ final class RedisTunnel {
     private let client: ByteStream
     private let server: SecureStream
     private let policy: () -> RedisPolicy
+    /// Called before bytes are passed on, in either direction.
+    private let onTraffic: () -> Void
     private var filter = RedisRequestFilter()
     private var hasFailed = false
 
-    init(client: ByteStream, server: SecureStream, policy: @escaping () -> RedisPolicy) {
+    init(client: ByteStream, server: SecureStream, policy: @escaping () -> RedisPolicy, onTraffic: @escaping () -> Void)
+    {
         self.client = client
         self.server = server
         self.policy = policy
+        self.onTraffic = onTraffic
     }
 
     /// `pending` was already read from the client. `done` asks the owner to close both streams.
@@ -58,6 +62,7 @@ final class RedisTunnel {
         server.onDrain = { [weak self] in self?.client.resumeReading() }
         server.receive { [weak self] bytes in
             guard let self else { return }
+            onTraffic()
             client.write(bytes)
             if client.isCongested { server.pauseReading() }
         }
@@ -84,6 +89,7 @@ final class RedisTunnel {
         } catch {
             hasFailed = true
         }
+        onTraffic()
         server.write(out)
         if hasFailed { server.shutdown() } else if server.isCongested { client.pauseReading() }
     }

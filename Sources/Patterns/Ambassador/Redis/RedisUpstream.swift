@@ -16,6 +16,8 @@ protocol RedisUpstreamOwner: AnyObject {
     func upstreamConnected(_ upstream: RedisUpstream)
     /// The requests in `slots` got no complete reply. If `wasConnected` is false, none of them has reached the server.
     func upstreamFailed(_ upstream: RedisUpstream, slots: [UInt64], wasConnected: Bool, why: CoterieError)
+    /// The replica is behind the position that a read needs, or has answered the check with `error`.
+    func checkFailed(on upstream: RedisUpstream, error: String?)
     /// The connection takes more bytes again.
     func upstreamDrained(_ upstream: RedisUpstream)
 }
@@ -25,6 +27,9 @@ final class RedisUpstream {
         case slot(UInt64)
         /// The reply to a command that restores the client's state. The client does not get it.
         case hidden
+        /// The reply to READONLY. If that fails, the reads fail too, and are sent to the master.
+        case ignored
+        case check(ReplicationPosition)
     }
 
     let server: RedisServer
@@ -42,6 +47,11 @@ final class RedisUpstream {
     private var wantsReading = true
     /// The version of the client's ``RedisConnectionState`` that this connection has.
     var stateVersion = 0
+    private(set) var check = ReplicaCheck()
+
+    /// The reply to a check lists the server's own replicas, with about 80 bytes each.
+    private static let hiddenLimit: Int = 65_536
+    private static let checkCommand: [UInt8] = RESP.command(RedisReplicationInfo.request.map { Array($0.utf8) })
 
     init(loop: EventLoop, server: RedisServer, tls: ClientTLS?, timeout: TimeSpan, owner: any RedisUpstreamOwner) {
         self.loop = loop
@@ -95,6 +105,28 @@ final class RedisUpstream {
             expected.append(.hidden)
         }
         stateVersion = state.version
+    }
+
+    /// Queues READONLY, without which a replica in cluster mode redirects every read to its master.
+    func allowClusterReads() {
+        outgoing.append(contentsOf: RESP.command([Array("READONLY".utf8)]))
+        expected.append(.ignored)
+    }
+
+    /// Queues a check of the replica's position, unless it is known to include `required`.
+    func verify(_ required: ReplicationPosition) {
+        guard check.begin(for: required, now: loop.now) else { return }
+        outgoing.append(contentsOf: RedisUpstream.checkCommand)
+        expected.append(.check(required))
+    }
+
+    private func checked(_ required: ReplicationPosition) {
+        // The fields are found among the lines of the raw reply, which is a bulk string in RESP2 and a verbatim one in RESP3.
+        let text = String(decoding: hiddenReply, as: UTF8.self)
+        let error = hiddenReply.first == 0x2D ? String(text.dropFirst().prefix { !$0.isNewline }) : nil
+        hiddenReply = []
+        check.end(for: required, RedisReplicationInfo(text), now: loop.now)
+        if !check.confirms(required) { owner?.checkFailed(on: self, error: error) }
     }
 
     func flush() {
@@ -189,6 +221,10 @@ final class RedisUpstream {
                 if isLast { expected.popFirst() }
                 switch next {
                 case .slot(let slot): owner?.reply(to: slot, from: self, bytes: piece, isLast: isLast)
+                case .ignored: break
+                case .check(let required):
+                    hiddenReply.append(contentsOf: piece.prefix(RedisUpstream.hiddenLimit - hiddenReply.count))
+                    if isLast { checked(required) }
                 case .hidden:
                     if hiddenReply.count < 256 { hiddenReply.append(contentsOf: piece.prefix(256)) }
                     guard isLast else { break }

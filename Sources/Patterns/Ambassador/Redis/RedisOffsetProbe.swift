@@ -1,0 +1,86 @@
+// Asks the master for its replication offset after the application's writes. A replica that has reached that offset has
+// those writes. All clients of an ambassador count as one application, because they are in the same pod.
+import EventLoop
+import Model
+
+final class RedisOffsetProbe {
+    /// Writes cause at most one request in this time, and so do reads. In between, reads go to the master.
+    private static let gap: TimeSpan = .milliseconds(10)
+
+    private let loop: EventLoop
+    private let timer: LoopTimer
+    var clock: ReplicationClock
+    /// The control connection to the master; nil while the master does not answer.
+    private(set) var master: RedisControl?
+    /// The value of `clock.writes` at the latest request that is still open.
+    private var askedAfter: UInt64?
+    private var nextForWrite: MonotonicTime = .zero
+    private var nextForRead: MonotonicTime = .zero
+    private var waiters: [() -> Void] = []
+
+    init(loop: EventLoop, maxLag: TimeSpan) {
+        self.loop = loop
+        timer = LoopTimer(loop: loop)
+        clock = ReplicationClock(maxLag: maxLag)
+    }
+
+    func close() {
+        timer.close()
+        master = nil
+        waiters = []
+    }
+
+    func use(master control: RedisControl?) {
+        guard control !== master else { return }
+        master = control
+        askedAfter = nil
+        wake()
+    }
+
+    /// Asks without waiting for a read, so that reads can continue if the master fails afterwards.
+    func askSoon() {
+        guard master != nil, !timer.isActive, clock.required == nil, askedAfter != clock.writes else { return }
+        guard loop.now >= nextForWrite else {
+            return timer.start(at: nextForWrite) { [weak self] in self?.askAfterWrite() }
+        }
+        askAfterWrite()
+    }
+
+    /// For a read that finds the offset unknown. If true, `resume` is called when the master has answered or failed.
+    func waitForOffset(_ resume: @escaping () -> Void) -> Bool {
+        guard master != nil else { return false }
+        if askedAfter != clock.writes {
+            guard loop.now >= nextForRead else { return false }
+            nextForRead = loop.now + RedisOffsetProbe.gap
+            ask()
+        }
+        waiters.append(resume)
+        return true
+    }
+
+    private func askAfterWrite() {
+        nextForWrite = loop.now + RedisOffsetProbe.gap
+        if clock.required == nil, askedAfter != clock.writes { ask() }
+    }
+
+    private func ask() {
+        guard let control = master else { return }
+        let writes = clock.writes
+        askedAfter = writes
+        control.ask(RedisReplicationInfo.request) { [weak self, weak control] result in
+            guard let self, let control, control === master else { return }
+            guard let info = (try? result.get())?.text.flatMap({ RedisReplicationInfo($0) }) else {
+                return use(master: nil)
+            }
+            if askedAfter == writes { askedAfter = nil }
+            clock.master(at: info.position, afterWrites: writes)
+            wake()
+        }
+    }
+
+    private func wake() {
+        let resumed = waiters
+        waiters = []
+        for resume in resumed { resume() }
+    }
+}

@@ -1,0 +1,45 @@
+// What one connection knows about the replica behind it. An address may lead to several servers, as that of a Service does, so
+// each connection checks for itself: it sends `INFO replication` ahead of a read, in the same packet, and the read's reply counts
+// only if the replica was far enough. No I/O.
+import Model
+
+struct ReplicaCheck {
+    /// How long a result is trusted. A replica can be told to follow another master without closing its connections.
+    private static let lifetime: TimeSpan = .seconds(5)
+    private static let shortestPause: TimeSpan = .milliseconds(4)
+    private static let longestPause: TimeSpan = .milliseconds(64)
+
+    /// The result of the last check; nil if it gave none.
+    private var position: ReplicationPosition?
+    private var checked: MonotonicTime = .zero
+    /// What the latest open check is for.
+    private var awaited: ReplicationPosition?
+    private var pause: TimeSpan = .zero
+
+    /// Whether the replica had this position at the last check, and so at all replies that follow it.
+    func confirms(_ required: ReplicationPosition) -> Bool { position?.includes(required) ?? false }
+
+    /// False for a while after the replica was found behind.
+    func isDue(now: MonotonicTime) -> Bool { now >= checked + pause }
+
+    /// Returns whether a check must be sent ahead of a read that needs this position.
+    mutating func begin(for required: ReplicationPosition, now: MonotonicTime) -> Bool {
+        if awaited == required || confirms(required) && now - checked < ReplicaCheck.lifetime { return false }
+        awaited = required
+        return true
+    }
+
+    /// Takes the reply to a check; nil if the server refused it.
+    mutating func end(for required: ReplicationPosition, _ info: RedisReplicationInfo?, now: MonotonicTime) {
+        if awaited == required { awaited = nil }
+        position = if case .replica(_, _, syncing: false)? = info?.role { info?.position } else { nil }
+        checked = now
+        if confirms(required) {
+            pause = .zero
+        } else if info == nil {
+            pause = .seconds(1)
+        } else {
+            pause = min(max(pause * 2, ReplicaCheck.shortestPause), ReplicaCheck.longestPause)
+        }
+    }
+}
