@@ -137,6 +137,52 @@ extension Integration {
             }
         }
 
+        @Test func aSidecarRestartsAloneWhenItsConfigMapChanges() async throws {
+            try await withCluster(1) { cluster in
+                let app = "sleep \(nap(4514))"
+                func apply(_ seconds: Int) async throws {
+                    let manifest = """
+                        apiVersion: v1
+                        kind: ConfigMap
+                        metadata: {name: policy}
+                        data: {key\(seconds): '\(nap(seconds))'}
+                        ---
+                        apiVersion: apps/v1
+                        kind: Deployment
+                        metadata: {name: web}
+                        spec:
+                          replicas: 1
+                          selector: {matchLabels: {app: web}}
+                          template:
+                            metadata: {labels: {app: web}}
+                            spec:
+                              terminationGracePeriodSeconds: 1
+                              volumes: [{name: policy, configMap: {name: policy}}]
+                              initContainers:
+                              - name: proxy
+                                image: localhost/host
+                                restartPolicy: Always
+                                command: [sh, -c, 'exec sleep `cat /mnt/*`']
+                                volumeMounts: [{name: policy, mountPath: /mnt}]
+                              containers:
+                              - {name: app, image: localhost/host, command: [sleep, '\(nap(4514))']}
+                        """
+                    try await cluster.ok(["apply", "-f", try cluster.file("web.yaml", manifest)])
+                    try await cluster.untilRolledOut(1, running: app)
+                    try await eventually("the sidecar has read the files") {
+                        ProcessTable.processes(exactly: "sleep \(nap(seconds))").count == 1
+                    }
+                }
+                try await apply(4515)
+                let before = ProcessTable.processes(exactly: app)
+                for seconds in [4516, 4517] {
+                    try await apply(seconds)
+                    #expect(ProcessTable.processes(exactly: app) == before)
+                    #expect(ProcessTable.processes(exactly: "sleep \(nap(seconds - 1))").isEmpty)
+                }
+            }
+        }
+
         /// What the adapter pattern is for: the application's format changes, and its consumer need not know.
         @Test func theConsumerSeesTheOldFormatWhileANewOneIsRolledOut() async throws {
             try await withCluster(3) { cluster in

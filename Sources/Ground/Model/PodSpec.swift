@@ -63,22 +63,45 @@ public struct PodSpec: Hashable, Sendable {
     public var allContainers: [ContainerSpec] { initContainers + containers }
 
     /// Whether a running pod becomes like another one if only some of its containers are replaced, while at least one goes on.
-    public func canBecome(_ other: PodSpec) -> Bool {
-        self != other && differsOnlyInContainers(from: other)
-            && zip(lastingContainers, other.lastingContainers).contains { $0 == $1 }
+    /// `changingFiles`: whether the files of ConfigMaps and Secrets may differ, which needs feature level 3.
+    public func canBecome(_ other: PodSpec, changingFiles: Bool) -> Bool {
+        guard self != other, changingFiles || volumes == other.volumes, differsOnlyInContainers(from: other) else {
+            return false
+        }
+        let replaced = containersReplaced(by: other)
+        return lastingContainers.contains { !replaced.contains($0.name) }
     }
 
     /// Whether the node of a running pod can make it like another one by replacing containers. Everything that was made for the whole
-    /// pod has to be equal: volumes, network, permissions, and the resources for which its node was chosen.
+    /// pod has to be equal: volumes, network, permissions, and the resources for which its node was chosen. Only the files of a
+    /// ConfigMap or Secret may differ, if containers mount them and none of those is a plain init container.
     public func differsOnlyInContainers(from other: PodSpec) -> Bool {
         var rest = other
         (rest.initContainers, rest.containers) = (initContainers, containers)
+        for (i, (old, new)) in zip(volumes, other.volumes).enumerated() where old != new {
+            let isMounted = other.allContainers.contains { $0.mounts.contains { $0.name == new.name } }
+            if isMounted, old.withoutFiles == new.withoutFiles { rest.volumes[i] = old }
+        }
+        let replaced = containersReplaced(by: other)
         func isEqual(_ one: ContainerSpec, _ two: ContainerSpec) -> Bool {
             one.name == two.name && one.resources == two.resources && one.restartAlways == two.restartAlways
         }
         return rest == self && claims == other.claims && initContainers.count == other.initContainers.count
             && containers.count == other.containers.count && zip(allContainers, other.allContainers).allSatisfy(isEqual)
-            && zip(initContainers, other.initContainers).allSatisfy { $0 == $1 || $0.restartAlways }
+            && initContainers.allSatisfy { $0.restartAlways || !replaced.contains($0.name) }
+    }
+
+    /// The names of the volumes that are different in another specification.
+    public func volumesChanged(by other: PodSpec) -> Set<String> {
+        Set(zip(volumes, other.volumes).filter { $0 != $1 }.map(\.0.name))
+    }
+
+    /// The names of the containers that are different in another specification, or mount a volume that is.
+    public func containersReplaced(by other: PodSpec) -> Set<String> {
+        let changed = volumesChanged(by: other)
+        let pairs = zip(allContainers, other.allContainers)
+        return Set(
+            pairs.filter { old, new in old != new || new.mounts.contains { changed.contains($0.name) } }.map(\.0.name))
     }
 
     /// The containers that run as long as the pod does.
@@ -261,6 +284,13 @@ public struct Volume: Hashable, Sendable {
     public init(name: String, source: Source) {
         self.name = name
         self.source = source
+    }
+
+    /// The same volume without the files that come from ConfigMaps and Secrets.
+    fileprivate var withoutFiles: Volume {
+        var volume = self
+        volume.source = source.changingFiles { _, _ in [:] }
+        return volume
     }
 }
 

@@ -79,7 +79,7 @@ extension SchedulingMachine {
                 record.restart = record.generation + 1
                 return level >= 2 ? setTemplate(refreshed(record.seed.template), of: &record) : nil
             }
-        case .take(let step): return take(step, index: index, now: now)
+        case .take(let step): return take(step, index: index, now: now, level: level)
         case .adjust(let id, let replicas, let step):
             guard var record = workload(id), record.step == step, record.replicas != replicas else { return .unchanged }
             record.seed.replicas = replicas
@@ -187,7 +187,7 @@ extension SchedulingMachine {
 
     /// Takes a step of the leader. The leader may have planned the step before a pod failed, so no ready pod is deleted
     /// if too few others are ready now.
-    private mutating func take(_ step: WorkloadStep, index: UInt64, now: UInt64) -> SchedulingResult {
+    private mutating func take(_ step: WorkloadStep, index: UInt64, now: UInt64, level: Int) -> SchedulingResult {
         guard var record = workload(step.id), record.step == step.number else { return .unchanged }
         let owner = record.id.owner
         var ready = podTable.values.count { $0.record.owner == owner && $0.record.isReady }
@@ -198,7 +198,11 @@ extension SchedulingMachine {
                 guard ready > record.promised else { continue }
                 ready -= 1
             }
-            if let spec = record.successor(of: pod) { replaceContainers(of: pod, spec) } else { _ = delete([name]) }
+            if let spec = record.successor(of: pod, level: level) {
+                replaceContainers(of: pod, spec)
+            } else {
+                _ = delete([name])
+            }
             isTaken = true
         }
         let specs = step.creates.map { record.pod($0) } + step.nodes.map { record.pod(on: $0) }
@@ -215,8 +219,7 @@ extension SchedulingMachine {
 
     /// Gives a running pod the containers of another template. The pod's node replaces those that differ.
     private mutating func replaceContainers(of pod: PodRecord, _ spec: PodSpec) {
-        let old = Dictionary(uniqueKeysWithValues: pod.spec.allContainers.map { ($0.name, $0) })
-        let changed = Set(spec.allContainers.filter { old[$0.name] != $0 }.map(\.name))
+        let changed = pod.spec.containersReplaced(by: spec)
         change(pod.name, spec: spec) { record in
             // The pod counts as ready again when its node says so.
             for i in record.status.containers.indices where changed.contains(record.status.containers[i].name) {

@@ -167,7 +167,7 @@ public struct WorkloadRecord: Hashable, Sendable {
 
     /// What an outdated pod can become while it runs, because only some of its containers differ from the template in force. Nil
     /// if the whole pod has to be replaced, or if it is not wanted any more.
-    func successor(of pod: PodRecord) -> PodSpec? {
+    func successor(of pod: PodRecord, level: Int) -> PodSpec? {
         guard pod.node != nil, !pod.shouldStop, !pod.leaving, !pod.status.phase.isTerminal, !pod.waitsForNode else {
             return nil
         }
@@ -179,7 +179,7 @@ public struct WorkloadRecord: Hashable, Sendable {
         // With `strategy: Recreate`, containers of two templates never run at the same time.
         case .recreate, .job, .schedule: wanted = nil
         }
-        return wanted.flatMap { pod.spec.canBecome($0) ? $0 : nil }
+        return wanted.flatMap { pod.spec.canBecome($0, changingFiles: level >= 3) ? $0 : nil }
     }
 
     /// Whether this pod of the workload is replaced if it does not match. Pods below the `partition` of a StatefulSet are not.

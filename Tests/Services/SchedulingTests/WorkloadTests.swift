@@ -92,6 +92,32 @@ import Wire
         #expect(Set(web.pods.map(\.uid)).isDisjoint(with: second))
     }
 
+    @Test(arguments: [
+        (3, ["proxy"], true), (2, ["proxy"], false), (3, ["proxy", "app"], false), (3, ["proxy", "setup"], false),
+        (3, [], false),
+    ])
+    func aChangedConfigMapReplacesOnlyTheContainersThatMountIt(level: Int, users: [String], staysInPlace: Bool) {
+        let policy = ConfigReference(.configMap, "policy")
+        func mounts(_ name: String) -> [VolumeMount] {
+            users.contains(name) ? [VolumeMount(name: "v", mountPath: "/v")] : []
+        }
+        var web = Fixture()
+        web.world.level = level
+        web.seed.template.containers[0].mounts = mounts("app")
+        web.seed.template.containers.append(ContainerSpec(name: "proxy", image: "1", mounts: mounts("proxy")))
+        web.seed.template.initContainers = [ContainerSpec(name: "setup", image: "1", mounts: mounts("setup"))]
+        web.seed.template.volumes = [Volume(name: "v", source: .files(["a": [1]], from: FileOrigin(policy)))]
+        web.apply(4)
+        web.settle()
+        let uids = Set(web.pods.map(\.uid))
+        web.world.apply(.applyConfig(ConfigObject(policy, ["b": [2]]), seconds: 0))
+        web.settle()
+        #expect(web.pods.count == 4 && web.lowest >= 3)
+        #expect(web.pods.allSatisfy { $0.spec.volumes[0].source == .files(["b": [2]], from: FileOrigin(policy)) })
+        #expect(uids.intersection(web.pods.map(\.uid)).count == (staysInPlace ? 4 : 0))
+        web.world.machine.checkInvariants()
+    }
+
     /// With a pause, so that a pod that cannot run does not fill the log.
     @Test func endedPodsAreReplacedAtOnceAndThenNowAndThen() {
         var web = Fixture()
