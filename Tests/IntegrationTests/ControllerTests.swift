@@ -59,6 +59,38 @@ extension Integration.Workloads {
         }
     }
 
+    @Test func aWorkQueueServesSeveralQueuesLimitsAttemptsAndNamesAnOutOfMemoryKill() async throws {
+        try await withCluster(1) { cluster in
+            func manifest(attempts: Int) throws -> String {
+                try cluster.file(
+                    "w.yaml",
+                    """
+                    apiVersion: coterie.internal/v1alpha1
+                    kind: WorkQueue
+                    metadata: {name: w}
+                    spec:
+                      queues: [light, heavy]
+                      maxAttempts: \(attempts)
+                      maxWorkers: 1
+                      image: localhost/host
+                      resources: {limits: {memory: 200Mi}}
+                      command: [/bin/sh, -c, 'if [ $COTERIE_TUBE = heavy ]; then tail /dev/zero; else cat > $WORK_RESULT_FILE; fi']
+                    """)
+            }
+            try await eventually("the cluster has its feature level") {
+                try await cluster.coterie(["apply", "-f", try manifest(attempts: 5)]).code == 0
+            }
+            #expect(try await cluster.ok(["apply", "-f", try manifest(attempts: 1)]).stdout.contains("configured"))
+            #expect(try await cluster.ok(["apply", "-f", try manifest(attempts: 1)]).stdout.contains("unchanged"))
+            let heavy = try await cluster.coterie(["queue", "put", "heavy", "--wait", "60s"], input: "x", within: 70)
+            #expect(heavy.code == 1 && heavy.stderr.contains("buried: the command ran out of memory"), "\(heavy)")
+            #expect(
+                try await cluster.ok(["queue", "put", "light", "--wait", "60s"], input: "y", within: 70).stdout == "y")
+            let expanded = try await cluster.coterie(["expand", "--for", "kubernetes", "-f", try manifest(attempts: 1)])
+            #expect(expanded.code == 2 && expanded.stderr.contains("queue set 'heavy' max-attempts=1"), "\(expanded)")
+        }
+    }
+
     @Test func workersComeWithTheJobsOfTheirQueue() async throws {
         try await withCluster(1) { cluster in
             let manifest = """

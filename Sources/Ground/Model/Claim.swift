@@ -209,7 +209,7 @@ extension PodSpec {
             guard words.count > 2, words[0].split(separator: "/").last == "coterie" else { continue }
             let options = words.dropFirst(2).prefix { $0 != "--" }
             if words[1] == "worker", let tube = PodSpec.name(after: "--tube", in: options) {
-                claims.append(.queue(tube, .work))
+                claims += tubeNames(in: tube).map { .queue($0, .work) }
             } else if words[1] == "elector", let election = PodSpec.name(after: "--election", in: options) {
                 claims.append(.election(election, .lead))
             } else if ["root", "leaf"].contains(words[1]), let job = PodSpec.name(after: "--gather", in: options) {
@@ -223,6 +223,11 @@ extension PodSpec {
         // A star in a command is a character of the name, but in a claim it would stand for other names too.
         words.value(of: option).flatMap { $0.isEmpty || $0.contains("*") ? nil : expandReferences($0, [:]) }
     }
+}
+
+/// The tubes of a worker. They are written with commas between them, which no tube's name contains.
+public func tubeNames(in list: String) -> [String] {
+    list.split(separator: ",", omittingEmptySubsequences: false).map(String.init)
 }
 
 extension Collection<String> {

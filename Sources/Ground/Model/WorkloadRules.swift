@@ -89,6 +89,7 @@ public struct ScheduleRules: Hashable, Sendable {
 
 /// Lets the number of a WorkQueue's workers follow the jobs in its tube.
 public struct WorkerScaling: Hashable, Sendable {
+    /// One tube, or several with commas between them.
     public var tube: String
     public var minimum: Int
     public var maximum: Int

@@ -98,6 +98,7 @@ extension ClusterAPI {
         // Expanding also checks a workload's pods, which the cluster then makes itself.
         let pods: [PodSpec] = try Expansion.pods(of: [object]).map(\.spec)
         let command: SchedulingCommand
+        var hasSetQueues: Bool = false
         switch object {
         case .scatterGather(let spec, let template):
             return try await applyScatterGather(spec, template: template, pods: pods, onWarning)
@@ -111,12 +112,35 @@ extension ClusterAPI {
         case .service(let spec): command = .applyService(spec, seconds: unixSeconds())
         case .workload(let kind, let name, let workload):
             command = .workload(.apply(try await seed(of: workload, WorkloadID(kind: kind, name: name), onWarning)))
+            hasSetQueues = try await prepareQueues(of: workload, "\(kind) \(name)")
         }
         switch try await client.schedule(command, key: key) {
         case .created: return .created
-        case .unchanged: return .unchanged
+        case .unchanged: return hasSetQueues ? .configured : .unchanged
         case .done, .notFound, .refused: return .configured
         }
+    }
+
+    /// Gives the tubes of a WorkQueue their `max-attempts` before its workers start. Returns whether that changed a tube.
+    private func prepareQueues(of workload: Workload, _ subject: String) async throws(CoterieError) -> Bool {
+        if workload.tubes.count > 1, try await client.query("version")["usableFeatureLevel"]?.intValue ?? 0 < 3 {
+            throw CoterieError(
+                .conflict, "\(subject): the workers of older releases cannot serve several queues",
+                hint: "apply it when the upgrade of the cluster is finished")
+        }
+        guard let attempts = workload.maxAttempts else { return false }
+        var hasChanged: Bool = false
+        for tube in workload.tubes {
+            let present = try? await client.query("queues/\(percentEncoded(tube))/settings")
+            if present?["settings"]?["max-attempts"] == JSONValue(attempts) { continue }
+            let answer = try await client.command(
+                .queue(.setTube(name: tube, settings: ["max-attempts": "\(attempts)"])))
+            if case .queue(.refused(let code, let message)) = answer {
+                throw CoterieError(code, "\(subject): cannot set maxAttempts of \(tube): \(message)")
+            }
+            hasChanged = true
+        }
+        return hasChanged
     }
 
     /// The workload as the cluster keeps it.

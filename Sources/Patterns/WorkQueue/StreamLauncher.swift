@@ -16,6 +16,7 @@ final class StreamLauncher: JobLauncher {
     private let mark: String
     private var commands: [Command] = []
     private var started = 0
+    private let memory: OutOfMemoryWatch = OutOfMemoryWatch()
     private let exitTimer: LoopTimer
     private var onClosed: (() -> Void)?
 
@@ -76,11 +77,15 @@ final class StreamLauncher: JobLauncher {
         started += 1
         let mark = "\(mark)/stream\(started)"
         let scratch = options.directory == nil ? try makeScratch(in: options.scratch) : nil
+        let killsBefore = memory.kills
+        var environment: [String: String] = ["COTERIE_NODE": options.node, ProcessTree.variable: mark]
+        // With several tubes, the name would differ from job to job.
+        if options.tubes.count == 1 { environment["COTERIE_TUBE"] = options.tubes[0] }
         let child: StreamProcess
         do throws(CoterieError) {
             var process = try ChildCommand.options(
                 words: commandWords(options.command),
-                environment: ["COTERIE_TUBE": options.tube, "COTERIE_NODE": options.node, ProcessTree.variable: mark],
+                environment: environment,
                 without: privateVariables, directory: options.directory ?? scratch)
             process.error = .pipe
             process.parentDeathSignal = SIGKILL
@@ -106,16 +111,18 @@ final class StreamLauncher: JobLauncher {
             command.stall = error
             command.signal(SIGKILL)
         }
-        child.onExit = { [self] in exited(command, $0) }
+        child.onExit = { [self] in exited(command, $0, killsBefore: killsBefore) }
         commands.append(command)
         return command
     }
 
-    private func exited(_ command: Command, _ exit: StreamProcess.Exit) {
+    private func exited(_ command: Command, _ exit: StreamProcess.Exit, killsBefore: Int) {
         commands.removeAll { $0 === command }
         if let scratch = command.scratch { removeScratch(scratch) }
         var end = JobExit(code: exit.status.shellCode, standardError: command.errors.bytes)
-        if let error = command.stall ?? exit.fault {
+        if command.stall == nil, let mishap = memory.mishap(code: end.code, killsBefore: killsBefore) {
+            end.mishap = mishap
+        } else if let error = command.stall ?? exit.fault {
             // The error may quote the command's output. Reasons are public, standard error is not.
             let text = Array("\(error)\n".utf8)
             end.standardError += text

@@ -122,7 +122,7 @@ public final class Worker: SuppliedContainer {
         guard hasLevel2 || loop.now < nextLevelCheck else { return checkLevel() }
         let asked = loop.now
         let wait = options.stopsWhenEmpty ? nil : options.wait
-        service.queue(.reserve(tubes: [options.tube], holder: holder, count: free), wait: wait) {
+        service.queue(.reserve(tubes: options.tubes, holder: holder, count: free), wait: wait) {
             [weak self] result in
             guard let self else { return }
             isAsking = false
@@ -170,15 +170,18 @@ public final class Worker: SuppliedContainer {
 
     private func failed(_ error: CoterieError) {
         guard !isStopping else { return }
-        if outage.add(error) { report("worker: cannot reserve from \(options.tube): \(error); tried again") }
+        if outage.add(error) {
+            report("worker: cannot reserve from \(options.tubes.joined(separator: ", ")): \(error); tried again")
+        }
         timer.start(after: backOff.next(using: &generator)) { [weak self] in self?.reserve() }
     }
 
     /// Delayed items count, because they may be retries.
-    private func stopIfEmpty() {
-        service.waitingJobs(in: options.tube) { [weak self] result in
+    private func stopIfEmpty(from index: Int = 0) {
+        guard index < options.tubes.count else { return stop {} }
+        service.waitingJobs(in: options.tubes[index]) { [weak self] result in
             guard let self, case .success(0) = result, runs.isEmpty, !isStopping else { return }
-            stop {}
+            stopIfEmpty(from: index + 1)
         }
     }
 

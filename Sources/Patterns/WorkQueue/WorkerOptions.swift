@@ -8,7 +8,8 @@ public struct WorkerOptions: Sendable {
 
     public enum Stream: String, Sendable, CaseIterable { case lines, frames }
 
-    public var tube: String
+    /// Jobs are taken by priority and then by age, whichever of these tubes they are in.
+    public var tubes: [String]
     /// The number of items processed at the same time, from 1 to ``concurrencyLimit``.
     public var concurrency = 1
     /// The command to run. A single word is run by `/bin/sh -c`.
@@ -21,7 +22,7 @@ public struct WorkerOptions: Sendable {
     public var stream: Stream?
     /// How long the command may take for one item.
     public var timeLimit: TimeSpan?
-    /// Stop when the tube has no ready or delayed item.
+    /// Stop when no tube has a ready or delayed item.
     public var stopsWhenEmpty = false
     public var node: String = ProgramIdentity.current.node ?? ProgramIdentity.current.name
     /// The delay of an item after its first failure. It doubles with each further failure, up to `longestDelay`.
@@ -38,8 +39,8 @@ public struct WorkerOptions: Sendable {
     /// leases.
     public var ifKilled: ReturnCommand?
 
-    public init(tube: String, command: [String]) {
-        self.tube = tube
+    public init(tubes: [String], command: [String]) {
+        self.tubes = tubes
         self.command = command
     }
 

@@ -94,6 +94,7 @@ struct KubernetesFlags: ParsableArguments {
     }
 
     func print(_ set: ManifestSet) throws {
+        try KubernetesObjects.check(set)
         let output = KubernetesObjects(set, target: try target(), withSecrets: !withoutSecrets)
         for note in output.notes { writeError("coterie: \(note)") }
         if withoutSecrets || output.credentials.isEmpty {

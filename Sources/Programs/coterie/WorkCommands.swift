@@ -4,6 +4,7 @@ import Client
 import PatternKit
 import WorkQueue
 import Model
+import Queues
 
 /// The options that both commands have.
 struct WorkerFlags: ParsableArguments {
@@ -36,8 +37,12 @@ struct WorkerFlags: ParsableArguments {
     var stream: String?
 
     func options(tube: String, command: [String]) throws(CoterieError) -> WorkerOptions {
-        try checkTube(tube)
-        var options = WorkerOptions(tube: tube, command: command)
+        let tubes = tubeNames(in: tube)
+        for name in tubes { try checkTube(name) }
+        guard tubes.count <= QueueLimits.reserveTubes, Set(tubes).count == tubes.count else {
+            throw CoterieError(.badInput, "name each tube once, and at most \(QueueLimits.reserveTubes) tubes")
+        }
+        var options = WorkerOptions(tubes: tubes, command: command)
         if let concurrency { options.concurrency = concurrency }
         if let backoff { options.firstDelay = backoff }
         if let grace { options.grace = grace }
@@ -54,7 +59,7 @@ struct WorkerFlags: ParsableArguments {
 struct WorkCommand: CommandRunner {
     static let configuration = CommandConfiguration(
         commandName: "work", abstract: "Run a command for each job of a tube, on this machine.",
-        usage: "coterie work TUBE [OPTIONS] -- COMMAND…",
+        usage: "coterie work TUBE[,TUBE…] [OPTIONS] -- COMMAND…",
         discussion: """
             The job is the command's standard input and the file $WORK_ITEM_FILE. Exit 0 deletes it; 64-74, 76-78, 126 and 127 bury it; \
             anything else gives it back, later and later. The reservation is kept alive while the command runs. One word is a line for \
@@ -63,10 +68,10 @@ struct WorkCommand: CommandRunner {
             coterie work images --concurrency 4 --workdir . -- 'convert - small-$COTERIE_ITEM.png'
             coterie work images --until-empty --time-limit 5m -- ./resize.sh
             """)
-    @Argument(help: "The tube.") var tube: String
+    @Argument(help: "The tube, or several with commas between them.") var tube: String
     @Argument(parsing: .postTerminator, help: "The command, behind --.") var command: [String] = []
     @OptionGroup var flags: WorkerFlags
-    @Flag(help: "Exit when the tube has no ready or delayed job.") var untilEmpty = false
+    @Flag(help: "Exit when no tube has a ready or delayed job.") var untilEmpty = false
     @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
 
     func run() throws {
@@ -77,7 +82,7 @@ struct WorkCommand: CommandRunner {
             options.stopsWhenEmpty = untilEmpty
             options.ifKilled = try Invocation.returnCommand()
             let worker = Worker(loop: loop, options: options, service: ClusterAccess(client))
-            return SuppliedRun(AnnouncedWorker(worker, tube: options.tube))
+            return SuppliedRun(AnnouncedWorker(worker, tube: options.tubes.joined(separator: ", ")))
         }
     }
 }
@@ -114,9 +119,9 @@ private final class AnnouncedWorker: SuppliedContainer {
 struct WorkerCommand: CommandRunner {
     static let configuration = CommandConfiguration(
         commandName: "worker", abstract: "The worker container of a WorkQueue.",
-        usage: "coterie worker --tube TUBE [OPTIONS] -- COMMAND…",
+        usage: "coterie worker --tube TUBE[,TUBE…] [OPTIONS] -- COMMAND…",
         discussion: "coterie worker --tube images --concurrency 2 -- /app/resize")
-    @Option(help: "The tube.") var tube: String
+    @Option(help: "The tube, or several with commas between them.") var tube: String
     @Argument(parsing: .postTerminator, help: "The command for each job, behind --.") var command: [String] = []
     @OptionGroup var flags: WorkerFlags
     @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags

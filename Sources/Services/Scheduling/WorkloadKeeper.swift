@@ -135,7 +135,7 @@ public struct WorkloadKeeper: Sendable {
             return min(sight.nodeNames(for: workload).count, SchedulingLimits.replicas)
         }
         guard let scaling = workload.seed.scaling else { return nil }
-        let needed = scaling.workers(forJobs: surroundings.jobs(scaling.tube))
+        let needed = scaling.workers(forJobs: tubeNames(in: scaling.tube).map(surroundings.jobs).reduce(0, +))
         guard needed < workload.replicas else {
             calm[workload.name] = nil
             return needed

@@ -61,7 +61,7 @@ struct WorkerQueueTests {
         }
 
         func start(_ command: String..., adjust: (inout WorkerOptions) -> Void = { _ in }) throws {
-            var options = WorkerOptions(tube: "t", command: command)
+            var options = WorkerOptions(tubes: ["t"], command: command)
             options.scratch = scratch.path
             options.directory = directory.path
             options.firstDelay = .milliseconds(10)
@@ -138,6 +138,20 @@ struct WorkerQueueTests {
         #expect(bench.queue.states(3) == ["done", "buried", "buried"] && bench.queue.outcome(1)?["result"] == "42")
         let failure = bench.queue.outcome(2)?["failure"]
         #expect(failure?["exitCode"] == 65 && failure?["standardError"] == "broken\n")
+    }
+
+    @Test(arguments: [
+        ("0::/jobs\n", "jobs", "memory.events"), ("0::/elsewhere\n", "", "memory.events"),
+        ("4:cpu,memory:/jobs\n0::/\n", "memory/jobs", "memory.oom_control"),
+    ])
+    func onlyAKillThatTheCgroupCountedIsOutOfMemory(membership: String, group: String, file: String) {
+        let directory = TestDirectory()
+        for name in ["jobs", "memory", "memory/jobs"] { mkdir("\(directory.path)/\(name)", 0o700) }
+        directory.append("cgroup", membership)
+        directory.append("\(group)/\(file)", "oom_kill_disable 0\noom 7\noom_kill 2\n")
+        let watch = OutOfMemoryWatch(membership: directory.path + "/cgroup", root: directory.path)
+        #expect(watch.kills == 2 && watch.mishap(code: 137, killsBefore: 1) != nil)
+        #expect(watch.mishap(code: 137, killsBefore: 2) == nil && watch.mishap(code: 1, killsBefore: 1) == nil)
     }
 
     @Test func aJobOverItsTimeLimitFailsEvenIfItExitsCleanly() throws {

@@ -96,7 +96,7 @@ struct WorkerTests {
     private func worker(
         _ test: TestLoop, _ queue: TestQueue, _ command: String, _ adjust: (inout WorkerOptions) -> Void = { _ in }
     ) throws -> Worker {
-        var options = WorkerOptions(tube: "t", command: [command])
+        var options = WorkerOptions(tubes: ["t"], command: [command])
         options.scratch = scratch.path
         options.node = "node-1"
         options.wait = .seconds(1)
@@ -242,7 +242,7 @@ struct WorkerTests {
     }
 
     @Test func delaysGrowToTheirLimit() {
-        let options = WorkerOptions(tube: "t", command: ["true"])
+        let options = WorkerOptions(tubes: ["t"], command: ["true"])
         #expect(options.delay(reserves: 1) == .seconds(1))
         #expect(options.delay(reserves: 3) == .seconds(4))
         #expect(options.delay(reserves: .max) == .seconds(300))
