@@ -91,6 +91,52 @@ extension Integration.Workloads {
         }
     }
 
+    @Test func aServiceFollowsTheLeaderOfAnElection() async throws {
+        try await withCluster(1) { cluster in
+            let manifest = """
+                apiVersion: v1
+                kind: Service
+                metadata: {name: lead}
+                spec: {selector: {app: lead, coterie.internal/leader: "true"}, ports: [{port: 80, targetPort: 8080}]}
+                ---
+                apiVersion: coterie.internal/v1alpha1
+                kind: LeaderElection
+                metadata: {name: lead}
+                spec:
+                  replicas: 2
+                  template:
+                    metadata: {labels: {app: lead}}
+                    spec:
+                      terminationGracePeriodSeconds: 1
+                      containers:
+                      - name: app
+                        image: localhost/host
+                        command: [sh, -c, 'cd /tmp; echo $HOSTNAME > name; exec /usr/bin/python3 -m http.server 8080']
+                        readinessProbe: {tcpSocket: {port: 8080}, periodSeconds: 1}
+                """
+            let file = try cluster.file("lead.yaml", manifest)
+            try await cluster.ok(["apply", "-f", file, "--wait", "--timeout", "90s"], within: 100)
+            let ask =
+                "import urllib.request as u; print(*{u.urlopen('http://lead/name').read().decode() for _ in range(10)}, end='')"
+            func leader(other: String) async throws -> String {
+                try await eventually("the Service reaches only the leader", within: 60) { () -> String? in
+                    let shown = try await cluster.coterie(["election", "show", "lead"]).stdout
+                    let reached = try await cluster.coterie([
+                        "exec", "lead-0", "-c", "app", "--", "/usr/bin/python3", "-c", ask,
+                    ])
+                    return ["lead-0", "lead-1"].first {
+                        $0 != other && shown.contains($0) && reached.stdout == $0 + "\n"
+                    }
+                }
+            }
+            let first = try await leader(other: "")
+            try await cluster.ok(["election", "resign", "lead", "--force"])
+            #expect(try await leader(other: first) != first)
+            let expanded = try await cluster.coterie(["expand", "--for", "kubernetes", "-f", file])
+            #expect(expanded.code == 2 && expanded.stderr.contains("readiness probe"), "\(expanded)")
+        }
+    }
+
     @Test func workersComeWithTheJobsOfTheirQueue() async throws {
         try await withCluster(1) { cluster in
             let manifest = """

@@ -66,9 +66,13 @@ extension NodeCore {
                 parts.count == 3
                 ? state.scheduling.configDocument(reference) : state.scheduling.configDataDocument(reference)
             return document.map { .success($0) } ?? missing(parts[1], parts[2])
-        case ("services", 1): return .success(state.scheduling.serviceListDocument(address: addressOfNode))
+        case ("services", 1):
+            return .success(
+                state.scheduling.serviceListDocument(address: addressOfNode, holders: state.leases.podThatHolds))
         case ("services", 2):
-            return state.scheduling.serviceDocument(parts[1], address: addressOfNode).map { .success($0) }
+            return state.scheduling.serviceDocument(
+                parts[1], address: addressOfNode, holders: state.leases.podThatHolds
+            ).map { .success($0) }
                 ?? missing("Service", parts[1])
         case ("images", 1): return .success(state.scheduling.imageListDocument(architectures: architectures))
         case ("gathers", 1): return .success(gatherListDocument)

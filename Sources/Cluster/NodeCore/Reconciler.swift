@@ -1,6 +1,7 @@
 // The leader's housekeeping: admits members as learners, promotes learners to voters, places pods, and cleans up after
 // lost nodes. Gossip suggests what to do; the log decides, so every step is a committed command or configuration.
 import Consensus
+import Leases
 import Membership
 import Model
 import Protocol
@@ -25,6 +26,7 @@ struct Reconciler: Sendable {
         var scheduling: SchedulingMachine
         var scatter: ScatterJobMachine
         var queues: QueueMachine
+        var leases: LeaseMachine
         var membership: Membership
         /// See ``NodeCore/levelToJoin``.
         var levelToJoin: Int
@@ -205,7 +207,7 @@ struct Reconciler: Sendable {
         let workers = WorkerIndex(view.queues)
         let surroundings = WorkloadSurroundings(
             nodes: { view.nodes }, minute: view.minute, jobs: { view.queues.openJobs(in: $0) },
-            isBusy: workers.isBusy)
+            isBusy: workers.isBusy, holders: view.leases.podThatHolds)
         return workloads.commands(view.scheduling, surroundings, now: view.now)
     }
 
@@ -394,7 +396,7 @@ extension NodeCore {
         }
         let view = Reconciler.View(
             options: options, lineage: lineage, raft: raft, scheduling: state.scheduling, scatter: state.scatter,
-            queues: state.queues,
+            queues: state.queues, leases: state.leases,
             membership: membership, levelToJoin: levelToJoin,
             isStopping: shutdown != nil, minute: minute, now: now)
         return reconciler.run(view, using: &generator)

@@ -132,6 +132,10 @@ public struct PodSpec: Hashable, Sendable {
     /// Name of an annotation that, with the value `true`, keeps the pod from ever running twice at the same time.
     public static let singleAnnotation = "coterie.internal/single"
 
+    /// Name of an annotation that says, with `true` or `false`, whether the readiness probes of a pod with an elector pass only while
+    /// the pod leads.
+    public static let readyOnlyAsLeaderAnnotation: String = "coterie.internal/ready-only-as-leader"
+
     /// Name of an annotation that, with the value `none`, leaves the pod no way out to other hosts. Services still work.
     public static let egressAnnotation = "coterie.internal/egress"
 

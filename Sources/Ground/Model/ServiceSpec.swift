@@ -48,10 +48,17 @@ public struct ServiceSpec: Hashable, Sendable {
         self.kind = kind
     }
 
-    /// Whether the Service leads to this pod. Only the selectors of other namespaces than `default` name their namespace.
+    /// With this label and the value `true` in its selector, a Service leads only to a pod that holds its election. No pod has it.
+    public static let leaderLabel: String = "coterie.internal/leader"
+
+    public var isForLeader: Bool { selector[ServiceSpec.leaderLabel] == "true" }
+
+    /// Whether the Service may lead to this pod. Only the selectors of other namespaces than `default` name their namespace.
     public func selects(_ pod: PodSpec) -> Bool {
         !selector.isEmpty && selector[PodSpec.namespaceLabel] ?? PodSpec.defaultNamespace == pod.namespace
-            && selector.allSatisfy { pod.labels[$0.key] == $0.value }
+            && selector.allSatisfy {
+                pod.labels[$0.key] == $0.value || $0.key == ServiceSpec.leaderLabel && isForLeader
+            }
     }
 
     public var isHeadless: Bool { if case .headless = kind { true } else { false } }

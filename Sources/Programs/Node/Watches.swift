@@ -110,7 +110,8 @@ final class Watches {
             for item in events.after(after) where active[id] != nil { respondItem?(id, item.document.utf8) }
             if parameters["follow"] != "1" { end(id, nil) }
         case "logs" where parts.count == 2: startLogs(id, pod: parts[1], path: path, parameters, authority)
-        case "pods", "workloads", "volumeclaims", "services": startDocument(id, name, [.pods], authority)
+        case "pods", "workloads", "volumeclaims": startDocument(id, name, [.pods], authority)
+        case "services": startDocument(id, name, [.pods, .elections], authority)
         case "gathers": startDocument(id, name, [.gathers], authority)
         case "scatter": startDocument(id, name, [.scatterRecords], authority)
         case "elections": startDocument(id, name, [.elections], authority)

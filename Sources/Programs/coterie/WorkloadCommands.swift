@@ -21,9 +21,10 @@ struct WorkloadRow {
     static let legacyNote = "an older release stored only its pods; apply its manifest again to manage it"
     var isLegacy: Bool { document["metadata"]?["annotations"]?[WorkloadRecord.legacyAnnotation] != nil }
 
-    /// Whether there are exactly the wanted pods, all from the template in force, and ready.
+    /// Whether there are exactly the wanted pods, all from the template in force, and ready or followers that stand by.
     var isRolledOut: Bool {
-        ["replicas", "updatedReplicas", "readyReplicas"].allSatisfy { status.int($0) == wanted }
+        ["replicas", "updatedReplicas"].allSatisfy { status.int($0) == wanted }
+            && status.int("readyReplicas") + status.int("standbyReplicas") == wanted
     }
 
     /// What still has to happen.

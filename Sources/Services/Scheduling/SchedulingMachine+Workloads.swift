@@ -190,11 +190,12 @@ extension SchedulingMachine {
     private mutating func take(_ step: WorkloadStep, index: UInt64, now: UInt64, level: Int) -> SchedulingResult {
         guard var record = workload(step.id), record.step == step.number else { return .unchanged }
         let owner = record.id.owner
-        var ready = podTable.values.count { $0.record.owner == owner && $0.record.isReady }
+        func isAvailable(_ pod: PodRecord) -> Bool { pod.isReady || level >= 3 && pod.isStandingBy }
+        var ready = podTable.values.count { $0.record.owner == owner && isAvailable($0.record) }
         var isTaken = false
         for name in step.deletes {
             guard let pod = podTable[name]?.record, pod.owner == owner, !pod.deleting else { continue }
-            if pod.isReady {
+            if isAvailable(pod) {
                 guard ready > record.promised else { continue }
                 ready -= 1
             }

@@ -88,15 +88,17 @@ extension SchedulingMachine {
     // MARK: - Documents
 
     /// `address` is that of a node, at which other nodes reach it.
-    public func serviceDocument(_ name: String, address: (NodeID) -> SocketAddress? = { _ in nil }) -> JSONValue? {
-        serviceTable[name].map { document($0, among: readyPods, addressedPods, address) }
+    public func serviceDocument(
+        _ name: String, address: (NodeID) -> SocketAddress? = { _ in nil }, holders: ElectionHolders = { _ in nil }
+    ) -> JSONValue? {
+        serviceTable[name].map { document($0, among: readyPods, addressedPods, address, holders) }
     }
 
-    public func serviceListDocument(address: (NodeID) -> SocketAddress?) -> JSONValue {
+    public func serviceListDocument(address: (NodeID) -> SocketAddress?, holders: ElectionHolders) -> JSONValue {
         let (pods, addressed) = (readyPods, addressedPods)
         return [
             "apiVersion": "v1", "kind": "ServiceList", "podNetwork": JSONValue(podNetwork?.description),
-            "items": .array(services.map { document($0, among: pods, addressed, address) }),
+            "items": .array(services.map { document($0, among: pods, addressed, address, holders) }),
         ]
     }
 
@@ -107,8 +109,10 @@ extension SchedulingMachine {
 
     private func document(
         _ record: ServiceRecord, among pods: [PodRecord], _ addressed: [AddressedPod],
-        _ address: (NodeID) -> SocketAddress?
+        _ address: (NodeID) -> SocketAddress?, _ holders: ElectionHolders
     ) -> JSONValue {
+        let pods =
+            record.spec.isForLeader ? pods.filter { record.spec.selects($0.spec) && $0.spec.leads(holders) } : pods
         var status = [JSONValue.Member("endpoints", .array(endpoints(of: record.spec, among: pods, address)))]
         if record.spec.isHeadless || podNetwork != nil {
             let own = addressed.filter { record.spec.selects($0.record.spec) }.map { pod in

@@ -44,7 +44,8 @@ extension SchedulingMachine {
         if record.id.kind == "WorkQueue", pods.allSatisfy(record.matches) {
             updated = min(pods.count { !$0.deleting }, record.replicas)
         }
-        let waiting = pods.filter { !$0.isReady && !$0.status.phase.isDone(in: record) }
+        let standby = Set(pods.contains(where: \.isReady) ? pods.filter(\.isStandingBy).map(\.name) : [])
+        let waiting = pods.filter { !$0.isReady && !standby.contains($0.name) && !$0.status.phase.isDone(in: record) }
             .prefix(SchedulingLimits.reasons).map { "\($0.name): \($0.obstacles.joined(separator: "; "))" }
         let created = LogTime.seconds(milliseconds: min(seed.seconds, UInt64(UInt32.max)) * 1_000)
         var status: [JSONValue.Member] = [
@@ -54,6 +55,7 @@ extension SchedulingMachine {
             .init("earlierRevisions", .array(record.earlier.map { .string(revision($0)) })),
             .init("waiting", .array(waiting.map { .string($0) })),
         ]
+        if !standby.isEmpty { status.append(.init("standbyReplicas", JSONValue(standby.count))) }
         switch seed.rules {
         case .everyNode: status.append(.init("desiredNumberScheduled", JSONValue(record.replicas)))
         case .job: status += record.jobStatus(pods, hasTimes: !isLegacy)

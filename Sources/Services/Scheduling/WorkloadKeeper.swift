@@ -11,15 +11,17 @@ public struct WorkloadSurroundings {
     public var jobs: (String) -> Int
     /// Whether a pod of a WorkQueue has reserved a job.
     public var isBusy: (PodRecord) -> Bool
+    public var holders: ElectionHolders
 
     public init(
         nodes: @escaping () -> [NodeView] = { [] }, minute: UInt64? = nil, jobs: @escaping (String) -> Int = { _ in 0 },
-        isBusy: @escaping (PodRecord) -> Bool = { _ in false }
+        isBusy: @escaping (PodRecord) -> Bool = { _ in false }, holders: @escaping ElectionHolders = { _ in nil }
     ) {
         self.nodes = nodes
         self.minute = minute
         self.jobs = jobs
         self.isBusy = isBusy
+        self.holders = holders
     }
 }
 
@@ -83,7 +85,8 @@ public struct WorkloadKeeper: Sendable {
                 pods: pods[workload.id.owner] ?? [], nodes: nodes, isTaken: { scheduling.pod(named: $0) != nil },
                 isSteady: { since[$0.uid].map { now - $0 >= WorkloadKeeper.steadyTime } ?? false },
                 mayReplace: { !paused.contains($0.name) },
-                work: { busyAt[$0.uid].map { $0 == now ? .busy : .betweenJobs } ?? .idle })
+                work: { busyAt[$0.uid].map { $0 == now ? .busy : .betweenJobs } ?? .idle },
+                leads: { $0.spec.leads(surroundings.holders) })
             let command: WorkloadCommand
             if let number = number(for: workload, sight, surroundings, now: now), number != workload.replicas {
                 command = .adjust(workload.id, replicas: number, step: workload.step)
@@ -107,7 +110,7 @@ public struct WorkloadKeeper: Sendable {
     private mutating func note(_ pods: [PodRecord], now: MonotonicTime) -> [UInt64: MonotonicTime] {
         let known = readySince
         var since: [UInt64: MonotonicTime] = [:]
-        for pod in pods where pod.isReady {
+        for pod in pods where pod.isReady || pod.isStandingBy {
             since[pod.uid] = known.map { $0[pod.uid] ?? now } ?? now - WorkloadKeeper.steadyTime
         }
         readySince = since

@@ -7,6 +7,8 @@
 // - No step leaves fewer ready pods than promised (`replicas - maxUnavailable`), so a template whose pods never become
 //   ready stops the roll-out while the old pods go on serving.
 // - Pods with higher numbers than wanted are deleted, the highest first, once enough others are ready.
+// - A pod that holds its election is replaced when all other outdated pods are gone, so that only new pods can succeed it. Followers
+//   that lack only the leadership to be ready count as ready.
 // - Idle workers of a WorkQueue go before busy ones. A busy worker with too high a number stands in for an idle one with a
 //   wanted number, until it has been idle for a while.
 //
@@ -26,6 +28,7 @@ struct WorkloadSight {
     /// Whether an ended pod may be replaced now.
     var mayReplace: (PodRecord) -> Bool
     var work: (PodRecord) -> Work = { _ in .idle }
+    var leads: (PodRecord) -> Bool = { _ in false }
 
     /// Whether a pod of a WorkQueue has a job. Other pods count as idle.
     enum Work: Int { case idle, betweenJobs, busy }
@@ -81,7 +84,8 @@ struct WorkloadPlan {
         }
         plan.pods.sort { $0.order < $1.order }
         if plan.pods.allSatisfy(\.isCurrent) { plan.keepBusyWorkers() }
-        plan.dismissOutdated()
+        let outdated = sight.pods.filter { !$0.status.phase.isTerminal && !workload.matches($0) }
+        plan.dismissOutdated(sparing: outdated.count > 1 ? outdated.first(where: sight.leads)?.name : nil)
         let rolling = plan.pods.count { !$0.isCurrent && $0.number < workload.replicas }
         plan.dismissSurplus(allowed: rolling > 0 ? workload.surge : 0)
         plan.create(surge: min(workload.surge, rolling), sight.isTaken)
@@ -103,9 +107,9 @@ struct WorkloadPlan {
 
     /// Deletes pods of earlier templates, those that are not ready first. A pod that is not ready may become ready soon,
     /// so each pod of the new template that is not ready yet keeps one of the old ones in place.
-    private mutating func dismissOutdated() {
+    private mutating func dismissOutdated(sparing leader: String?) {
         var count = pods.count - workload.promised - pods.count { $0.isCurrent && !$0.isReady }
-        for pod in pods where !pod.isCurrent && count > 0 {
+        for pod in pods where !pod.isCurrent && pod.name != leader && count > 0 {
             if dismiss(pod) { count -= 1 }
         }
     }

@@ -179,7 +179,10 @@ public struct WorkloadRecord: Hashable, Sendable {
         // With `strategy: Recreate`, containers of two templates never run at the same time.
         case .recreate, .job, .schedule: wanted = nil
         }
-        return wanted.flatMap { pod.spec.canBecome($0, changingFiles: level >= 3) ? $0 : nil }
+        guard let wanted, pod.spec.canBecome(wanted, changingFiles: level >= 3) else { return nil }
+        // Only readiness tells that a replaced container runs, and such a container of a follower never becomes ready.
+        let isObservable = wanted.containersReadyOnlyAsLeader.isDisjoint(with: pod.spec.containersReplaced(by: wanted))
+        return isObservable || level < 3 ? wanted : nil
     }
 
     /// Whether this pod of the workload is replaced if it does not match. Pods below the `partition` of a StatefulSet are not.

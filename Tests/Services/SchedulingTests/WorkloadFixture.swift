@@ -18,6 +18,9 @@ struct WorkloadFixture {
     var jobs = 0
     /// The pods that have reserved a job.
     var busy: Set<String> = []
+    /// The pod that holds every election. If `isOnlyLeaderReady`, no other one becomes ready.
+    var leader: String?
+    var isOnlyLeaderReady = false
     var now = MonotonicTime(nanoseconds: 1_000_000_000_000)
     /// The lowest number of ready pods since the last call of ``settle(_:)``.
     private(set) var lowest = 0
@@ -40,10 +43,10 @@ struct WorkloadFixture {
 
     /// What the leader proposes now.
     mutating func plan() -> [WorkloadCommand] {
-        let (nodes, jobs, busy) = (nodes, jobs, busy)
+        let (nodes, jobs, busy, leader) = (nodes, jobs, busy, leader)
         let surroundings = WorkloadSurroundings(
             nodes: { nodes.map { NodeView(id: SchedulingFixture.node($0), name: "n\($0)") } }, minute: minute,
-            jobs: { _ in jobs }, isBusy: { busy.contains($0.name) })
+            jobs: { _ in jobs }, isBusy: { busy.contains($0.name) }, holders: { _ in leader })
         return keeper.commands(world.machine, surroundings, now: now)
     }
     var ready: Int { pods.count(where: \.isReady) }
@@ -78,7 +81,7 @@ struct WorkloadFixture {
         case "done": report(pod, .failed)
         case "ok": report(pod, .succeeded)
         case "bad": report(pod, .running, ready: false)
-        default: report(pod, .running)
+        default: report(pod, .running, ready: !isOnlyLeaderReady || pod.name == leader)
         }
     }
 

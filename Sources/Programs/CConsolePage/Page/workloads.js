@@ -43,7 +43,7 @@ function health({ kind, metadata, spec, status }) {
   }
   const wanted = status.desiredNumberScheduled ?? spec.replicas;
   const delay = status.updatedReplicas < wanted && status.replicas > status.updatedReplicas ? `rolling out: ${count(status.updatedReplicas)} of ${count(wanted)} updated`
-    : status.readyReplicas < wanted ? status.waiting[0] ?? 'starting' : null;
+    : status.readyReplicas + (status.standbyReplicas ?? 0) < wanted ? status.waiting[0] ?? 'starting' : null;
   return { tone: failure ? 'bad' : delay ? 'watch' : 'good', ready: `${count(status.readyReplicas)} of ${count(wanted)}`, state: failure ?? delay ?? (wanted ? 'available' : 'scaled to zero') };
 }
 

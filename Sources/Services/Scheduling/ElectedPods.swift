@@ -1,0 +1,50 @@
+// Pods with an elector: which of them leads, and which followers count as available although they are not ready.
+import Model
+
+/// Gives the name of the pod that holds an election; nil if no pod does.
+public typealias ElectionHolders = (_ election: String) -> String?
+
+extension PodSpec {
+    private var elector: [String]? {
+        allContainers.lazy.map { $0.command + $0.arguments }.first {
+            $0.first?.split(separator: "/").last == "coterie" && $0.dropFirst().first == "elector"
+        }
+    }
+
+    /// The containers that are ready only while their pod leads. Without the annotation, those whose readiness probe asks the elector.
+    var containersReadyOnlyAsLeader: Set<String> {
+        let declared = annotations[PodSpec.readyOnlyAsLeaderAnnotation]
+        let probed = containers.filter { $0.readinessProbe != nil }
+        guard declared != "false", !probed.isEmpty, let elector else { return [] }
+        let port = (elector.value(of: "--listen") ?? "4040").split(separator: ":").last.flatMap { UInt16($0) }
+        return Set(probed.filter { declared == "true" || $0.readinessProbe?.action.asks(port) == true }.map(\.name))
+    }
+
+    func leads(_ holders: ElectionHolders) -> Bool {
+        elector?.value(of: "--election").flatMap { holders(expandReferences($0, [:])) } == name
+    }
+}
+
+extension Probe.Action {
+    fileprivate func asks(_ wanted: UInt16?) -> Bool {
+        guard let wanted else { return false }
+        switch self {
+        case .http(_, let port, _): return port == wanted
+        case .exec(let words):
+            return words.contains { $0.split { !$0.isLetter && !$0.isNumber }.contains("\(wanted)") }
+        case .tcp, .grpc: return false
+        }
+    }
+}
+
+extension PodRecord {
+    /// Whether the pod runs, and lacks only the leadership to be ready.
+    var isStandingBy: Bool {
+        guard !shouldStop, status.phase == .running, !status.isReady else { return false }
+        let waiting = spec.containersReadyOnlyAsLeader
+        return !waiting.isEmpty
+            && status.containers.allSatisfy {
+                $0.ready || $0.isDoneInit || $0.state == .running && waiting.contains($0.name)
+            }
+    }
+}
