@@ -10,7 +10,6 @@ final class CommandLauncher: JobLauncher {
     private let options: WorkerOptions
     private let mark: String
     private let report: Report
-    private let memory: OutOfMemoryWatch = OutOfMemoryWatch()
     private var hasWarned = false
 
     /// `mark` is the worker's: see ``ProcessTree/variable``.
@@ -26,7 +25,7 @@ final class CommandLauncher: JobLauncher {
         let mark: String
         var child: ChildCommand?
         var errors: CommandErrors?
-        var killsBefore: Int = 0
+        let memory: MemoryWatch = MemoryWatch()
 
         init(scratch: String, mark: String) {
             self.scratch = scratch
@@ -40,7 +39,6 @@ final class CommandLauncher: JobLauncher {
 
     func launch(_ job: ReservedJob, ended: @escaping (JobExit) -> Void) throws(CoterieError) -> any JobProcess {
         let process = Process(scratch: try makeScratch(in: options.scratch), mark: "\(mark)/\(job.lease)")
-        process.killsBefore = memory.kills
         do throws(CoterieError) {
             let path = process.scratch + "/item"
             let item = try writeItem(path, job.body)
@@ -72,7 +70,7 @@ final class CommandLauncher: JobLauncher {
         // Processes that the command left in its group must not continue without a lease.
         process.child?.kill()
         var exit = JobExit(code: code, standardError: process.errors?.finish() ?? [])
-        exit.mishap = memory.mishap(code: code, killsBefore: process.killsBefore)
+        exit.mishap = process.memory.mishap(code: code)
         guard code == 0 else { return exit }
         let path = process.scratch + "/" + CommandLauncher.resultName
         if access(path, F_OK) == 0 { exit.result = readPrefix(ofFile: path, limit: QueueLimits.resultBytes + 1) }

@@ -1,5 +1,6 @@
 // The two ways to run a job have this in common: `CommandLauncher` starts a process for each, and `StreamLauncher` feeds
 // long-lived ones.
+import Glibc
 import Model
 import PatternKit
 import Queues
@@ -37,6 +38,16 @@ struct JobExit {
     var standardError: [UInt8] = []
     var result: [UInt8] = []
     var mishap: Mishap?
+}
+
+extension MemoryWatch {
+    /// Nil unless a command that ended with this code ran out of memory. Other codes do not count, because the jobs of a worker
+    /// share its control group.
+    func mishap(code: Int32) -> JobExit.Mishap? {
+        guard code == 128 + SIGKILL, hasKilled else { return nil }
+        return .failed(
+            "the command ran out of memory and was killed (\(code)); raise the memory limit or lower the concurrency")
+    }
 }
 
 /// Variables of the worker that its commands do not get.

@@ -16,7 +16,6 @@ final class StreamLauncher: JobLauncher {
     private let mark: String
     private var commands: [Command] = []
     private var started = 0
-    private let memory: OutOfMemoryWatch = OutOfMemoryWatch()
     private let exitTimer: LoopTimer
     private var onClosed: (() -> Void)?
 
@@ -77,7 +76,7 @@ final class StreamLauncher: JobLauncher {
         started += 1
         let mark = "\(mark)/stream\(started)"
         let scratch = options.directory == nil ? try makeScratch(in: options.scratch) : nil
-        let killsBefore = memory.kills
+        let memory: MemoryWatch = MemoryWatch()
         var environment: [String: String] = ["COTERIE_NODE": options.node, ProcessTree.variable: mark]
         // With several tubes, the name would differ from job to job.
         if options.tubes.count == 1 { environment["COTERIE_TUBE"] = options.tubes[0] }
@@ -111,16 +110,16 @@ final class StreamLauncher: JobLauncher {
             command.stall = error
             command.signal(SIGKILL)
         }
-        child.onExit = { [self] in exited(command, $0, killsBefore: killsBefore) }
+        child.onExit = { [self] in exited(command, $0, memory) }
         commands.append(command)
         return command
     }
 
-    private func exited(_ command: Command, _ exit: StreamProcess.Exit, killsBefore: Int) {
+    private func exited(_ command: Command, _ exit: StreamProcess.Exit, _ memory: MemoryWatch) {
         commands.removeAll { $0 === command }
         if let scratch = command.scratch { removeScratch(scratch) }
         var end = JobExit(code: exit.status.shellCode, standardError: command.errors.bytes)
-        if command.stall == nil, let mishap = memory.mishap(code: end.code, killsBefore: killsBefore) {
+        if command.stall == nil, let mishap = memory.mishap(code: end.code) {
             end.mishap = mishap
         } else if let error = command.stall ?? exit.fault {
             // The error may quote the command's output. Reasons are public, standard error is not.

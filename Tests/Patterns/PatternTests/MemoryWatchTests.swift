@@ -1,6 +1,6 @@
 import Testing
 
-@testable import ScatterGather
+@testable import PatternKit
 
 @Suite struct MemoryWatchTests {
     @Test func findsTheCountInBothVersionsOfControlGroups() {

@@ -140,18 +140,11 @@ struct WorkerQueueTests {
         #expect(failure?["exitCode"] == 65 && failure?["standardError"] == "broken\n")
     }
 
-    @Test(arguments: [
-        ("0::/jobs\n", "jobs", "memory.events"), ("0::/elsewhere\n", "", "memory.events"),
-        ("4:cpu,memory:/jobs\n0::/\n", "memory/jobs", "memory.oom_control"),
-    ])
-    func onlyAKillThatTheCgroupCountedIsOutOfMemory(membership: String, group: String, file: String) {
-        let directory = TestDirectory()
-        for name in ["jobs", "memory", "memory/jobs"] { mkdir("\(directory.path)/\(name)", 0o700) }
-        directory.append("cgroup", membership)
-        directory.append("\(group)/\(file)", "oom_kill_disable 0\noom 7\noom_kill 2\n")
-        let watch = OutOfMemoryWatch(membership: directory.path + "/cgroup", root: directory.path)
-        #expect(watch.kills == 2 && watch.mishap(code: 137, killsBefore: 1) != nil)
-        #expect(watch.mishap(code: 137, killsBefore: 2) == nil && watch.mishap(code: 1, killsBefore: 1) == nil)
+    @Test func aKillFromElsewhereIsNotCalledOutOfMemory() throws {
+        let bench = try Bench([""])
+        try bench.start("kill -9 $$")
+        bench.untilExit()
+        #expect(bench.said("ended with 137") == 1 && bench.said("out of memory") == 0)
     }
 
     @Test func aJobOverItsTimeLimitFailsEvenIfItExitsCleanly() throws {
