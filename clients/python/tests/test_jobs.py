@@ -126,7 +126,15 @@ def test_the_files_of_a_merge_are_read_before_it_is_acknowledged(cluster: coteri
     assert (job.merge_files(), job.status()["collected"]) == ({"all": b"part\npart\n"}, True)
 
 
+def test_the_files_of_shards_are_read_before_they_are_acknowledged(cluster: coterie.Cluster) -> None:
+    job = cluster.submit('echo part | tee "$COTERIE_OUT/part"')
+    assert (job.result(TIMEOUT), job.status()["collected"]) == ("part\n", False)
+    assert ([result.files for result in job.results()], job.status()["collected"]) == ([{"part": b"part\n"}], True)
+
+
 def test_discarded_files_are_named(cluster: coterie.Cluster) -> None:
+    with pytest.warns(coterie.JobWarning, match="discarded.*out.csv"):
+        cluster.submit("echo 1 >out.csv").result(TIMEOUT)
     with pytest.warns(coterie.JobWarning, match="discarded.*out.csv"):
         (result,) = cluster.submit("echo 1 >out.csv").results()
     assert "out.csv" in result.discarded

@@ -135,7 +135,11 @@ final class JobRun {
             state: job.state, progress: progress, resultBytes: progress.bytesOut, leafExit: leafExit,
             deadlinePassed: job.end.deadlinePassed,
             message: job.state == .failed ? job.end.failure?.error : nil)
-        for text in GatherReport.end(end, id: job.id, labels: labels) + printer.hints(job) { say(text) }
+        // What /bin/sh did not find is then a word of bash, which the warning at the submission has named.
+        let needsBash: Bool = ShellHabits(job.spec.leaf).bashConstruct != nil
+        for text in GatherReport.end(end, id: job.id, labels: labels) + printer.hints(job) {
+            if !needsBash || text != GatherReport.shippingHint { say(text) }
+        }
         if job.state == .failed, job.inputEnded { await adviseOnRetry(handle) }
         try writeSummary(progress, job)
         if !job.state.isTerminal {

@@ -113,7 +113,7 @@ class Job:
         self._transport, self._path = transport, job_path(id)
         #: Whether a complete read lets the cluster remove the results when it needs room.
         self._acknowledges = False
-        self._has_read_output = self._has_read_merge_files = False
+        self._has_read_output = self._has_read_shards = self._has_read_merge_files = False
         #: What the cluster had to say about its options when this client created it.
         self._warnings: list[str] = []
 
@@ -159,11 +159,13 @@ class Job:
 
     def _output(self, timeout: float | None) -> bytes:
         status = self._await_success(timeout)
-        output, notes = self._transport.download(f"{self._path}/output")
-        for note in notes:
+        output, headers = self._transport.download(f"{self._path}/output")
+        for note in headers.get_list("Coterie-Warning"):
             warnings.warn(f"job {self.id}: {note}", JobWarning, stacklevel=3)
-        self._has_read_output = True
-        self._acknowledge(status)
+        # The files of shards come only with `results`, so this read may not have been complete.
+        if self._has_read_shards or "Coterie-Shards-With-Files" not in headers:
+            self._has_read_output = True
+            self._acknowledge(status)
         return output
 
     def _acknowledge(self, status: dict[str, Any]) -> None:
@@ -197,6 +199,7 @@ class Job:
             raise CoterieError("notFound", f"{stream.removed} results of job {self.id} were delivered before, and have been removed")
         if (missing := stream.end["shards"]["successful"] - done) > 0:
             raise CoterieError("notFound", f"{missing} results of job {self.id} are lost", "submit the job again")
+        self._has_read_shards = True
         if stream.end["merge"] is None:  # Otherwise the merge's output has not been read.
             self._acknowledge(stream.end)
 

@@ -148,13 +148,13 @@ class Transport:
             (answer,) = self._exchange(method, path, lambda: query, content, {"Idempotency-Key": key} if key else {}, parse, wait, timeout)
         return answer
 
-    def download(self, path: str) -> tuple[bytes, list[str]]:
-        """The whole body, and the warnings that came with it. A body that was cut is requested again."""
+    def download(self, path: str) -> tuple[bytes, httpx.Headers]:
+        """The whole body and its headers. A body that was cut is requested again."""
 
-        def parse(response: httpx.Response) -> Iterator[tuple[bytes, list[str]]]:
+        def parse(response: httpx.Response) -> Iterator[tuple[bytes, httpx.Headers]]:
             if "Content-Length" not in response.headers and "Transfer-Encoding" not in response.headers:
                 raise CoterieError("failed", f"{response.url} sent no length, so its answer may be cut", "let the proxy use HTTP/1.1")
-            yield response.read(), response.headers.get_list("Coterie-Warning")
+            yield response.read(), response.headers
 
         (answer,) = self._exchange("GET", path, lambda: None, b"", {}, parse, 0, None)
         return answer
