@@ -95,6 +95,17 @@ extension Integration {
             }
         }
 
+        @Test func backgroundProcessesFinishOrTheirEndIsReported() async throws {
+            try await withCluster(1) { cluster in
+                try await check(
+                    cluster,
+                    #"""
+                    fails 0 --index 1 --leaf '(while kill -0 $$ 2>/dev/null; do :; done; echo late) & echo early'; wc -c < said
+                    fails 0 --index 1 --leaf 'tail -f /dev/null & echo served'; grep -c 'left running were killed' said
+                    """#, prints: "early\nlate\n0\nserved\n1\n")
+            }
+        }
+
         @Test(.enabled(if: geteuid() == 0, "memory limits need root"))
         func aKillByTheMemoryLimitFailsTheAttempt() async throws {
             try await withCluster(1) { cluster in

@@ -127,10 +127,14 @@ extension Integration {
                     let head = try runner.head("GET /v1/gathers/\(path)", host: "jobs.example.org")
                     #expect(head.contains("Content-Length: \(text.count)\r\n"), "\(head)")
                 }
-                let writer = #"{"name": "files", "leaf": "touch left $COTERIE_OUT/a", "merge": "touch total"}"#
+                let writer =
+                    #"{"name": "files", "leaf": "touch é $COTERIE_OUT/a; tail -f /dev/null &", "merge": "touch total"}"#
                 try await runner.ok("POST /v1/gathers", writer)
                 let notes = try runner.head("GET /v1/gathers/files/output")
-                for text in ["Coterie-Shards-With-Files: 1", "left, left by shard 0", "total, left by the merge"] {
+                for text in [
+                    "Coterie-Shards-With-Files: 1", "%C3%A9, left by shard 0", "were killed",
+                    "total, left by the merge",
+                ] {
                     #expect(notes.contains(text), "\(notes)")
                 }
                 let encoded = try await runner.send("POST /v1/gathers", "{}".utf8, headers: ["Content-Encoding: gzip"])

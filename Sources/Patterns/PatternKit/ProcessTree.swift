@@ -63,6 +63,12 @@ package struct ProcessTree {
         return found.sorted()
     }
 
+    /// Whether a process of this group is alive. Zombies do not count.
+    package static func hasMembers(group: Int32) -> Bool {
+        guard group > 1, Glibc.kill(-group, 0) == 0 else { return false }
+        return directoryEntries("/proc").contains { Int32($0).flatMap(process)?.group == group }
+    }
+
     /// Nil if the process has ended or is a zombie.
     private static func process(_ id: Int32) -> Process? {
         let bytes = readPrefix(ofFile: "/proc/\(id)/stat", limit: 4_096)

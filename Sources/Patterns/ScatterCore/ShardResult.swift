@@ -24,6 +24,11 @@ public struct AttemptFacts: Hashable, Sendable {
     /// The files that the command wrote into its working directory, which are discarded: a list for people to read.
     public var leftover = ""
 
+    /// Ends the standard error of a command whose background processes were killed.
+    public static let killedProcessesNotice: String =
+        "processes that the command had left running were killed, so their output may be incomplete; "
+        + "end the command with `wait`, or stop them"
+
     public init() {}
 
     public var bodyBytes: Int { errorBytes + outputBytes + fileBytes }

@@ -1,6 +1,6 @@
 // One run of a user's command: a shard, the setup or the merge. It runs under `/bin/sh` in a process group of its own. Its
 // output comes through a pipe, so that we see a full disk even if the command would ignore it. A child that keeps the pipe open
-// does not delay the end.
+// delays the end only briefly.
 import Client
 import EventLoop
 import Glibc
@@ -41,6 +41,9 @@ final class CommandProcess {
 
     /// `F_SETPIPE_SZ`, which Swift does not import.
     private static let setPipeSize: Int32 = 1_031
+
+    /// How long background processes, such as that of `tee >(xz >file)`, may take to finish after the command.
+    private static let backgroundGrace: TimeSpan = .seconds(2)
 
     /// Called once, never from within a call of this class.
     var onEnd: ((End) -> Void)?
@@ -117,7 +120,7 @@ final class CommandProcess {
         }
     }
 
-    func kill() { if end == nil { child?.kill(signal: SIGKILL, group: true) } }
+    func kill() { if end == nil { child?.killGroup(SIGKILL) } }
 
     private func store(_ bytes: UnsafeRawBufferPointer) {
         guard verdict == nil else { return }
@@ -132,10 +135,25 @@ final class CommandProcess {
     }
 
     private func exited(_ status: ChildProcess.ExitStatus) {
-        // Processes that the command left in its group are killed too.
+        guard case .exited = status, hasBackground else { return finish(status) }
+        let until: MonotonicTime = loop.now + CommandProcess.backgroundGrace
+        loop.spawn { [self] in
+            while loop.now < until, hasBackground { await loop.sleep(.milliseconds(20)) }
+            finish(status)
+        }
+    }
+
+    private var hasBackground: Bool { verdict == nil && child.map { ProcessTree.hasMembers(group: $0.pid) } ?? false }
+
+    private func finish(_ status: ChildProcess.ExitStatus) {
+        let killsBackground: Bool = if case .exited = status { hasBackground } else { false }
         child?.killGroup(SIGKILL)
         timer.close()
-        let standardError = errors?.finish() ?? []
+        var standardError: [UInt8] = errors?.finish() ?? []
+        if killsBackground {
+            if standardError.last ?? 10 != 10 { standardError.append(10) }
+            standardError += "coterie: \(AttemptFacts.killedProcessesNotice)\n".utf8
+        }
         errors = nil
         child?.output?.readRemaining { store($0) }
         child?.output?.close()

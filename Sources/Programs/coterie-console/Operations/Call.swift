@@ -73,8 +73,7 @@ final class Call {
         }
         parameters = .object(members)
         try Schema.object(operation.parameters).check(parameters, at: "")
-        let encoding: String = exchange.request.header("content-encoding")?.lowercased() ?? "identity"
-        guard ["", "identity"].contains(encoding) || operation.path.hasSuffix("/input") else {
+        guard try contentEncoding() == nil || operation.path.hasSuffix("/input") else {
             throw CoterieError(
                 .badInput, "only a job's input may have a Content-Encoding", hint: "send the body uncompressed")
         }

@@ -72,7 +72,7 @@ extension Call {
         let reader = ResultReader(handle, follows: false)
         var notes = try await OutputNotes(of: handle)
         if let merged = try await reader.merged() {
-            notes.add(merge: merged.head)
+            try await notes.add(merge: merged)
             return try await send(.output, of: merged, headers: notes.headers)
         }
         guard !job.results.contains(where: { $0.blobs.contains(where: \.isReleased) }) else {
