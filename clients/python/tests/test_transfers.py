@@ -109,11 +109,11 @@ def test_a_cut_download_is_repeated_or_raises(proxy: Proxy, proxied: coterie.Clu
         lambda body: whole(body)[:-2],
         lambda body: answer(b"2\r\n%b\r\n" % body[:2], "Transfer-Encoding: chunked"),
     ]
-    proxy.faults["output"] = [*cuts, lambda body: whole(body, "Coterie-Warning: one, two", "Coterie-Warning: three")]
+    proxy.faults["output"] = [*cuts, lambda body: whole(body, "Coterie-Warning: one, two", "Coterie-Warning: 3%25 caf%C3%A9")]
     with pytest.warns(coterie.JobWarning) as caught:
         assert job.result(TIMEOUT) == "a\nb\nc\n"
     assert [(str(warning.message), warning.filename) for warning in caught] == [
-        (f"job {job.id}: {text}", __file__) for text in ("one, two", "three")
+        (f"job {job.id}: {text}", __file__) for text in ("one, two", "3% café")
     ]
     proxy.faults["output"] = [lambda body: answer(body[:2])]
     with pytest.raises(coterie.CoterieError, match="may be cut"):

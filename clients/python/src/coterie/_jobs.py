@@ -11,6 +11,7 @@ import warnings
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any
+from urllib.parse import unquote
 
 from ._archive import Tree, pack
 from ._errors import CoterieError, JobFailed, JobWarning, log
@@ -161,7 +162,7 @@ class Job:
         status = self._await_success(timeout)
         output, headers = self._transport.download(f"{self._path}/output")
         for note in headers.get_list("Coterie-Warning"):
-            warnings.warn(f"job {self.id}: {note}", JobWarning, stacklevel=3)
+            warnings.warn(f"job {self.id}: {unquote(note)}", JobWarning, stacklevel=3)
         # The files of shards come only with `results`, so this read may not have been complete.
         if self._has_read_shards or "Coterie-Shards-With-Files" not in headers:
             self._has_read_output = True
