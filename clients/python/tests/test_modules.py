@@ -65,6 +65,26 @@ def test_code_that_cannot_be_shipped_is_named(local: LocalCluster, tmp_path: Pat
     assert large.startswith("the package shop has more than") and large.endswith("pass workdir=")
 
 
+def test_settings_that_cannot_be_carried_over_are_named(local: LocalCluster, tmp_path: Path) -> None:
+    write(tmp_path, _FILES | {"rates.py": "RATE = 1\nGUARD = None\n\ndef configure(rate):\n    global RATE\n    RATE = rate\n"})
+    script = """
+        import rates, threading
+
+        rates.configure(5)
+        rates.GUARD, prices.RATE = threading.Lock(), 5
+        with warnings.catch_warnings(record=True) as caught, coterie.Executor(1) as pool:
+            print(pool.submit(prices.version).result())
+            importlib.reload(prices)
+            print(pool.submit(prices.version).result())
+        print(*(warning.message for warning in caught), sep="\\n")
+    """
+    assert local.script(tmp_path, _START + script).splitlines() == [
+        "('v1', 5)",
+        "('v1', 1)",
+        *(f"workers do not get the value that rates.{name} has in this process: set it in an initializer=" for name in ("GUARD", "RATE")),
+    ]
+
+
 def test_autoreload(local: LocalCluster, tmp_path: Path) -> None:
     """IPython patches an edited function in place, and reloads the module for other edits."""
     write(tmp_path, _FILES)

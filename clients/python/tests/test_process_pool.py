@@ -196,6 +196,141 @@ def test_every_call_sees_what_the_initializer_has_set(local: LocalCluster, tmp_p
     assert compare(local, tmp_path, script)[:3] == ["7", "7", "{'eur': 7}"]
 
 
+def test_a_change_to_one_global_leaves_the_others(local: LocalCluster, tmp_path: Path) -> None:
+    script = """
+        import random
+
+        GENERATOR, COUNT = random.Random(1), 0
+
+        def draw():
+            global COUNT
+            COUNT += 1
+            return GENERATOR.random(), COUNT, ROUND is None, len(SHAPE)
+
+        def run(Pool):
+            global ROUND, SHAPE
+            with Pool(1) as pool:
+                for ROUND in range(3):
+                    SHAPE = [ROUND]
+                    yield pool.submit(draw).result()
+    """
+    assert len(set(compare(local, tmp_path, script))) == 3
+
+
+def test_workers_start_from_the_state_at_the_first_call(local: LocalCluster, tmp_path: Path) -> None:
+    script = """
+        import coterie, sys, warnings
+
+        CONFIG = {}
+
+        def load(names):
+            global PATH
+            PATH = CONFIG["path"], names
+
+        def report():
+            return CONFIG["rate"], PATH, sys.argv
+
+        def run(Pool):
+            CONFIG.update(rate=1, path="old")
+            names = []
+            with Pool(1, initializer=load, initargs=[names]) as pool:
+                CONFIG.update(rate=2, path="new")
+                names.append("ada")
+                sys.argv[1:] = ["--fast"]
+                yield pool.submit(report).result()
+                CONFIG["rate"] = 3
+                with warnings.catch_warnings(record=True) as caught:
+                    warnings.simplefilter("always")
+                    yield pool.submit(report).result(), pool.submit(report).result()
+                assert [str(each.message)[:18] for each in caught] == ["CONFIG has changed"] * (Pool is coterie.Executor)
+    """
+    assert compare(local, tmp_path, script)[0].startswith("(2, ('new', ['ada']), [")
+
+
+def test_settings_of_modules(local: LocalCluster, tmp_path: Path) -> None:
+    core = """
+        import logging, os, threading
+
+        RATE, LOCK, LOG = 1, threading.Lock(), logging.getLogger(__name__)
+        LIMIT: int = 1
+        OPTIONS = {"depth": 1}
+        SCALE = int(os.environ.get("SCALE", 1))
+        HERE = os.path.dirname(__file__)
+        CACHE = {}
+        is_ready = False
+        handle = None
+
+        class Config:
+            level = 1
+
+        def report(options=OPTIONS):
+            global is_ready, handle
+            if not is_ready:
+                is_ready, handle = True, threading.Lock()
+            CACHE["handle"] = handle
+            return RATE, LIMIT, options, SCALE, Config.level, handle.locked(), os.path.exists(HERE)
+    """
+    write(tmp_path, {"shop/__init__.py": "", "shop/core.py": textwrap.dedent(core)})
+    script = """
+        import shop.core
+        from shop import core
+
+        def run(Pool):
+            core.report()
+            shop.core.RATE = core.SCALE = core.Config.level = 5
+            setattr(core, "LIMIT", 6)
+            core.OPTIONS.update(depth=7)
+            with Pool(1) as pool:
+                yield pool.submit(core.report).result()
+    """
+    assert compare(local, tmp_path, script) == ["(5, 6, {'depth': 7}, 5, 5, False, True)"]
+
+
+def test_decorators_of_functools(local: LocalCluster, tmp_path: Path) -> None:
+    script = """
+        import functools
+
+        @functools.cache
+        def fibonacci(n):
+            return n if n < 2 else fibonacci(n - 1) + fibonacci(n - 2)
+
+        @functools.singledispatch
+        def show(value):
+            return "other"
+
+        @show.register
+        def _(value: list):
+            return [show(item) for item in value]
+
+        class Box:
+            @functools.cached_property
+            def size(self):
+                return fibonacci(10)
+
+            @functools.lru_cache(maxsize=2, typed=True)
+            def times(self, n):
+                return self.size * n
+
+        def report():
+            return str(fibonacci.cache_info()), fibonacci.__name__, Box.times.cache_parameters(), show([[1]])
+
+        def run(Pool):
+            with Pool(1, initializer=fibonacci, initargs=[5]) as pool:
+                yield list(pool.map(fibonacci, [30, 31])), pool.submit(show, [1]).result(), pool.submit(Box().times, 2).result()
+                yield pool.submit(report).result()
+    """
+    assert "misses=32" in compare(local, tmp_path, script)[1]
+
+
+def test_a_global_that_both_sides_change_is_named(cluster: coterie.Cluster) -> None:
+    names: dict[str, Any] = {}
+    exec("import random; MODEL = {'generator': random.Random(1)}; draw = lambda: MODEL['generator'].random()", names)
+    with pytest.warns(coterie.JobWarning, match="calls have changed MODEL"), coterie.Executor(1, cluster=cluster) as single:
+        for size in range(2):
+            names["MODEL"]["size"] = size
+            single.submit(names["draw"]).result(TIMEOUT)
+
+
 def test_globals_that_share_objects_are_never_torn_apart(cluster: coterie.Cluster, capsys: pytest.CaptureFixture[str]) -> None:
     names: dict[str, Any] = {}
     exec("MODEL = [[0]]; OPTIMIZER = [MODEL[0]]; touch = lambda: MODEL.append(1); check = lambda: MODEL[0] is OPTIMIZER[0]", names)
@@ -210,8 +345,9 @@ def test_what_a_process_pool_cannot_run(local: LocalCluster, tmp_path: Path) -> 
         tmp_path, {"shop.py": "RATE = 1\n\ndef load():\n    global RATE\n    RATE = 7\n\ndef price(net):\n    return lambda: net * RATE\n"}
     )
     script = """
-        import coterie, coterie.joblib, joblib, shop
+        import coterie, coterie.joblib, joblib, shop, warnings
 
+        warnings.showwarning = lambda message, *_: print(message)
         RATE, FACTORS, CACHE = 1, [1], {}
 
         def load():
@@ -236,7 +372,8 @@ def test_what_a_process_pool_cannot_run(local: LocalCluster, tmp_path: Path) -> 
             FACTORS[0] = RATE = 2
             futures.append(pool.submit(cached))
             futures[1].result()
-            print(*(future.result() for future in futures))
+            CACHE = {}
+            print(*(future.result() for future in [*futures, pool.submit(cached)]))
             before = [pool.submit(lambda n: CACHE.setdefault("last", n), n).result() for n in (1, 2)]
             CACHE = {}
             print(before, pool.submit(lambda n: CACHE.setdefault("last", n), 3).result())
@@ -248,7 +385,8 @@ def test_what_a_process_pool_cannot_run(local: LocalCluster, tmp_path: Path) -> 
     """
     assert local.script(tmp_path, script).splitlines() == [
         "{1} 7 14",
-        "(1, 1, 7) (2, 2, 7)",
+        "FACTORS has changed, and workers keep what calls have stored in CACHE: if that depends on FACTORS, define CACHE again",
+        "(1, 1, 7) (1, 2, 7) (2, 2, 7)",
         "[1, 1] 3",
         "this loop uses workers that have started already: pass the initializer to their executor",
     ]

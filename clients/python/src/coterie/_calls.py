@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+import functools
+import importlib
 import os
 import pickle
 import sys
 import time
 import traceback
 from collections.abc import Iterator
+from typing import Any
 
 from . import _definitions
 from ._pickling import dumps, load_parts
-from ._protocol import INITIALIZER, Batch, Kind, Outcome, Raised, encode
+from ._protocol import INITIALIZER, SETTINGS, Batch, Kind, Outcome, Raised, Setting, encode
 
 
 def _rebuild(kind: type[BaseException], args: tuple[object, ...], attributes: dict[str, object]) -> BaseException:
@@ -72,6 +75,24 @@ def _call(definitions: bytes, function: bytes, arguments: bytes) -> bytes:
         raise pickle.PicklingError(f"cannot pickle the result, of type {type(value).__qualname__}: {error}") from None
 
 
+def _apply(setting: Setting) -> None:
+    try:
+        module = importlib.import_module(setting.module)
+    except Exception:
+        return  # A call that needs the module fails in the same way.
+    try:
+        value, holder = pickle.loads(setting.value), functools.reduce(getattr, setting.path[:-1], module)
+        own: Any = getattr(holder, setting.path[-1], None)
+        if setting.is_in_place and type(value) in (dict, list, set) and isinstance(own, type(value)):
+            own.clear()
+            own.extend(value) if isinstance(own, list) else own.update(value)
+        else:
+            setattr(holder, setting.path[-1], value)
+    except Exception as error:
+        name = ".".join((setting.module, *setting.path))
+        _definitions.notes.append(f"workers cannot take over {name} ({error!r}): set it in an initializer=")
+
+
 def _initialize() -> None:
     with open(INITIALIZER, "rb") as file:
         definitions, function, arguments = pickle.load(file)
@@ -86,6 +107,10 @@ class CallRunner:
         self._reported: set[str] = set()
         self._failure: bytes | None = None
         try:
+            if os.path.exists(SETTINGS):
+                with open(SETTINGS, "rb") as file:
+                    for setting in pickle.load(file):
+                        _apply(setting)
             if os.path.exists(INITIALIZER):
                 _initialize()
         except BaseException as error:
@@ -109,6 +134,11 @@ class CallRunner:
             # The next result should still fit, so the batch ends long before the reply is full.
             if now - began > batch.budget or room < batch.room * 7 // 8:
                 return
+
+    def new_notes(self) -> list[str]:
+        notes = _definitions.notes.copy()
+        _definitions.notes.clear()
+        return notes
 
     def new_versions(self) -> dict[str, str]:
         """The versions of the packages that were imported since the last call."""

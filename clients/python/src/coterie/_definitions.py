@@ -1,8 +1,8 @@
 """A worker's copy of the globals and classes that cannot be imported, such as those of a script or a notebook.
 
 As in a process pool, all calls of a worker process share them, and see what the initializer and earlier calls have changed.
-Unlike there, the client can change them. The worker then drops what calls have changed, which may be derived from the old values,
-and keeps only what the initializer has set.
+Unlike there, the client can change them. The worker then replaces only those, unless the initializer has set them, and warns
+if what calls have stored in others may be derived from the old values.
 
 Pickles refer to the functions here. A token stands for an object of the client, which keeps that object alive.
 """
@@ -21,19 +21,33 @@ from dataclasses import dataclass
 from types import FunctionType, ModuleType, SimpleNamespace
 from typing import Any
 
-from ._pickling import Pickler, classes, load_parts, reduce_function, tokens
+from ._pickling import CACHED, Pickler, classes, load_parts, reduce_function, tokens
 from ._protocol import DIRECTORY
 
 _MISSING = object()
 _SINGLETONS = (type, FunctionType, ModuleType, logging.Logger, random.Random)
 _Key = tuple[int, str]
 _Holder = dict[str, Any] | type
+#: Warnings that the client has not been sent yet.
+notes: list[str] = []
 
 
-def _inspect(value: object) -> tuple[bytes | None, Pickler]:
-    """The fingerprint, or None if the value cannot be pickled, and a pickler whose memo has the value's parts."""
+def fingerprint(value: object, limit: int) -> bytes | None:
+    return _inspect(value, limit)[0]
+
+
+def _inspect(value: object, limit: int = sys.maxsize) -> tuple[bytes | None, Pickler]:
+    """The fingerprint, or None if the value cannot be pickled in `limit` bytes, and a pickler whose memo has the value's parts."""
     digest = hashlib.sha256()
-    pickler = _ShallowPickler(SimpleNamespace(write=lambda data: digest.update(pickle.PickleBuffer(data).raw())))
+
+    def write(data: bytes) -> None:
+        nonlocal limit
+        raw = pickle.PickleBuffer(data).raw()
+        if (limit := limit - len(raw)) < 0:
+            raise OverflowError
+        digest.update(raw)
+
+    pickler = _ShallowPickler(SimpleNamespace(write=write))
     pickler.memo = {id(part): (index, part) for index, part in enumerate(_state.anchors)}  # These are never copied.
     try:
         pickler.dump(value)
@@ -53,9 +67,20 @@ def _mutable_parts(pickler: Pickler) -> set[int]:
 class _ShallowPickler(Pickler):
     """Leaves out the globals of functions, which have fingerprints of their own."""
 
+    def __init__(self, file: object) -> None:
+        super().__init__(file)
+        self._strings: dict[str, str] = {}
+
+    def persistent_id(self, obj: object) -> str | None:
+        """Equal strings count as one, because which of them are identical depends on what the process has interned before."""
+        return self._strings.setdefault(obj, obj) if type(obj) is str else None
+
     def reducer_override(self, obj: Any) -> Any:
+        if obj is vars(random)["_inst"]:  # Each process has its own.
+            return getattr, (random, "_inst")
         reduced = super().reducer_override(obj)
-        return reduce_function(reduced, {})[0] if isinstance(obj, FunctionType) and reduced is not NotImplemented else reduced
+        is_by_value = isinstance(obj, FunctionType) and reduced is not NotImplemented and len(reduced) == 6
+        return reduce_function(reduced, {})[0] if is_by_value else reduced
 
 
 @dataclass
@@ -70,6 +95,10 @@ class _Variable:
     #: Values from the same installation share the objects that they share in the client.
     installation: int = 0
     is_initialized: bool = False
+    #: How often the client had bound the name to another object.
+    binding: int = 0
+    #: A variable that the client has changed since this one last arrived.
+    outdated_by: str = ""
 
     @property
     def value(self) -> object:
@@ -87,6 +116,15 @@ class _Variable:
         value = self.value
         return self.is_initialized or value is not self.received or value is not _MISSING and _inspect(value)[0] != self.fingerprint
 
+    def has_cached_results(self) -> bool:
+        value = self.value
+        return isinstance(value, CACHED) and value.cache_info().currsize > 0
+
+    def may_be_cache(self) -> bool:
+        """Counters and random number generators are not, and the attributes of a class are variables of their own."""
+        is_counter = type(self.value) is type(self.received) is int
+        return not (is_counter or isinstance(self.value, random.Random | type) or type(self.value).__module__.startswith("numpy.random"))
+
 
 class _State:
     def __init__(self) -> None:
@@ -99,7 +137,7 @@ class _State:
         self.anchors: list[object] = []
         #: The user's modules that the initializer has imported.
         self.modules: dict[str, dict[str, Any]] = {}
-        self.installed, self.installations, self.generation = b"", 0, 0
+        self.installed, self.installations = b"", 0
         #: During an installation: the variables so far, and the worker's own values of those that it has changed.
         self.arrived: dict[_Key, _Variable] = {}
         self.changed: dict[_Key, object] = {}
@@ -111,7 +149,7 @@ class _State:
         for name in names:
             if (key := (id(holder), name)) not in self.arrived:
                 variable = self.arrived[key] = self.variable(holder, name)
-                if variable.has_changed():
+                if variable.has_cached_results() or variable.has_changed():
                     self.changed[key] = variable.value
 
 
@@ -166,27 +204,35 @@ def install(definitions: bytes) -> list[object]:
         _state.installed = definitions or _state.installed  # The next comparison is then one of identity.
         return []
     _state.installed = b""
-    generation = None
+    bindings = None
     try:
-        _, _, (generation, anchors) = load_parts(definitions, 3)
+        _, _, (bindings, anchors) = load_parts(definitions, 3)
     finally:
         arrived, changed, _state.arrived, _state.changed = _state.arrived, _state.changed, {}, {}
-        _settle(arrived, changed, generation)
+        _settle(arrived, changed, bindings)
     _state.installed = definitions
     return list(anchors)
 
 
-def _settle(arrived: dict[_Key, _Variable], changed: dict[_Key, object], generation: int | None) -> None:
-    """The variables hold the client's values. Puts back those of the worker that it keeps. `generation` is None after an error."""
+def _settle(arrived: dict[_Key, _Variable], changed: dict[_Key, object], bindings: dict[_Key, int] | None) -> None:
+    """The variables hold the client's values. Puts back those of the worker that it keeps. `bindings` is None after an error."""
     _state.installations += 1
-    for key in [key for key in changed if arrived[key].is_initialized or generation is None]:
+    for key in [key for key in changed if arrived[key].is_initialized or bindings is None]:
         arrived.pop(key).set(changed.pop(key))
     inspected = {key: _inspect(variable.value) for key, variable in arrived.items()}
     same = {key for key, (fingerprint, _) in inspected.items() if fingerprint and fingerprint == arrived[key].fingerprint}
-    if generation is not None and (generation != _state.generation or any(arrived[key].fingerprint for key in arrived.keys() - same)):
-        _state.generation, same = generation, set()
+    edited = {key for key in changed.keys() - same if changed[key] is arrived[key].received and arrived[key].fingerprint}
+    for (token, name), binding in (bindings or {}).items():
+        if (key := (id(_state.namespaces.get(token)), name)) in arrived and arrived[key].binding != binding:
+            arrived[key].binding = binding
+            same.discard(key)
+            edited.discard(key)
+    for name in sorted(key[1] for key in edited if not isinstance(changed[key], (type, FunctionType, CACHED))):
+        problem = f"both this process and calls have changed {name}, so workers have dropped the changes of the calls"
+        notes.append(f"{problem}: keep what calls change, such as a random number generator, in a global of its own")
+    if replaced := [key[1] for key in arrived.keys() - same if arrived[key].fingerprint]:
         for variable in _state.variables.values():
-            variable.fingerprint = None
+            variable.outdated_by = min(replaced)
     kept = same & changed.keys()
     for group in _sharing({key: _mutable_parts(pickler) for key, (_, pickler) in inspected.items()} if kept else {}):
         if group <= same and len({arrived[key].installation for key in group}) == 1:
@@ -197,8 +243,12 @@ def _settle(arrived: dict[_Key, _Variable], changed: dict[_Key, object], generat
             remedy = "use them all in the initializer"
             print(f"coterie: this worker has dropped its changes to {names}, because {others} share objects ({remedy})", file=sys.stderr)
     for key, variable in arrived.items():
+        cause, variable.outdated_by = variable.outdated_by, ""
         if key in kept:
             variable.set(changed.get(key, variable.received))
+            if cause and key in changed and variable.may_be_cache():
+                problem = f"{cause} has changed, and workers keep what calls have stored in {variable.name}"
+                notes.append(f"{problem}: if that depends on {cause}, define {variable.name} again")
         else:
             variable.received, variable.fingerprint, variable.installation = variable.value, inspected[key][0], _state.installations
 

@@ -16,7 +16,7 @@ import cloudpickle
 
 from ._archive import Content, StrPath, Tree, add_file, project_tree
 from ._modules import Code, OwnModules, code_files
-from ._protocol import DIRECTORY, INITIALIZER
+from ._protocol import DIRECTORY, INITIALIZER, SETTINGS
 
 _THREAD_VARIABLES = ("OMP_NUM_THREADS", "OPENBLAS_NUM_THREADS", "MKL_NUM_THREADS", "NUMEXPR_NUM_THREADS", "NUMBA_NUM_THREADS")
 
@@ -80,17 +80,15 @@ class Environment:
         python: str | None,
         env: Mapping[str, str],
         cpus: float,
-        initializer: bytes | None,
+        has_initializer: bool,
     ) -> None:
         self._workdir = None if workdir is None else Path(workdir).resolve()
-        self.modules = OwnModules(self._workdir)
+        self.modules = OwnModules(self._workdir, has_initializer)
         installed = _requirement_files(requirements)
         self._tree = project_tree(workdir, files)
         if any(name.partition("/")[0] == DIRECTORY for name in self._tree):
             raise ValueError(f"{DIRECTORY} cannot be shipped, because the executor keeps its own files there: rename or ignore it")
         self._tree |= installed
-        if initializer is not None:
-            self._tree[INITIALIZER] = Content(initializer)
         version = "{}.{}".format(*sys.version_info)
         # On the client's own machine, or with a shared file system, its interpreter brings its virtual environment along.
         candidates = [python] if python else [sys.executable or "python", f"python{version}", "python3", "python"]
@@ -106,9 +104,12 @@ class Environment:
             **env,
         }
 
+    def set_initializer(self, call: bytes) -> None:
+        self._tree[INITIALIZER] = Content(call)
+
     def tree(self, code: Code) -> Tree:
         """The files of a job that runs this version of the user's modules."""
-        tree = dict(self._tree)
+        tree = self._tree | {SETTINGS: Content(code.settings)}
         tree.update((f"{DIRECTORY}/lib/{place}", content) for place, (_, content) in code.files.items())
         for name, file in (("coterie", __file__), ("cloudpickle", cloudpickle.__file__)):
             tree.update((f"{DIRECTORY}/lib/{place}", path) for place, path in code_files(name, Path(file).parent))

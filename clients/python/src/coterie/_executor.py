@@ -130,9 +130,16 @@ class Executor(concurrent.futures.Executor):
             if value is not None and value <= 0:
                 raise ValueError(f"{name} must be greater than 0")
         self._process, self._packer = os.getpid(), Packer()
-        start = None if initializer is None else encode(self._packer.initializer(initializer, tuple(initargs)))
+        #: Until the first call, which is when a process pool forks.
+        self._initializer = None if initializer is None else (initializer, tuple(initargs))
         self._environment = Environment(
-            workdir=workdir, files=files, requirements=requirements, python=python, env=env or {}, cpus=cpus or 1, initializer=start
+            workdir=workdir,
+            files=files,
+            requirements=requirements,
+            python=python,
+            env=env or {},
+            cpus=cpus or 1,
+            has_initializer=initializer is not None,
         )
         self._options = placement(image, on, cpus, memory, max_workers) | {"env": self._environment.variables, "copies": copies}
         self._cluster = cluster if isinstance(cluster, Cluster) else connect(cluster)
@@ -252,6 +259,10 @@ class Executor(concurrent.futures.Executor):
 
     def _pickle_function(self, fn: Callable[..., object]) -> PackedFunction | Exception:
         _check_process(self._process)
+        with self._lock:
+            if self._initializer:
+                self._environment.set_initializer(encode(self._packer.initializer(*self._initializer)))
+                self._initializer = None
         try:
             packed = PackedFunction(self._packer, fn)
         except Exception as error:
@@ -362,6 +373,7 @@ class Executor(concurrent.futures.Executor):
                 self._backlog.observe(key, sum(seconds) / len(seconds))
             self._backlog.put_back(again + calls[len(outcomes) :])
         _outcomes.show_output(reply)
+        _outcomes.show_notes(reply.notes, self._warned)
         _outcomes.check_versions(reply.versions, result.node, self._warned)
         _outcomes.check_files(result.discarded, result.node, self._warned)
         for call, outcome in answered:

@@ -13,6 +13,8 @@ from pathlib import Path
 
 from ._archive import Content, is_key
 from ._errors import JobWarning, VersionWarning, log
+from ._outcomes import show_notes
+from ._settings import find_settings
 from ._sources import Loaded, is_current, loaded_code
 
 _CODE = (".py", ".so")
@@ -29,6 +31,8 @@ class Code:
     places: dict[str, list[Path]] = field(default_factory=dict)
     #: The path and content of each file, by its path below a directory of `sys.path`.
     files: dict[str, tuple[Path, Content]] = field(default_factory=dict)
+    #: The attributes of modules that the program had set when the snapshot was taken.
+    settings: bytes = b""
 
 
 def _is_private(directory: Path) -> bool:
@@ -105,8 +109,9 @@ def _import_mark() -> tuple[int, str]:
 
 
 class OwnModules:
-    def __init__(self, workdir: Path | None) -> None:
-        self._workdir = workdir
+    def __init__(self, workdir: Path | None, has_initializer: bool) -> None:
+        self._workdir, self._has_initializer = workdir, has_initializer
+        self._warned: set[str] = set()
         self._code = Code()
         self._places = _beside_main()
         #: The files of each top-level module, as they were on the disk when it was first seen or last reloaded.
@@ -130,9 +135,14 @@ class OwnModules:
         for name in self._places.keys() - self._on_disk.keys():
             self._on_disk[name] = self._read(name)
         files = {place: file for package in self._on_disk.values() for place, file in package.items()} | self._loaded_files()
-        if files != self._code.files:
-            self._code = Code(dict(self._places), files)
+        lost: list[str] = []
+        if files != self._code.files or outdated or self._imports is None:
+            settings, lost = find_settings({name: loaded.source.data for name, loaded in self._loaded.items()}, self._has_initializer)
+            if (files, settings) != (self._code.files, self._code.settings):
+                self._code = Code(dict(self._places), files, settings)
         self._imports = imports
+        notes = [f"workers do not get the value that {name} has in this process: set it in an initializer=" for name in lost]
+        show_notes(notes, self._warned)
         for name in self._without_data & sys.modules.keys():
             self._without_data.remove(name)
             limit = f"more than {DATA_BYTES >> 20} MiB or {_DATA_FILES:,} files of data"

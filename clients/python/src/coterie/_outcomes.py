@@ -29,6 +29,13 @@ def show_output(reply: Reply) -> None:
                 stream.flush()
 
 
+def show_notes(notes: list[str], warned: set[str]) -> None:
+    for note in notes:
+        if note not in warned:
+            warned.add(note)
+            warnings.warn(note, JobWarning, stacklevel=1)
+
+
 def check_versions(versions: dict[str, str], node: str, warned: set[str]) -> None:
     for name, theirs in versions.items():
         ours = getattr(sys.modules.get(name), "__dict__", {}).get("__version__", theirs)

@@ -11,18 +11,22 @@ import operator
 import pickle
 import random
 import sys
+import warnings
 from collections.abc import Callable, Sequence
 from types import BuiltinFunctionType, FunctionType, ModuleType
 from typing import Any
 
 from . import _definitions
-from ._pickling import Pickler, class_of, classes, reduce_function
+from ._errors import JobWarning
+from ._pickling import CACHED, Pickler, class_of, classes, is_importable, reduce_function
 from ._protocol import PickledCall
 
 #: A part that leaves the memo alone.
 _NOTHING = pickle.dumps((), pickle.HIGHEST_PROTOCOL)
 _BASIC_GLOBALS = ("__name__", "__package__", "__path__", "__file__")
 _ATOMS = (BuiltinFunctionType, ModuleType, str, bytes, int, float, type(None))
+#: A larger object of the initializer is not pickled again for each call, just to see whether it has changed.
+_WATCHED_BYTES = 64 << 10
 #: A global, by the token of its namespace and its name, or a class, by its token and "".
 _Need = tuple[int, str]
 
@@ -44,8 +48,10 @@ class Packer:
         self._objects: dict[int, Any] = {}
         #: The objects among the initializer's globals. Later definitions refer to the worker's copies, which it may have filled.
         self._anchors: list[object] = []
-        #: Rises when a global is bound to another object, even an equal one, as when a notebook's cell `cache = {}` runs again.
-        self._generation = 0
+        #: The fingerprints of the small anchors, by their identities.
+        self._watched: dict[int, bytes | None] = {}
+        #: How often each global was bound to another object, even an equal one, as when a notebook's cell `cache = {}` runs again.
+        self._bindings: dict[_Need, int] = {}
         self._identities: dict[_Need, int] = {}
 
     def token(self, value: object) -> int:
@@ -71,12 +77,19 @@ class Packer:
         ]
         values = pickler.part(roots)
         used = {need: value for need, value in (needs | pickler.used_globals).items() if not isinstance(value, _ATOMS)}
-        if any(self._identities.get(need, id(value)) != id(value) for need, value in used.items()):
-            self._generation += 1
-        self._identities.update((need, id(value)) for need, value in used.items())
+        for need, value in used.items():
+            if self._identities.setdefault(need, id(value)) != id(value):
+                self._identities[need], self._bindings[need] = id(value), self._bindings.get(need, 0) + 1
+            if (known := self._watched.get(id(value))) and known != _definitions.fingerprint(value, _WATCHED_BYTES):
+                self._watched[id(value)] = None
+                problem = f"{need[1]} has changed since the first call, but workers keep their copy, because the initializer uses it"
+                warnings.warn(f"{problem}: pass the value as an argument, or create another executor", JobWarning, stacklevel=1)
         if is_initializer:
-            self._anchors = list({id(value): value for value in used.values() if not isinstance(value, type | FunctionType)}.values())
-        return anchors + values + pickler.part((self._generation, self._anchors if is_initializer else ()))
+            objects = {id(value): value for value in used.values() if not isinstance(value, (type, FunctionType, CACHED))}
+            self._anchors = list(objects.values())
+            self._watched = {key: _definitions.fingerprint(value, _WATCHED_BYTES) for key, value in objects.items()}
+        bindings = {need: self._bindings[need] for need in used if need in self._bindings}
+        return anchors + values + pickler.part((bindings, self._anchors if is_initializer else ()))
 
 
 class PackedFunction:
@@ -147,11 +160,12 @@ class _CallPickler(_PartPickler):
     def reducer_override(self, obj: Any) -> Any:
         # The usual case, in which cloudpickle's work would be thrown away.
         is_main = type(obj) is FunctionType and obj.__module__ == "__main__"
-        return is_main and self._by_name(obj) or super().reducer_override(obj)
+        is_cached = type(obj) is CACHED and hasattr(obj, "__qualname__") and not is_importable(obj)
+        return (is_main or is_cached) and self._by_name(obj) or super().reducer_override(obj)
 
     def _by_name(self, function: FunctionType) -> tuple[Any, ...] | None:
         # A decorator's wrapper has the globals of the decorator's module.
-        for names in (function.__globals__, getattr(sys.modules.get(function.__module__), "__dict__", {})):
+        for names in (getattr(function, "__globals__", {}), getattr(sys.modules.get(function.__module__), "__dict__", {})):
             if names.get(function.__qualname__) is function:
                 self.needs[self._packer.token(names), function.__qualname__] = function
                 return operator.getitem, (self._packer.namespace(names), function.__qualname__)

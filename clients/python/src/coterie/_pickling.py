@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import functools
 import io
 import pickle
+import sys
 import weakref
 from collections import ChainMap
 from collections.abc import Callable
@@ -23,6 +25,9 @@ _DISK_SHUFFLE = (
     "Dask would shuffle through a directory that the workers do not share, and lose rows. "
     'Call dask.config.set({"dataframe.shuffle.method": "tasks"}) before you build the computation'
 )
+#: The type of a function with `functools.cache` or `lru_cache`.
+CACHED: type[Any] = type(functools.cache(int))
+_DISPATCHER = functools.singledispatch(int).__code__  # type: ignore[attr-defined]
 
 
 def class_of(token: int) -> type:
@@ -37,6 +42,23 @@ def _reduce_code(code: CodeType) -> tuple[object, ...]:
     return _make_code, (*cloudpickle.Pickler.dispatch_table[CodeType](code), code.co_filename)
 
 
+def _make_cached(function: Callable[..., object], parameters: dict[str, Any]) -> object:
+    return functools.lru_cache(**parameters)(function)
+
+
+def _make_dispatcher(function: Callable[..., object], registry: dict[type, Callable[..., object]]) -> object:
+    dispatcher = functools.singledispatch(function)
+    for kind, implementation in registry.items():
+        dispatcher.register(kind, implementation)
+    return dispatcher
+
+
+def is_importable(function: Any) -> bool:
+    module = None if function.__module__ == "__main__" else sys.modules.get(function.__module__)
+    path = getattr(function, "__qualname__", "").split(".")
+    return functools.reduce(lambda holder, name: getattr(holder, name, None), path, module) is function
+
+
 class Pickler(cloudpickle.Pickler):  # type: ignore[misc]
     dispatch_table = ChainMap({CodeType: _reduce_code}, cloudpickle.Pickler.dispatch_table)
 
@@ -48,6 +70,13 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc]
             raise pickle.PicklingError(_DISK_SHUFFLE)
         if issubclass(kind, type) and obj in tokens:
             return class_of, (tokens[obj],)
+        if kind is CACHED and not is_importable(obj):
+            attributes = {name: value for name, value in vars(obj).items() if name != "cache_parameters"}
+            return _make_cached, (obj.__wrapped__, obj.cache_parameters()), attributes
+        if kind is FunctionType and obj.__code__ is _DISPATCHER and not is_importable(obj):
+            return _make_dispatcher, (obj.__wrapped__, dict(obj.registry))
+        if kind is functools.cached_property:  # It has a lock before Python 3.12.
+            return kind, (obj.func,), {"attrname": obj.attrname}
         return super().reducer_override(obj)
 
 

@@ -14,6 +14,7 @@ from typing import NamedTuple
 #: Where the client's own files are in a leaf's working directory.
 DIRECTORY = ".coterie"
 INITIALIZER = f"{DIRECTORY}/initializer"
+SETTINGS = f"{DIRECTORY}/settings"
 
 #: The most bytes of calls or outcomes in one shard of a stream leaf. Its limit of 64 MiB also has to hold printed text.
 STREAM_BYTES = 56 << 20
@@ -30,6 +31,16 @@ class PickledCall(NamedTuple):
     function: bytes
     #: `(args, kwargs)`, which may refer to objects in `function`.
     arguments: bytes
+
+
+class Setting(NamedTuple):
+    """An attribute of a module that a worker sets before its initializer runs."""
+
+    module: str
+    path: tuple[str, ...]
+    value: bytes
+    #: The worker fills its own container, to which other objects may refer.
+    is_in_place: bool
 
 
 class Batch(NamedTuple):
@@ -76,6 +87,8 @@ class Reply(NamedTuple):
     stderr: bytes
     #: The versions of the packages that the worker has imported since its last reply.
     versions: dict[str, str]
+    #: Warnings for the client.
+    notes: list[str]
 
 
 def encode(message: Batch | PickledCall | Raised | Reply) -> bytes:

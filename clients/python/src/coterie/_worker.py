@@ -118,7 +118,7 @@ class _Child:
                 for outcome in runner.run(pickle.loads(request)):
                     self._outcomes.file.write(outcome)
                     self._outcomes.file.flush()
-                _write_frame(answers, pickle.dumps(runner.new_versions()))
+                _write_frame(answers, pickle.dumps((runner.new_versions(), runner.new_notes())))
         except BaseException:
             traceback.print_exc()
             os._exit(1)
@@ -149,19 +149,19 @@ class _Child:
                 self.has_ended(wait=True)
         return None
 
-    def run(self, request: bytes) -> tuple[bytes, dict[str, str]]:
-        """The encoded outcomes, and the versions of new packages."""
+    def run(self, request: bytes) -> tuple[bytes, tuple[dict[str, str], list[str]]]:
+        """The encoded outcomes, and the versions of new packages with the new warnings."""
         batch: Batch = pickle.loads(request)
         began = time.monotonic()
         with contextlib.suppress(BrokenPipeError):
             _write_frame(self._requests, request)
-        if versions := self._await_answer(batch.call_timeout):
-            return self._outcomes.take(), pickle.loads(versions)
+        if news := self._await_answer(batch.call_timeout):
+            return self._outcomes.take(), pickle.loads(news)
         outcomes = list(decode_outcomes(self._outcomes.take()))
         if len(outcomes) < len(batch.calls):
             kind = Kind.TIMED_OUT if self._has_timed_out else Kind.CRASHED
             outcomes.append(Outcome(kind, time.monotonic() - began, self._ending().encode()))
-        return b"".join(outcome.encode() for outcome in outcomes), {}
+        return b"".join(outcome.encode() for outcome in outcomes), ({}, [])
 
     def _ending(self) -> str:
         assert self._status is not None
@@ -180,8 +180,8 @@ def main() -> None:
     while request := _read_frame(requests):
         if child is None or child.has_ended():
             child = _Child(outcomes, stdout, stderr)
-        encoded, versions = child.run(request)
-        _write_frame(replies, encode(Reply(encoded, stdout.take(PRINTED_BYTES), stderr.take(PRINTED_BYTES), versions)))
+        encoded, news = child.run(request)
+        _write_frame(replies, encode(Reply(encoded, stdout.take(PRINTED_BYTES), stderr.take(PRINTED_BYTES), *news)))
 
 
 if __name__ == "__main__":
