@@ -107,7 +107,7 @@ class CommandLine(Client):
 
     def collect(self, *words, stdin=b""):
         out = self.new_folder()
-        code, output = self.coterie(*words, "--out", out, stdin=stdin)
+        code, output = self.coterie(*words, *([] if "streamLeaf" in self.job.options else ["--out", out]), stdin=stdin)
         if code not in (0, 1, 7):
             raise Refusal(f"exit code {code}")
         return Outcome("failed" if code else "succeeded", output, reference.files_below(out))

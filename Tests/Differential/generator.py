@@ -139,7 +139,7 @@ def project_job(rng):
 
 
 def make_job(rng):
-    result = Job("make -s; cat product", "index", rng.randint(1, 3), tree=trees.makefile(rng))
+    result = Job("make -s; cat product; rm product", "index", rng.randint(1, 3), tree=trees.makefile(rng))
     if rng.random() < 0.5:
         result.leaf, result.options["setup"] = rng.choice(["cat product", result.leaf]), "make -s"
     return result

@@ -37,7 +37,7 @@ def ambiguity(job, fault, decompresses, reference):
         if source.encoding == "utf-16":
             return Ambiguity("the input is UTF-16", "UTF-16")
     if reference.discarded:
-        return Ambiguity("the leaf leaves a file behind", "|".join(map(re.escape, reference.discarded)), True, output)
+        return Ambiguity("the leaf writes a file that is discarded", "|".join(map(re.escape, reference.discarded)), True, output)
     if source and source.header and "outputHeader" not in job.options:
         results = [result for result in reference.results if result]
         if job.has_new_columns and (len(results) > 1 or not job.has_exact_cuts):

@@ -16,7 +16,7 @@ class Reference:
     #: The output of each shard that succeeded.
     results: list[bytes] = field(default_factory=list)
     has_failed_shards: bool = False
-    #: Files that leaves have left in their working directory.
+    #: Files that leaves have written in their working directory.
     discarded: set[str] = field(default_factory=set)
 
 
@@ -26,6 +26,10 @@ def paths_below(directory):
 
 def files_below(directory):
     return {path: (directory / path).read_bytes() for path in paths_below(directory)}
+
+
+def stamps(directory):
+    return {path: (directory / path).lstat().st_mtime_ns for path in paths_below(directory)}
 
 
 def listed_by_git(directory, environment):
@@ -104,7 +108,7 @@ def run(job, project, scratch, environment):
         copy(paths, origin, work)
         if job.sharder == "files" and not job.has_absolute_paths:
             copy(arguments, project, work)
-        before = set(paths_below(work))
+        before = stamps(work)
         done = subprocess.run(
             ["sh", "-c", command, "sh", *arguments], input=stdin, capture_output=True, cwd=work, timeout=120,
             env=environment | variables | {"COTERIE_OUT": str(out)},
@@ -112,7 +116,7 @@ def run(job, project, scratch, environment):
         if done.returncode not in options.get("okExit", [0]):
             return None
         files.update(files_below(out))
-        reference.discarded |= set(paths_below(work)) - before
+        reference.discarded |= {path for path, stamp in stamps(work).items() if before.get(path) != stamp}
         return done.stdout
 
     parts = shards(job, project)
