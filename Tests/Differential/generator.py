@@ -170,6 +170,9 @@ def vary(rng, job, oddity, fault):
     elif oddity == "full disk":
         # As in a loop or a pipeline, a failed write does not decide the exit code.
         job.leaf = f"({job.leaf}) || true"
+    if fault == "killed client":
+        job.leaf = f"sleep 0.1; {job.leaf}"
+    elif fault in ("killed node", "full disk"):
+        # The fault must find leaves at work on every node.
+        job.leaf = f"sleep 0.7; {job.leaf}"
         options.pop("parallel", None)
-    if fault in ("killed node", "killed client", "full disk"):
-        job.leaf = f"sleep 0.{1 if fault == 'killed client' else 3}; {job.leaf}"
