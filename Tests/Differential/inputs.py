@@ -37,7 +37,7 @@ def text_lines(rng, terminator=None, binary=True):
 
     def line():
         if encoding == "binary":
-            return b"#" + rng.randbytes(rng.randint(0, 40)).translate(None, b'\n"')
+            return b"#" + rng.randbytes(rng.randint(0, 40)).translate(None, b'\n"' + terminator)
         words = [word(rng, encoding) for _ in range(rng.choice([0, 1, 1, 2, 5]))]
         return encode(rng.choice(" \n" if terminator == b"\0" else " ").join(words), encoding)
 
