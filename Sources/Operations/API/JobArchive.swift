@@ -86,6 +86,6 @@ extension ClusterAPI {
     private static func invalidArchive(_ why: String) -> CoterieError {
         CoterieError(
             .badInput, "cannot use the archive: \(why)",
-            hint: "make it without compression: tar --format=posix -cf - -C DIR .")
+            hint: "make it without compression: tar -H posix -cf - -C DIR .")
     }
 }
