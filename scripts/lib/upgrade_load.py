@@ -34,7 +34,7 @@ import sys, coterie
 with coterie.connect(sys.argv[1], token=open("cluster.key").read().strip()) as cluster:
     with coterie.Executor(2, cluster=cluster) as pool:
         print(*pool.map(lambda number: number * number, range(5)))
-    print(cluster.submit("tr a-z A-Z", input="a\\nb\\n", lines=1).result().decode(), end="")
+    print(cluster.submit("tr a-z A-Z", input="a\\nb\\n", lines=1).result(), end="")
     cluster.queue("python").put("job")
     with cluster.queue("python").reserve() as job:
         print(job.body.decode())
