@@ -1,6 +1,6 @@
 """Finds the attributes of the user's modules that the program has set since their import, which a forked process would inherit.
 
-Workers import the modules anew. What a module computes or maintains itself, such as a path, a cache or a connection, stays theirs.
+Workers import the modules again. What a module computes or maintains itself, such as a path, a cache or a connection, stays theirs.
 """
 
 from __future__ import annotations
