@@ -393,7 +393,7 @@ for attempt in range(100):
 for i in range(200):
     r.set(f"key{i}", f"value{i}")
 r.wait(2, 2000)
-time.sleep(0.5)
+time.sleep(0.5)  # Just after a write, the ambassador reads from the master.
 good = sum(r.get(f"key{i}") == f"value{i}".encode() for i in range(200))
 pipe = r.pipeline()
 for i in range(50):
@@ -443,8 +443,7 @@ spec:
     refused = [re.search(r"cmdstat_set:.*rejected_calls=(\d+)", ask(p, "info", "commandstats")) for p in ports[1:]]
     check("the app read what it wrote", "READS 200 COUNTER 50" in logs and pod["status"]["phase"] == "Succeeded")
     check("writes went to the master only", sets[0] == 200 and all(int(m.group(1)) == 0 for m in refused if m), f"SET on the master: {sets[0]}")
-    # The master serves a read for as long as the ambassador cannot confirm that a replica has the last write.
-    check("reads went to both replicas, and at most a fifth to the master", gets[0] <= 40 and all(g > 20 for g in gets[1:]) and sum(gets) >= 200, f"GET on master and replicas: {gets}")
+    check("reads went to both replicas and not to the master", gets[0] == 0 and all(g > 20 for g in gets[1:]) and sum(gets) == 200, f"GET on master and replicas: {gets}")
     delete("pod", "shop")
 
 

@@ -16,6 +16,7 @@ package final class DecodedStream {
 
     /// A decoder of xz or zstd can take 128 MiB, so only this many run at a time.
     private static let largeDecoderLimit = 8
+    /// Only the console makes these streams, on its one loop.
     nonisolated(unsafe) private static var largeDecoders = 0
     private static let pieceBytes = 1 << 20
 
