@@ -1,6 +1,7 @@
 """The client's installed packages reach the nodes without an index."""
 
 import os
+import re
 import sys
 import tempfile
 import warnings
@@ -69,7 +70,11 @@ def test_numpy_arrives_with_its_libraries(local: LocalCluster, tmp_path: Path) -
         with coterie.Executor(1) as pool:
             print(pool.submit(numpy.linalg.solve, 2 * numpy.eye(2), [4, 6]).result())
     """
-    assert local.script(tmp_path, script) == "[2. 3.]\n"
+    with local.start_script(tmp_path, script) as process:
+        output, errors = process.communicate(timeout=TIMEOUT)
+    assert (process.returncode, output) == (0, "[2. 3.]\n"), errors
+    # Workers that can see the virtual environment need no copy.
+    assert re.fullmatch(r"(coterie: shipping \d+ MiB of packages: numpy\n)?", errors)
 
 
 @pytest.fixture

@@ -20,7 +20,8 @@ from ._protocol import SITE, Manifest, Platform
 #: Where another round is costly or impossible, pure distributions up to this size are shipped because this process has imported them.
 _SMALL_BYTES = 8 << 20
 _CLIENT_ONLY = ("httpx", "pathspec", "IPython", "ipykernel")
-_QUIET_BYTES = 512 << 20
+#: Packing and uploading more than this takes long enough to need a reason.
+_QUIET_BYTES = 32 << 20
 
 
 @dataclass(frozen=True)
