@@ -12,6 +12,8 @@ from test_process_pool import compare
 from test_worker import batch, run, values
 
 import coterie
+from coterie._archive import stamp
+from coterie._changes import MissedEdits
 from coterie._environment import Environment
 from coterie._protocol import File
 from coterie._written import Output
@@ -82,6 +84,39 @@ def test_shipped_files_are_renewed(cluster: coterie.Cluster, tmp_path: Path, mon
         for text in ("today", "tomorrow"):
             pool.submit(Path("a.txt").write_text, text).result(TIMEOUT)
             assert set(pool.map(read_slowly, range(4), timeout=TIMEOUT)) == {text}
+
+
+@pytest.mark.parametrize("name", ["input.txt", "shop/input.txt"])
+def test_an_edit_that_running_workers_miss_is_named(name: str, local: LocalCluster, tmp_path: Path) -> None:
+    write(tmp_path, {"shop/__init__.py": "", "input.txt": "old", "shop/input.txt": "old"})
+    script = f"""
+        import coterie, pathlib, time, warnings, shop
+
+        with warnings.catch_warnings(record=True) as caught:
+            with coterie.Executor(2, files=["input.txt"]) as pool:
+                pool.submit(lambda: (shop, time.sleep(600)))
+                pathlib.Path({name!r}).write_text("newer")
+                while not caught:
+                    pool.submit(int).cancel()
+                    time.sleep(0.01)
+                pool.terminate_workers()
+        print(*(each.message for each in caught), sep="\\n")
+    """
+    (warning,) = local.script(tmp_path, script).splitlines()
+    assert warning.startswith(f"{tmp_path / name} was edited while calls were running")
+
+
+def test_files_that_calls_return_are_no_missed_edits(tmp_path: Path) -> None:
+    write(tmp_path, {"result": "old", "input": "old"})
+    stamps, output = {path: stamp(path) for path in sorted(tmp_path.iterdir(), reverse=True)}, Output(tmp_path)
+    edits = MissedEdits(lambda: stamps, output.has_written)
+    output.write([File("result", False, b"old and new")], "worker")
+    edits.note_call()
+    assert edits.notes(is_last=True) == []
+    write(tmp_path, {"input": "newer"})
+    assert edits.notes(is_last=True) == [], "no call has followed the edit"
+    edits.note_call()
+    assert [note.split()[0] for note in edits.notes(is_last=True)] == [str(tmp_path / "input")]
 
 
 def test_the_cache_notices_files_at_absolute_paths(local: LocalCluster, tmp_path: Path) -> None:

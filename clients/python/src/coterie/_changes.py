@@ -9,7 +9,7 @@ import os
 import stat
 import sys
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 
 from ._archive import Content, Stamp, StrPath, Tree, project_tree, stamp
@@ -44,7 +44,7 @@ class Project:
         self._files = files if isinstance(files, str | os.PathLike) else list(files)
         self._out = None if out is None or Path(out).resolve() == workdir else Path(out).resolve()
         self.tree: Tree = project_tree(workdir, self._files)
-        self._stamps, self._next_check = self._scan(), 0.0
+        self.stamps, self._next_check = self._scan(), 0.0
 
     def _scan(self) -> dict[Path, Stamp | None]:
         """The stamp of a folder changes with its list of files."""
@@ -53,9 +53,9 @@ class Project:
 
     def refresh(self, code: Iterable[Path]) -> bool:
         """Returns whether workers need the new `tree`. An edit of `code` counts only once it is reloaded."""
-        if not self._stamps or (began := time.monotonic()) < self._next_check:
+        if not self.stamps or (began := time.monotonic()) < self._next_check:
             return False
-        old, new = self._stamps, self._scan()
+        old, new = self.stamps, self._scan()
         if len(new) > _QUICK_ENTRIES:
             self._next_check = began + 10 * (time.monotonic() - began)
         if new == old or any(isinstance(source, Content) for source in self.tree.values()):  # A pipe can be read only once.
@@ -67,13 +67,45 @@ class Project:
             return False  # Workers keep a file that was made only to be shipped.
         finally:
             log.removeFilter(_is_news)
-        self._stamps = new = self._scan()
+        self.stamps = new = self._scan()
         modules = {path.resolve() for path in code}
         for path in old.keys() | new.keys():
             is_result = path not in old and self._out and path.is_relative_to(self._out)
             if old.get(path) != new.get(path) and not (is_result or path in modules or path.is_dir() or _is_noise(path)):
                 log.info("coterie: %s has changed, so later calls get new workers", path)
                 return True
+        return False
+
+
+class MissedEdits:
+    """Finds shipped files that were edited before a call that got the running workers, and so the earlier version."""
+
+    def __init__(self, shipped: Callable[[], dict[Path, Stamp | None]], is_result: Callable[[Path], bool]) -> None:
+        self._shipped, self._is_result = shipped, is_result
+        #: The wall clock at the last such call, in nanoseconds. None if the files have been checked since.
+        self._submitted: int | None = None
+        self._next_check, self._is_quick, self._has_warned = 0.0, True, False
+
+    def note_call(self) -> None:
+        self._submitted = time.time_ns()
+
+    def notes(self, is_last: bool) -> list[str]:
+        """Checks take at most a tenth of the time, except for the one when no call is left."""
+        began, submitted = time.monotonic(), self._submitted
+        if submitted is None or self._has_warned or began < self._next_check and not (is_last and self._is_quick):
+            return []
+        stamps = self._shipped()
+        edited = next((path for path, old in stamps.items() if stamp(path) != old and self._is_missed(path, submitted)), None)
+        self._submitted, self._is_quick, self._has_warned = None, len(stamps) <= _QUICK_ENTRIES, edited is not None
+        self._next_check = began + 10 * (time.monotonic() - began)
+        if edited is None:
+            return []
+        problem = f"{edited} was edited while calls were running, so calls submitted since may read its earlier version"
+        return [f"{problem}: write such files before the first call, or pass their content as an argument"]
+
+    def _is_missed(self, path: Path, submitted: int) -> bool:
+        with contextlib.suppress(OSError):
+            return path.is_file() and path.stat().st_ctime_ns <= submitted and not _is_noise(path) and not self._is_result(path)
         return False
 
 

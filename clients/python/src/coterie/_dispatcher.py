@@ -13,6 +13,7 @@ from typing import Any
 from . import _outcomes
 from ._archive import Tree
 from ._batching import BATCHES_PER_WORKER, BYTES_PER_SECOND, MAX_BYTES, Backlog, Call, target_seconds
+from ._changes import MissedEdits
 from ._environment import Environment
 from ._errors import JobFailed, WorkerCrashed, log
 from ._jobs import Job, ShardResult
@@ -52,6 +53,7 @@ class Dispatcher:
         self._on, self._left_out = dict(options.get("on") or {}), LeftOut()
         self._packages.nodes = transport.first_url, self._on, options.get("env"), environment.fields.get("here")
         self._printer = Printer()
+        self._missed_edits = MissedEdits(environment.data_stamps, output.has_written if output else lambda _: False)
         #: Where jobs had to move because their nodes were left out, by whether they are single.
         self._selectors: dict[bool, dict[str, str]] = {}
         #: Stands for the batch without calls that asks which packages a node lacks.
@@ -71,7 +73,11 @@ class Dispatcher:
         with self.lock:
             if self.is_shut_down:
                 raise RuntimeError("cannot schedule new futures after shutdown")
-            code = self._environment.snapshot(is_idle=not self._backlog and not any(lane.unanswered for lane in self._lanes))
+            is_idle = self._is_idle()
+            if calls and not is_idle:
+                self._missed_edits.note_call()
+            _outcomes.show_notes(self._missed_edits.notes(is_idle), self._warned)
+            code = self._environment.snapshot(is_idle)
             for call in calls:
                 call.code = code
             if (
@@ -134,6 +140,9 @@ class Dispatcher:
             if not self._lanes and not self.has_finished.is_set():
                 self._on_finish()
                 self.has_finished.set()
+
+    def _is_idle(self) -> bool:
+        return not self._backlog and not any(lane.unanswered for lane in self._lanes)
 
     def _has_room(self) -> bool:
         if self._probe and self._probe.future.running():
@@ -231,8 +240,9 @@ class Dispatcher:
             for key, seconds in times.items():
                 self._backlog.observe(key, sum(seconds) / len(seconds) + file_seconds)
             self._backlog.put_back(again + calls[len(outcomes) :])
+            edits = self._missed_edits.notes(self._is_idle())
         _outcomes.show(reply, result.node, self._printer, self._warned)
-        _outcomes.show_notes(self._left_out.notes(), self._warned)
+        _outcomes.show_notes([*edits, *self._left_out.notes()], self._warned)
         if self._output is None:
             _outcomes.check_files(result.discarded, result.node, "pass out= to get them", self._warned)
         else:

@@ -15,7 +15,7 @@ from pathlib import Path
 import cloudpickle
 
 from . import _here, _inherited, _logs, _options, _variables
-from ._archive import Content, StrPath, Tree
+from ._archive import Content, Stamp, StrPath, Tree
 from ._changes import Project
 from ._modules import Code, OwnModules, code_files
 from ._outcomes import show_notes
@@ -169,6 +169,13 @@ class Environment:
             self._examined = *counts, code
             show_notes(_variables.withheld(variables, self._given | self._start.variables.keys()), self._warned)
         return code
+
+    def data_stamps(self) -> dict[Path, Stamp | None]:
+        """The shipped files as the workers got them, without the modules, whose edits count only once they are reloaded."""
+        stamps = self._project.stamps | self._modules.data_stamps()
+        for path in self._modules.code_paths():
+            stamps.pop(path.resolve(), None)
+        return stamps
 
     def cached_snapshot(self) -> Code:
         """Has all that the calls can use, but not the script itself, its neighbours or its arguments, unless they refer to them."""

@@ -15,7 +15,7 @@ from dataclasses import dataclass, field, replace
 from importlib.machinery import ModuleSpec
 from pathlib import Path
 
-from ._archive import Content, is_key
+from ._archive import Content, Stamp, is_key, stamp
 from ._errors import JobWarning, VersionWarning, log
 from ._outcomes import show_notes
 from ._settings import find_settings
@@ -89,15 +89,10 @@ def _data_files(name: str, path: Path) -> dict[str, Path] | None:
     return files
 
 
-def _data_stamps(paths: list[Path]) -> dict[Path, tuple[int, int]]:
+def _data_stamps(paths: list[Path]) -> dict[Path, Stamp | None]:
     """Without logs, which the program itself keeps changing."""
-    stamps = {}
-    for file in itertools.islice((file for path in paths for file in _package_files(path, is_data=True)), _DATA_FILES + 1):
-        with contextlib.suppress(FileNotFoundError):
-            if file.suffix != ".log":
-                status = file.stat()
-                stamps[file] = status.st_size, status.st_mtime_ns
-    return stamps
+    files = itertools.islice((file for path in paths for file in _package_files(path, is_data=True)), _DATA_FILES + 1)
+    return {file: stamp(file) for file in files if file.suffix != ".log"}
 
 
 def _is_own(path: Path) -> bool:
@@ -147,7 +142,7 @@ class OwnModules:
         self._places = _beside_main()
         #: The files of each top-level module, as they were on the disk when it was first seen or last reloaded.
         self._on_disk: dict[str, dict[str, tuple[Path, Content]]] = {}
-        self._stamps: dict[str, dict[Path, tuple[int, int]]] = {}
+        self._stamps: dict[str, dict[Path, Stamp | None]] = {}
         self._next_data_check = 0.0
         self._without_data: set[str] = set()
         self._loaded: dict[str, Loaded] = {}
@@ -169,6 +164,9 @@ class OwnModules:
 
     def code_paths(self) -> Iterator[Path]:
         return (path for place, (path, _) in self._code.files.items() if place.endswith(_CODE))
+
+    def data_stamps(self) -> dict[Path, Stamp | None]:
+        return {path: old for name in self._on_disk for path, old in self._stamps[name].items()}
 
     def renew(self) -> None:
         """Makes the next snapshot another object, which gets new workers."""

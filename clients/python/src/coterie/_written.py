@@ -172,6 +172,11 @@ class Output:
                 self._written[file.path] = stamp(path)
         return notes
 
+    def has_written(self, path: Path) -> bool:
+        """Whether the file is as a call has returned it."""
+        with self._lock:
+            return path.is_relative_to(self._directory) and stamp(path) == self._written.get(path.relative_to(self._directory).as_posix())
+
     def _keep(self, file: File) -> list[str]:
         """Saves the user's file, which the call has not seen and may have meant to extend. Warns of the first."""
         path, notes = self._directory / file.path, []
