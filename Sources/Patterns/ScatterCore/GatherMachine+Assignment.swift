@@ -3,9 +3,6 @@
 import Model
 
 extension GatherMachine {
-    /// Entries of the retry list that one ask looks at.
-    private static let scanLimit = 64
-
     /// Serves the leaves that wait, as far as there is something for them.
     mutating func assign(_ now: MonotonicTime) {
         guard isOpen, state == .running, !waiting.isEmpty else { return }
@@ -35,16 +32,6 @@ extension GatherMachine {
         }
     }
 
-    private mutating func takeRetry(for leaf: LeafID, _ now: MonotonicTime) -> Int? {
-        for (i, retry) in retries.prefix(GatherMachine.scanLimit).enumerated() {
-            if retry.due > now { break }
-            if isKept(retry.shard, from: leaf, now) { continue }
-            retries.remove(at: i)
-            return retry.shard
-        }
-        return nil
-    }
-
     /// - Parameter exhausted: the nodes for which a search has found nothing.
     private mutating func freshShard(for leaf: LeafID, onlyNear: Bool, _ exhausted: inout Set<NodeID?>) -> Int? {
         while nextFresh < shards.count, !shards[nextFresh].isFresh { nextFresh += 1 }
@@ -53,20 +40,6 @@ extension GatherMachine {
         let shard: Int? = exhausted.contains(store) ? nil : freshShard(near: store)
         if shard == nil { exhausted.insert(store) }
         return shard
-    }
-
-    /// The shard failed at this leaf or node lately, and there is another place.
-    private func isKept(_ shard: Int, from leaf: LeafID, _ now: MonotonicTime) -> Bool {
-        let avoid = shards[shard].avoid.filter { $0.until > now }
-        guard !avoid.isEmpty else { return false }
-        let own = node(of: leaf)
-        if avoid.contains(where: { $0.node == own }),
-            leaves.contains(where: { other in avoid.allSatisfy { $0.node != other.node } })
-        {
-            return true
-        }
-        return avoid.contains { $0.leaf == leaf }
-            && leaves.contains { other in avoid.allSatisfy { $0.leaf != other.id } }
     }
 
     private mutating func give(_ shard: Int, toWaiting at: Int, isHedge: Bool, _ now: MonotonicTime) {
@@ -173,24 +146,5 @@ extension GatherMachine {
     private func isHedged(_ attempt: Attempt, byAll leaves: [LeafID]) -> Bool {
         let running = attempts.filter { $0.shard == attempt.shard }
         return leaves.allSatisfy { leaf in running.contains { $0.leaf == leaf } }
-    }
-
-    /// When the next shard that waits becomes due, or ceases to avoid the leaves that ask.
-    var nextRetry: MonotonicTime? {
-        var next: MonotonicTime?
-        for retry in retries.prefix(GatherMachine.scanLimit) {
-            var time = retry.due
-            let avoided: [Place] = shards[retry.shard].avoid
-            let hasTaker: Bool = waiting.contains { leaf in
-                avoided.allSatisfy { $0.leaf != leaf && $0.node != node(of: leaf) }
-            }
-            for place in avoided
-            where !hasTaker && waiting.contains(where: { $0 == place.leaf || node(of: $0) == place.node }) {
-                // Never in the past: ``tick(now:)`` would come at once, again and again.
-                time = max(time, place.until)
-            }
-            next = min(next ?? time, time)
-        }
-        return next
     }
 }

@@ -31,9 +31,7 @@ extension GatherMachine {
         let verdict = outcome.verdict
         let node = node(of: attempt.leaf)
         shards[shard].failures &+= 1
-        let span = verdict == .retryElsewhere ? options.strictAvoidance : options.avoidance
-        shards[shard].avoid.append(Place(leaf: attempt.leaf, node: node, until: now + span))
-        if shards[shard].avoid.count > 4 { shards[shard].avoid.removeFirst() }
+        avoid(attempt.leaf, for: shard, isUnfit: verdict == .retryElsewhere, now: now)
         if verdict == .final || Int(shards[shard].failures) > options.retries {
             // A copy that still runs could succeed, but not by the contract: a final code is final, a spent budget is spent.
             if verdict != .final && shards[shard].copies > 0 { return }
@@ -76,12 +74,6 @@ extension GatherMachine {
             effects.append(.discard(other.id))
         }
         shards[shard].copies = 0
-    }
-
-    /// None after the first failure: the next attempt is elsewhere.
-    private func backOff(failures: Int) -> TimeSpan {
-        guard failures > 1 else { return .zero }
-        return min(options.firstBackOff * (1 << min(failures - 2, 16)), options.longestBackOff)
     }
 
     private mutating func putBack(_ shard: Int, due: MonotonicTime) {

@@ -36,6 +36,10 @@ public struct GatherMachine: Sendable {
         var leaf: LeafID
         var node: String
         var until: MonotonicTime
+        /// Until then, the node is avoided even if no other has a leaf.
+        var heldUntil: MonotonicTime
+        /// The attempt asked for another node.
+        var isUnfit: Bool
     }
 
     struct Attempt: Sendable {
@@ -83,6 +87,7 @@ public struct GatherMachine: Sendable {
     var nextFresh = 0
     /// By due time, then in the order of failure.
     var retries: [Retry] = []
+    var firstFailure: MonotonicTime?
     /// Those that have started, by id.
     var attempts: [Attempt] = []
     var queued: [AttemptID: QueuedShard] = [:]

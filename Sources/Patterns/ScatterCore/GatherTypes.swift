@@ -28,6 +28,10 @@ public struct GatherOptions: Hashable, Sendable {
     public var avoidance = TimeSpan.seconds(2)
     /// The same after exit code 75.
     public var strictAvoidance = TimeSpan.seconds(30)
+    /// How long after the job's first failure a retry may wait for leaves on other nodes to start.
+    public var nodePatience: TimeSpan = TimeSpan.seconds(2)
+    /// The same after exit code 75.
+    public var strictNodePatience: TimeSpan = TimeSpan.seconds(10)
     /// How much later than the leaf itself the root gives up an attempt that is over its time.
     public var timeoutGrace = TimeSpan.seconds(5)
     /// So many shards failed for good and none succeeded: the rest is not tried.

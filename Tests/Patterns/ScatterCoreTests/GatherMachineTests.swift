@@ -210,6 +210,34 @@ private struct Bench {
         #expect(bench.machine.nextDeadline == bench.now + bench.machine.options.firstBackOff)
     }
 
+    @Test(arguments: [(1, 3, 2_200), (75, 3, 10_200), (1, 1, 0), (75, 1, 10_000)])
+    func retriesOnTheOnlyNodeWaitForAnotherOnlyOnce(code: Int32, retries: Int, milliseconds: Int64) throws {
+        var bench = Bench(shards: 1) { $0.retries = retries }
+        let began = bench.now
+        for _ in 0...retries {
+            var grant = bench.ask(1)
+            if grant == nil {
+                bench.pass(try #require(bench.machine.nextDeadline) - bench.now)
+                grant = bench.grants().last
+            }
+            bench.end(grant, .exited(code))
+        }
+        #expect(bench.machine.state == .failed)
+        #expect(bench.now - began == .milliseconds(milliseconds))
+    }
+
+    @Test(arguments: [1, 3]) func aShardThatAsksForAnotherNodeKeepsAnAttemptForIt(retries: Int) {
+        var bench = Bench(shards: 1) { $0.retries = retries }
+        while let grant = bench.ask(1, node: "a") { bench.end(grant, .exited(75)) }
+        bench.pass(.seconds(9))
+        #expect(bench.grants() == [] && bench.machine.state == .running)
+        #expect(bench.machine.awaitedNode(now: bench.now)?.hasPrefix("shard 0 could not run on node a") == true)
+        let elsewhere = bench.ask(2, node: "b")
+        #expect(bench.machine.awaitedNode(now: bench.now) == nil)
+        bench.end(elsewhere, .exited(0))
+        #expect(bench.machine.state == .succeeded)
+    }
+
     @Test func aShardIsNotKeptFromTheOnlyLeafThatAsksForEver() {
         var bench = Bench(shards: 2)
         let first = bench.ask(1)

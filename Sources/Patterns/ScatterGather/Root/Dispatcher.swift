@@ -94,6 +94,10 @@ final class Dispatcher {
         let progress = machine.progress(now: loop.now)
         (status.running, status.retried, status.hedged) = (machine.busyCount, progress.retried, progress.hedged)
         (status.nodes, status.waiting) = (machine.nodeShares, handle.obstacle.map { "\($0)" } ?? "")
+        if status.waiting.isEmpty, let reason = machine.awaitedNode(now: loop.now) {
+            // The leader adds leaves on other nodes once a job has a retry.
+            (status.waiting, status.retried) = (reason, max(status.retried, 1))
+        }
         status.runningShards = machine.oldestAttempts(startedBy: loop.now - SilentLeaves.youngShard).compactMap {
             guard let leaf = leaves[$0.leaf] else { return silent[$0.leaf] }
             return leaf.mayRun($0.id) ? RunningShard(shard: $0.shard, pod: leaf.pod, node: leaf.node) : nil
