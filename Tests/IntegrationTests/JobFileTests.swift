@@ -106,6 +106,35 @@ extension Integration {
             }
         }
 
+        @Test(arguments: ["timeout 600", "setsid"])
+        func processesOutsideTheGroupBelongToTheirShard(wrapper: String) async throws {
+            try await withCluster(1) { cluster in
+                try await check(
+                    cluster,
+                    #"""
+                    held='until [ -e /tmp/free ]; do sleep 0.01; done'
+                    fails 0 --index 1 --leaf "\#(wrapper) sh -c '$held' >\$COTERIE_OUT/f & sleep 0.2" --out out
+                    grep -c 'left running were killed' said
+                    first="\#(wrapper) flock /tmp/lock sh -c 'touch /tmp/began; $held' & wait"
+                    fails 0 --index 1 --parallel 1 --shard-timeout 3s --retries 10 \
+                        --leaf "if [ -e /tmp/began ]; then flock /tmp/lock echo alone; else $first; fi"
+                    """#, prints: "1\nalone\n")
+            }
+        }
+
+        @Test func aDaemonServesLaterShards() async throws {
+            try await withCluster(1) { cluster in
+                try await check(
+                    cluster,
+                    #"""
+                    start='setsid sh -c "echo \$\$ >/tmp/pid; exec sleep 600" >/dev/null 2>&1 & until [ -s /tmp/pid ]; do sleep 0.01; done'
+                    fails 0 --index 2 --parallel 1 --retries 0 \
+                        --leaf "if [ -e /tmp/pid ]; then kill \$(cat /tmp/pid) && echo served; else $start; fi"
+                    ! grep killed said
+                    """#, prints: "served\n")
+            }
+        }
+
         @Test(.enabled(if: geteuid() == 0, "memory limits need root"))
         func aKillByTheMemoryLimitFailsTheAttempt() async throws {
             try await withCluster(1) { cluster in

@@ -6,6 +6,7 @@ import Model
 
 package final class ChildCommand {
     private var child: ChildProcess?
+    private let began: ContinuousClock.Instant = .now
     private var onExit: ((Int32) -> Void)?
     package let processID: Int32
 
@@ -71,8 +72,8 @@ package final class ChildCommand {
     /// Sends a signal to the command's whole process group.
     package func signal(_ signal: Int32) { child?.kill(signal: signal, group: true) }
 
-    /// Kills all processes that are left in the group, even if the command itself has just ended.
-    package func kill() { child?.killGroup(SIGKILL) }
+    /// Kills all processes that are left in the session, even if the command itself has just ended.
+    package func kill() { if let child { _ = ProcessTree(leader: child.pid, mark: "none", began: began).kill() } }
 
     /// Stops all callbacks and closes the pipes.
     package func forget() {

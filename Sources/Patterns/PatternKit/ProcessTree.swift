@@ -12,10 +12,13 @@ package struct ProcessTree {
     package let leader: Int32
     /// A random text that no other tree has.
     package let mark: String
+    /// When the command was started. With it, the search for a quick command's processes is quick too.
+    private let began: ContinuousClock.Instant?
+    /// Whether a marked process that has left the session and lost its parent counts.
+    package var claimsDetached: (Int32) -> Bool = { _ in true }
 
-    package init(leader: Int32, mark: String) {
-        self.leader = leader
-        self.mark = mark
+    package init(leader: Int32, mark: String, began: ContinuousClock.Instant? = nil) {
+        (self.leader, self.mark, self.began) = (leader, mark, began)
     }
 
     private struct Process {
@@ -43,20 +46,24 @@ package struct ProcessTree {
         return members().isEmpty
     }
 
+    /// Sends the signal once to each process.
+    package func signal(_ number: Int32) {
+        let others: [Int32] = members().filter { $0 > 1 && getpgid($0) != leader }
+        if leader > 1 { Glibc.kill(-leader, number) }
+        for id in others { Glibc.kill(id, number) }
+    }
+
     /// All living processes of the tree. Zombies do not count.
     package func members() -> [Int32] {
         let own = getpid()
-        var processes: [Process] = []
-        for name in directoryEntries("/proc") {
-            guard let id = Int32(name), id != own, let process = ProcessTree.process(id) else { continue }
-            processes.append(process)
-        }
+        let processes: [Process] = (successors() ?? ProcessTree.allProcesses()).filter { $0.id != own }
+        guard !processes.isEmpty else { return [] }
         // Reading environments is slow, and may wait for their processes. One that is older than this one has no mark.
         let ownStart: UInt64 = ProcessTree.process(own)?.start ?? 0
         var found = Set<Int32>()
         for process in processes
         where process.session == leader || process.group == leader || process.id == leader
-            || process.start >= ownStart && isMarked(process.id)
+            || process.start >= ownStart && isMarked(process.id) && claimsDetached(process.id)
         {
             found.insert(process.id)
         }
@@ -70,10 +77,36 @@ package struct ProcessTree {
         return found.sorted()
     }
 
-    /// Whether a process of this group is alive. Zombies do not count.
-    package static func hasMembers(group: Int32) -> Bool {
-        guard group > 1, Glibc.kill(-group, 0) == 0 else { return false }
-        return directoryEntries("/proc").contains { Int32($0).flatMap(process)?.group == group }
+    /// What the descriptors of a process refer to: paths, and names such as `pipe:[7]`.
+    package static func openFiles(of id: Int32) -> [String] {
+        directoryEntries("/proc/\(id)/fd").compactMap { Int32($0).flatMap { file(of: id, descriptor: $0) } }
+    }
+
+    package static func file(of id: Int32, descriptor: Int32) -> String? {
+        var bytes: [UInt8] = Array(repeating: 0, count: Int(PATH_MAX))
+        let count: Int = readlink("/proc/\(id)/fd/\(descriptor)", &bytes, bytes.count)
+        return count > 0 ? String(decoding: bytes.prefix(count), as: UTF8.self) : nil
+    }
+
+    private static func allProcesses() -> [Process] {
+        directoryEntries("/proc").compactMap { Int32($0).flatMap(process) }
+    }
+
+    /// The leader and the processes with later ids, which the kernel gives out in order. Nil if they are many, or the ids
+    /// may have started over.
+    private func successors() -> [Process]? {
+        guard leader > 1, let began, .now - began < .seconds(1) else { return nil }
+        var (found, next): ([Process], Int32) = ([], leader)
+        // Again until no id is new, since a process may start another and end during the search.
+        while true {
+            let digits: [UInt8] = readPrefix(ofFile: "/proc/sys/kernel/ns_last_pid", limit: 16)
+            guard let last = Int32(String(decoding: digits.dropLast(), as: UTF8.self)), last >= max(leader, next - 1),
+                last - leader < 256
+            else { return nil }
+            guard next <= last else { return found }
+            found += (next...last).compactMap(ProcessTree.process)
+            next = last + 1
+        }
     }
 
     /// Nil if the process has ended or is a zombie.

@@ -203,7 +203,8 @@ package final class StreamProcess {
     }
 
     private func ended(_ status: ChildProcess.ExitStatus) {
-        child.killGroup(SIGKILL)
+        // Also what `timeout` or job control have put into other groups of its session.
+        _ = ProcessTree(leader: child.pid, mark: "none").kill()
         watchdog.close()
         child.output?.readRemaining { received($0) }
         if status == .exited(0), !isKilled, answers.lacksOnlyNewline {

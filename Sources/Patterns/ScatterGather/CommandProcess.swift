@@ -1,4 +1,4 @@
-// One run of a user's command: a shard, the setup or the merge. It runs under a ``Shell`` in a process group of its own. Its
+// One run of a user's command: a shard, the setup or the merge. It runs under a ``Shell`` in a session of its own. Its
 // output comes through a pipe, so that we see a full disk even if the command would ignore it. A child that keeps the pipe open
 // delays the end only briefly.
 import Client
@@ -59,6 +59,10 @@ final class CommandProcess {
     let began: MonotonicTime
     private let scratch: String
     private var verdict: AttemptOutcome?
+    private let mark: String = String(UInt64.random(in: .min ... .max), radix: 16)
+    private let spawned: ContinuousClock.Instant = .now
+    /// `$COTERIE_OUT`, which a setup lacks.
+    private let results: String?
 
     init(
         loop: EventLoop, _ words: [String], in directory: String, variables: [String: String],
@@ -67,6 +71,8 @@ final class CommandProcess {
         (self.loop, self.scratch, began) = (loop, scratch, loop.now)
         output = ResultBuffer(directory: scratch)
         (timer, disk) = (LoopTimer(loop: loop), DiskWatch(scratch, loop: loop))
+        results = variables["COTERIE_OUT"]
+        let variables: [String: String] = variables.merging([ProcessTree.variable: mark]) { $1 }
         var options = CommandProcess.options(words, in: directory, variables: variables, scratch: scratch)
         (options.input, options.output) = (input, .pipe)
         do throws(UVError) {
@@ -117,17 +123,31 @@ final class CommandProcess {
 
     var input: ByteStream? { child?.input }
 
-    /// Ends the command early: SIGTERM to its group after `delay`, and SIGKILL after the grace period.
+    /// Ends the command early: SIGTERM to its processes after `delay`, and SIGKILL after the grace period.
     func stop(as verdict: AttemptOutcome, after delay: TimeSpan = .zero, grace: TimeSpan) {
         guard end == nil, self.verdict == nil else { return }
         timer.start(after: delay) { [weak self] in
             if self?.verdict == nil { self?.verdict = verdict }
-            self?.child?.kill(signal: SIGTERM, group: true)
+            self?.tree(withDaemons: true)?.signal(SIGTERM)
             self?.timer.start(after: grace) { self?.kill() }
         }
     }
 
-    func kill() { if end == nil { child?.killGroup(SIGKILL) } }
+    func kill() { if end == nil { _ = tree(withDaemons: true)?.kill() } }
+
+    /// Includes what `timeout`, `setsid` or job control have taken out of the command's process group. A daemon has a
+    /// session of its own and no result open, and may serve later shards.
+    private func tree(withDaemons: Bool) -> ProcessTree? {
+        guard let child else { return nil }
+        var tree = ProcessTree(leader: child.pid, mark: mark, began: spawned)
+        guard !withDaemons else { return tree }
+        tree.claimsDetached = { [results] id in
+            guard let results else { return false }
+            let pipe: String? = (child.output?.descriptor).flatMap { ProcessTree.file(of: getpid(), descriptor: $0) }
+            return ProcessTree.openFiles(of: id).contains { $0 == pipe || $0.hasPrefix(results + "/") }
+        }
+        return tree
+    }
 
     private func store(_ bytes: UnsafeRawBufferPointer) {
         guard verdict == nil || verdict == .timedOut else { return }
@@ -147,18 +167,23 @@ final class CommandProcess {
     }
 
     private func exited(_ status: ChildProcess.ExitStatus) {
-        guard case .exited = status, hasBackground else { return finish(status) }
+        guard case .exited = status, verdict == nil else {
+            kill()
+            return finish(status, killsBackground: false)
+        }
+        guard hasBackground else { return finish(status, killsBackground: false) }
         let until: MonotonicTime = loop.now + CommandProcess.backgroundGrace
         loop.spawn { [self] in
-            while loop.now < until, hasBackground { await loop.sleep(.milliseconds(20)) }
-            finish(status)
+            while loop.now < until, verdict == nil, hasBackground { await loop.sleep(.milliseconds(20)) }
+            let killsBackground: Bool = verdict == nil && hasBackground
+            _ = tree(withDaemons: verdict != nil)?.kill()
+            finish(status, killsBackground: killsBackground)
         }
     }
 
-    private var hasBackground: Bool { verdict == nil && child.map { ProcessTree.hasMembers(group: $0.pid) } ?? false }
+    private var hasBackground: Bool { tree(withDaemons: false)?.members().isEmpty == false }
 
-    private func finish(_ status: ChildProcess.ExitStatus) {
-        let killsBackground: Bool = if case .exited = status { hasBackground } else { false }
+    private func finish(_ status: ChildProcess.ExitStatus, killsBackground: Bool) {
         child?.killGroup(SIGKILL)
         timer.close()
         var standardError: [UInt8] = errors?.finish() ?? []

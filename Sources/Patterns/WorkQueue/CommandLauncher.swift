@@ -67,7 +67,7 @@ final class CommandLauncher: JobLauncher {
     private static let resultName = ".coterie-result"
 
     private func exit(of process: Process, job: UInt64, code: Int32) -> JobExit {
-        // Processes that the command left in its group must not continue without a lease.
+        // Processes that the command left in its session must not continue without a lease.
         process.child?.kill()
         var exit = JobExit(code: code, standardError: process.errors?.finish() ?? [])
         exit.mishap = process.memory.mishap(code: code)

@@ -138,7 +138,8 @@ import Wire
     /// What it leaves behind may hold its standard error open for as long as it likes.
     @Test func aFailureIsNotHeldUpByWhatItsCommandLeftBehind() throws {
         let job = try job(
-            root: .index(1), with: { $0.spec?.retries = 0 }, leaves: 1, leaf: "setsid sleep 3 & echo boom >&2; exit 3")
+            root: .index(1), with: { $0.spec?.retries = 0 }, leaves: 1,
+            leaf: "setsid sleep 3 >/dev/null & echo boom >&2; exit 3")
         defer { job.tearDown() }
         #expect(job.progress.milliseconds < 2_500)
         #expect(job.progress.failures.first?.standardError == "boom\n")
