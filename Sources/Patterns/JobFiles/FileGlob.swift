@@ -16,6 +16,8 @@ package struct FileGlob {
     private var isLiteral: Bool = false
     private var fixedNames = 0
     private var dangling: Set<[UInt8]> = []
+    /// Links to folders that `**` has not followed.
+    private var linkedFolders: Set<[UInt8]> = []
 
     /// The regular files or the folders that match, sorted by bytes within each pattern, and each path once. Throws if a pattern matches nothing.
     /// - Parameter warn: is told of each matching link that leads nowhere, and of folders that are left out.
@@ -24,6 +26,7 @@ package struct FileGlob {
     ) throws(CoterieError) -> [ShardFile] {
         var files: [ShardFile] = []
         var seen: Set<[UInt8]> = []
+        var linkedFolders: Set<[UInt8]> = []
         for pattern in patterns {
             var glob = FileGlob(pattern: pattern, limit: limit)
             try glob.search()
@@ -32,7 +35,9 @@ package struct FileGlob {
             {
                 warn("left out \(String(decoding: path, as: UTF8.self).debugDescription): the link leads to no file")
             }
+            linkedFolders.formUnion(glob.linkedFolders)
             guard !glob.found.isEmpty else {
+                warnOfLinks(linkedFolders, beside: seen, warn: warn)
                 throw CoterieError(
                     .badInput, "no file matches \(pattern)",
                     hint: "patterns start in the current directory, and ** also searches subdirectories")
@@ -43,7 +48,22 @@ package struct FileGlob {
             }
             guard files.count <= limit else { throw glob.tooMany }
         }
+        warnOfLinks(linkedFolders, beside: seen, warn: warn)
         return files
+    }
+
+    /// Names the linked folders that no pattern has taken anything from.
+    private static func warnOfLinks(_ links: Set<[UInt8]>, beside paths: Set<[UInt8]>, warn: (String) -> Void) {
+        var skipped: Set<[UInt8]> = links
+        for path in paths where !skipped.isEmpty {
+            skipped.remove(path)
+            for end in path.indices where path[end] == 47 { skipped.remove(Array(path[..<end])) }
+        }
+        guard let first = skipped.min(by: { $0.lexicographicallyPrecedes($1) }) else { return }
+        let name: String = String(decoding: first, as: UTF8.self).debugDescription
+        warn(
+            "left out \(skipped.count == 1 ? "the linked folder" : "\(skipped.count) linked folders, such as") \(name) "
+                + "(a search below a folder follows no links: name the link, or match it with *)")
     }
 
     private init(pattern: String, limit: Int) { (self.pattern, self.limit) = (pattern, limit) }
@@ -122,6 +142,8 @@ package struct FileGlob {
                 try walk(rest, from: path + slash)
             } else if entry.mayBeDirectory, fileStatus(path)?.kind == S_IFDIR {
                 try walk(parts, from: path + "/")
+            } else if entry.mayBeLink, fileStatus(path, followingLinks: true)?.kind == S_IFDIR {
+                linkedFolders.insert(Array(path.utf8))
             }
         }
     }

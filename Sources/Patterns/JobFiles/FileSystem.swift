@@ -55,6 +55,7 @@ struct DirectoryEntry {
     var isUTF8: Bool
     /// Also true if the file system does not say.
     var mayBeDirectory: Bool
+    var mayBeLink: Bool
 
     /// The entries of a directory, sorted. Nil, with `errno` set, if it cannot be read.
     static func all(in path: String) -> [DirectoryEntry]? {
@@ -74,7 +75,8 @@ struct DirectoryEntry {
                 DirectoryEntry(
                     name: name, bytes: Array(UnsafeRawBufferPointer(start: start, count: strlen(start))),
                     isUTF8: String(validatingCString: start) != nil,
-                    mayBeDirectory: kind == DT_DIR || kind == DT_UNKNOWN))
+                    mayBeDirectory: kind == DT_DIR || kind == DT_UNKNOWN,
+                    mayBeLink: kind == DT_LNK || kind == DT_UNKNOWN))
         }
         return errno == 0 ? entries.sorted { precedes($0.name, $1.name) } : nil
     }

@@ -38,6 +38,15 @@ extension FileGlob {
         #expect(paths == ["p/[1].jpg", "p/sub/d.jpg", "p/sub/deep/e.jpg"].map { box.path + "/" + $0 })
     }
 
+    @Test(arguments: [(["in"], 1), (["in/**/x"], 1), (["in", "in/b"], 0), (["in/*/x"], 0)])
+    func aLinkedFolderIsTakenOrNamed(patterns: [String], skipped: Int) throws {
+        let box = try Sandbox("mkdir -p in/a store; touch in/a/x store/x; ln -s ../store in/b")
+        var warnings: [String] = []
+        let files = try FileGlob.expand(patterns.map { box.path + "/" + $0 }) { warnings.append($0) }
+        #expect(files.count == 2 - skipped && warnings.count == skipped)
+        #expect(warnings.allSatisfy { $0.hasPrefix("left out the linked folder \"\(box.path)/in/b\"") })
+    }
+
     @Test func aDanglingLinkIsNamed() throws {
         let box = try photos()
         var warnings: [String] = []
