@@ -135,6 +135,13 @@ package struct SampleSheet: Sendable {
         String(text.drop(while: \.isWhitespace).reversed().drop(while: \.isWhitespace).reversed())
     }
 
+    /// Where exports were concatenated, a byte order mark precedes the first name, and its quotes too.
+    private static func repeats(_ cell: String, title: String) -> Bool {
+        guard cell.utf8.count <= title.utf8.count + 8 else { return false }
+        guard cell.unicodeScalars.first == "\u{FEFF}" else { return trimmed(cell) == title }
+        return [title, "\"\(title)\""].contains(trimmed(String(cell.unicodeScalars.dropFirst())))
+    }
+
     private static func shown(_ text: String) -> String { text.clipped(60).debugDescription }
 
     // MARK: - Rows
@@ -150,9 +157,9 @@ package struct SampleSheet: Sendable {
                 "the row has \(row.cells.count) \(row.cells.count == 1 ? "cell" : "cells"), but line \(header.line) names "
                     + "\(titles.count) \(titles.count == 1 ? "column" : "columns")", line: row.line, hint: remedy)
         }
-        guard
-            !zip(row.cells, titles).allSatisfy({ $0.utf8.count <= $1.utf8.count + 8 && SampleSheet.trimmed($0) == $1 })
-        else { throw text.error("the row repeats the column names", line: row.line, hint: "remove it") }
+        guard !zip(row.cells, titles).allSatisfy({ SampleSheet.repeats($0, title: $1) }) else {
+            throw text.error("the row repeats the column names", line: row.line, hint: "remove it")
+        }
         guard
             row.cells.reduce(0, { $0 + $1.utf8.count }) + variables.reduce(0, { $0 + $1.utf8.count })
                 <= SampleSheet.rowBytes

@@ -56,6 +56,8 @@ private func read(_ bytes: some Sequence<UInt8>, files: [String] = [], leaf: Str
         ("BASH_ENV\n1", "would set BASH_ENV"), ("COTERIE_OUT\n1", "would set COTERIE_OUT"),
         ("a b,a-b\n1,2", "the same variable as column 1"), ("Run 7,\nid,note\n1,2", "line 2: the row has 2 cells"),
         ("a,b\n\"x\ny\",2\n3", "line 4: the row has 1 cell"), ("a,b\n1,2\na,b", "line 3: the row repeats"),
+        ("a,b\n1,2\n\u{FEFF}a,b", "line 3: the row repeats"),
+        ("a,b\n1,2\n\u{FEFF}\"a\",\"b\"", "line 3: the row repeats"),
         ("a,b\n1,\"2\n3,4", "line 2: a quote is not closed"), ("a\n\"1\"2", "text follows"), ("a,b\n", "has no rows"),
         ("", "has no rows"), ("a\0\n\0", "zero bytes"), ("PK\u{3}\u{4}", "workbook"), ("a,%\n1,2", "no ASCII letter"),
     ])
