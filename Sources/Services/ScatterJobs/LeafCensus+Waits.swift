@@ -45,10 +45,15 @@ extension LeafCensus {
         guard let message = rejected.map(\.status.message).min() else { return [] }
         let unable: [Int] = nodes.indices.filter { node in rejected.contains { $0.node == nodes[node].view.id } }
         let small: [Int] = job.selected.filter { !unable.contains($0) && !sharedRoom.fits(job.requests, at: $0) }
-        let reason: String = "on \(names(of: unable)), \(message)"
-        guard let first = small.first else { return [reason] }
+        let awaited: [Int] = awaitedNodes(for: job)
+        let reasons: [String] =
+            (awaited.isEmpty
+                ? []
+                : ["\(names(of: awaited)) might run it, but \(awaited.count == 1 ? "is" : "are") down or cordoned"])
+            + ["on \(names(of: unable)), \(message)"]
+        guard let first = small.first else { return reasons }
         let needed: String = sharedRoom.shortages(job.requests, at: first).joined(separator: " and ")
-        return ["a leaf needs \(needed), which is not free on \(names(of: small))", reason]
+        return ["a leaf needs \(needed), which is not free on \(names(of: small))"] + reasons
     }
 
     private func podLimit(_ purpose: PodPlaces.Purpose, on list: [Int], for job: Job, _ what: String) -> [String] {

@@ -46,6 +46,8 @@ public struct LeafCensus {
 
     let nodes: [ScatterNode]
     let usable: [Int]
+    /// Nodes that are down or cordoned, and may take pods again: they have been neither removed nor replaced.
+    private let absent: [Int]
     let slots: [Int]
     /// Oldest first.
     private(set) var jobs: [Job] = []
@@ -66,6 +68,11 @@ public struct LeafCensus {
     public init(_ machine: ScatterJobMachine, _ scheduling: SchedulingMachine, nodes: [ScatterNode]) {
         (self.machine, self.nodes) = (machine, nodes)
         usable = nodes.indices.filter { nodes[$0].isUsable }
+        let liveNames: Set<String> = Set(nodes.filter(\.view.isAlive).map(\.view.name))
+        absent = nodes.indices.filter {
+            let view: NodeView = nodes[$0].view
+            return !scheduling.isRetired(view.id) && (view.isAlive ? view.isCordoned : !liveNames.contains(view.name))
+        }
         slots = nodes.map { $0.slots(among: nodes) }
         places = PodPlaces(limits: nodes.map(\.view.podLimit))
         room = FreeRoom(nodes.map(\.view))
@@ -109,6 +116,14 @@ public struct LeafCensus {
     /// The nodes that could take a leaf of the job if other jobs gave way.
     func candidates(for job: Job) -> [Int] {
         job.selected.filter { !job.avoided.contains($0) && sharedRoom.fits(job.requests, at: $0) }
+    }
+
+    /// The absent nodes that might run a job which all others reject.
+    func awaitedNodes(for job: Job) -> [Int] {
+        absent.filter { node in
+            nodes[node].view.selects(job.leaf)
+                && !job.pods.contains { $0.node == nodes[node].view.id && UnenforcedLimits.rejected($0) }
+        }
     }
 
     /// How many of the job's leaves on the node can get no slot until a long shard ends.

@@ -92,7 +92,9 @@ public struct ScatterPods: Sendable {
                     allotment.census.jobs[position], allotment.shares[position].new
                 )
                 let unwanted: Set<UInt64> = expired.union(review(job, adding: new, allotment.census))
-                planned = ScatterPods.keep(job.record, pods, allotment.census.nodes, adding: new, deleting: unwanted)
+                planned = ScatterPods.keep(
+                    job.record, pods, allotment.census.nodes, adding: new, deleting: unwanted,
+                    awaitsNode: !allotment.census.awaitedNodes(for: job).isEmpty)
             }
             let state: [UInt64] = [isRunning ? 1 : 0] + pods.flatMap { [$0.uid, $0.deleting ? 0 : $0.generation] }
             guard proposed[id]?.pods != state else { continue }
@@ -130,7 +132,7 @@ public struct ScatterPods: Sendable {
 
     private static func keep(
         _ job: ScatterJob, _ pods: [PodRecord], _ nodes: [ScatterNode], adding leaves: [String?],
-        deleting unwanted: Set<UInt64>
+        deleting unwanted: Set<UInt64>, awaitsNode: Bool
     ) -> [Step] {
         guard var root = job.rootPod, let leaf = job.leafPod else { return [] }
         (root.name, root.nodeName) = (rootName(job.id), job.nodeForRoot(pods, nodes))
@@ -146,7 +148,7 @@ public struct ScatterPods: Sendable {
             $0.name != root.name && $0.spec.containers.first?.resources != leaf.containers.first?.resources
         }
         let unwanted: Set<UInt64> = unwanted.union(outdated.map(\.uid))
-        if outdated.isEmpty, let end = UnenforcedLimits(pods, leaf: leaf, nodes).end {
+        if outdated.isEmpty, !awaitsNode, let end = UnenforcedLimits(pods, leaf: leaf, nodes).end {
             return [.job(ScatterJobCommand(job.id, key: job.key, .finish(epoch: job.epoch, end)))]
         }
         // A pod that ended belongs to an earlier run, or has failed. One that is tied to a lost node cannot start again.

@@ -7,16 +7,22 @@ import Testing
 @Suite struct UnenforcedLimitsTests {
     /// Plans and runs the pods of a job on three nodes. Returns the nodes of its running leaves, how the job was ended,
     /// and the reasons that it gave for waiting.
-    private func run(sharesSlots: Bool, enforcing: Set<String>) -> (nodes: Set<String>, end: JobEnd?, waits: [[String]])
-    {
-        let bench = JobBench(.index(1)) { $0.spec.sharesSlots = sharesSlots }
-        let nodes = (0..<3).map {
+    private func run(
+        sharesSlots: Bool, enforcing: Set<String>, changeLast: (inout NodeView, _ round: UInt64) -> Void = { _, _ in }
+    ) -> (nodes: Set<String>, end: JobEnd?, waits: [[String]]) {
+        let bench = JobBench(.index(1)) {
+            $0.spec.sharesSlots = sharesSlots
+            $0.leafPod?.containers[0].resources.memoryBytes = 2 << 30
+        }
+        var nodes = (0..<3).map {
             ScatterNode(NodeView(id: node($0), name: "n\($0)"), isPresent: true, machine: "\($0)")
         }
         var scheduling = SchedulingMachine()
         var running: Set<String> = []
         var waits: [[String]] = []
         for round: UInt64 in 1...9 {
+            changeLast(&nodes[2].view, round)
+            nodes[2].isPresent = nodes[2].view.isAlive
             var plan = ScatterPods()
             for step in plan.steps(bench.machine, scheduling, nodes: { nodes }, now: .zero) {
                 if case .job(let command) = step, case .finish(_, let end) = command.action {
@@ -50,6 +56,22 @@ import Testing
         let waits = run(sharesSlots: sharesSlots, enforcing: ["n2"]).waits
         let tried = sharesSlots ? "n1" : "n0"
         #expect(waits.first == ["on node \(tried), no cgroup"] && waits.last == [], "\(waits)")
+    }
+
+    @Test(arguments: [true, false]) func aJobWaitsForTheOnlyNodeThatMayEnforceItsLimits(sharesSlots: Bool) {
+        let restarted = run(sharesSlots: sharesSlots, enforcing: ["n2"]) { $0.isAlive = $1 > 6 }
+        #expect(restarted.nodes == ["n2"] && restarted.end == nil)
+        #expect(
+            restarted.waits.contains(["node n2 might run it, but is down or cordoned", "on nodes n0, n1, no cgroup"]))
+        let replaced = run(sharesSlots: sharesSlots, enforcing: []) { view, _ in
+            (view.isAlive, view.name) = (false, "n1")
+        }
+        #expect(replaced.end?.state == .failed)
+    }
+
+    @Test func aWaitNamesTheNodeThatIsTooSmall() {
+        let waits = run(sharesSlots: true, enforcing: ["n2"]) { view, _ in view.capacity.memoryBytes = 1 << 30 }.waits
+        #expect(waits.last?.contains { $0.hasSuffix("which is not free on node n2") } == true, "\(waits)")
     }
 
     @Test(arguments: [true, false]) func aJobFailsOnlyIfNoNodeEnforcesItsLimits(sharesSlots: Bool) {
