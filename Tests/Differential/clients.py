@@ -16,8 +16,8 @@ from option_table import BY_NAME, is_duration, kinds, offers
 from option_table import Client as Table
 from lib.cluster import Failure
 
-#: Lines of standard error that are no warnings: what the cache had, what leaves print, and why a job waits.
-NOTICE = re.compile(r"coterie: scatter: reused \d+ of |\[(shard \d+|merge) on |coterie: (scatter: )?gather \S+ waits")
+#: Lines of standard error that are no warnings: what the cache had, what leaves print, and why a job or a request waits.
+NOTICE = re.compile(r"coterie: scatter: reused \d+ of |\[(shard \d+|merge) on |coterie: (scatter: )?gather \S+ waits|coterie: waiting for a leader")
 
 
 def is_text(data):
