@@ -192,7 +192,10 @@ extension Integration {
                         return text.split(separator: "\n").count == 3
                     }
                 }
-                try await cluster.kill9(cluster.nodes)
+                // A write without the seed shows that both others have synced the cluster's configuration.
+                try await cluster.kill9(cluster.nodes[0])
+                try await cluster.ok(["queue", "put", "jobs"], via: others[0], input: "x")
+                try await cluster.kill9(others)
                 for node in others {
                     _ = try cluster.start([
                         "agent", "--name", node.name, "--data", node.data, "--bind", node.address, "--join",

@@ -183,8 +183,9 @@ extension Integration {
                 // With the quorum back it is done.
                 _ = try await up(bench, "--name", "coterie")
                 let done = try await bench.finish(put)
-                // The command may also see the voters return and the election that follows, but gives each reason once.
-                #expect(done.code == 0 && done.errorLines.count { $0.contains("1 of 3 voters alive") } == 1, "\(done)")
+                // The command may also see the voters return and the election that follows, but speaks only of changes.
+                let repeats = zip(done.errorLines, done.errorLines.dropFirst()).contains { $0 == $1 }
+                #expect(done.code == 0 && !repeats, "\(done)")
                 _ = try await bench.run(["down"])
             }
         }

@@ -141,6 +141,8 @@ def running_node(node: Node) -> Iterator[str]:
             yield f"route console {name}: {summary}"
             yield from key_paths(answers, f"json console {name}: ")
     values = {"GATHER": gather, "MANIFEST": str(RELEASES / "level-0.yaml")}
+    # Otherwise the tube is gone if its pause ends before it is purged.
+    client.run("queue", "put", "paused", stdin="x")
     for command in COMMANDS:
         words = [values.get(word, word) for word in command.split()]
         yield from documents(command, client.run("--json", *words, stdin="x"))
