@@ -2,6 +2,7 @@
 
 from pathlib import Path
 
+import pytest
 from clusters import LocalCluster, write
 from test_process_pool import compare
 
@@ -133,3 +134,31 @@ def test_subclasses_and_registered_functions_are_warned_about(local: LocalCluste
         "workers do not get the value that shop.TABLE has in this process",
         "calls use __subclasses__(), but workers know Plugin only if the calls refer to them",
     ]
+
+
+@pytest.mark.parametrize(
+    ("call", "is_warned_about"),
+    [
+        ("globals().get('RATE')", True),
+        ("[name in globals() for name in ['RATE']]", True),
+        ("getattr(sys.modules[__name__], 'RATE', None)", True),
+        ("getattr(__main__, 'RATE', None)", True),
+        ("rates.of_script()", True),
+        ("rates.own()", False),
+        ("type(RATE).__name__ in sys.modules", False),
+    ],
+)
+def test_globals_looked_up_by_name_are_warned_about(local: LocalCluster, tmp_path: Path, call: str, is_warned_about: bool) -> None:
+    own = "import sys\nown = lambda: globals().get('own') is sys.modules[__name__].own\n"
+    of_script = "of_script = lambda: getattr(sys.modules['__main__'], 'RATE', None)\n"
+    write(tmp_path, {"rates.py": own + of_script * ("of_script" in call)})
+    script = f"""
+        {_WARNINGS}
+        import __main__, rates, sys
+
+        RATE = 7
+        with coterie.Executor(1) as pool:
+            pool.submit(lambda: {call}).result()
+    """
+    warnings = [line.partition(",")[0] for line in local.script(tmp_path, script).splitlines()]
+    assert warnings == ["calls look up the script's globals by name"] * is_warned_about

@@ -22,7 +22,7 @@ from ._outcomes import show_notes
 from ._packages import Packages, Selection
 from ._packing import Packer
 from ._protocol import DIRECTORY, INITIALIZER, LIBRARY, SETTINGS, SITE, START, UNFIT, UNFIT_EXIT, VALUES, Start, encode
-from ._references import ANY_MODULE, ARGUMENTS, SUBCLASSES
+from ._references import ANY_MODULE, ARGUMENTS, SCRIPT_GLOBALS, SUBCLASSES
 from ._requirements import Requirements
 from ._settings import without_arguments
 from ._shipping import Layer
@@ -166,6 +166,9 @@ class Environment:
             if SUBCLASSES in modules and (names := self._subclasses_in_script()):
                 problem = f"calls use __subclasses__(), but workers know {', '.join(names[:3])} only if the calls refer to them"
                 show_notes([f"{problem}: list such classes in a global, or define them in a module"], self._warned)
+            if SCRIPT_GLOBALS in modules:
+                problem = "calls look up the script's globals by name, as with globals(), but workers get only those used directly"
+                show_notes([f"{problem}: keep such values in a dictionary, or pass them as arguments"], self._warned)
             self._examined = *counts, code
             show_notes(_variables.withheld(variables, self._given | self._start.variables.keys()), self._warned)
         return code

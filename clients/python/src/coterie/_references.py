@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dis
 import functools
+import itertools
 import sys
 import warnings
 from collections.abc import Mapping
@@ -17,7 +18,21 @@ SUBCLASSES = "__subclasses__"
 ANY_MODULE = "__import__"
 #: Among the modules of code that may read the command line.
 ARGUMENTS = "__argv__"
+#: Among the modules of code that looks up the script's globals by name.
+SCRIPT_GLOBALS = "__globals__"
 _ARGUMENT_READERS = {"argv", "parse_args", "parse_known_args", "parse_intermixed_args", "docopt", "FLAGS"}
+
+
+def _loaded_modules(code: CodeType) -> list[object]:
+    """The constants and names that the code uses as keys of `sys.modules`."""
+    steps = dis.get_instructions(code) if "modules" in code.co_names else ()
+    return [key.argval for step, key in itertools.pairwise(steps) if step.opname == "LOAD_ATTR" and step.argval == "modules"]
+
+
+@functools.lru_cache(maxsize=4096)
+def _looks_up_own_globals(code: CodeType) -> bool:
+    calls_globals = any(step.opname == "LOAD_GLOBAL" and step.argval == "globals" for step in dis.get_instructions(code))
+    return calls_globals or "__name__" in _loaded_modules(code)
 
 
 @functools.lru_cache(maxsize=4096)
@@ -33,6 +48,8 @@ def _scan(code: CodeType) -> tuple[_Names, _Names]:
     if not {"import_module", "__import__"}.isdisjoint(code.co_names):
         modules |= {ANY_MODULE, *(string.partition(".")[0] for string in strings)}
     modules |= {SUBCLASSES}.intersection(code.co_names)
+    if "__main__" in modules or "__main__" in _loaded_modules(code):
+        modules.add(SCRIPT_GLOBALS)
     if not _ARGUMENT_READERS.isdisjoint(code.co_names):
         modules.add(ARGUMENTS)
     variables = set() if {"environ", "getenv"}.isdisjoint(code.co_names) else strings
@@ -74,8 +91,12 @@ class References:
             modules, variables = _scan(obj)
             self.modules |= modules
             self.variables |= variables
+            if _looks_up_own_globals(obj):
+                self.modules.add(SCRIPT_GLOBALS)
         elif issubclass(kind, ModuleType):
             self.modules.add(obj.__name__)
+            if obj.__name__ == "__main__":
+                self.modules.add(SCRIPT_GLOBALS)
         elif kind is not MethodType and callable(obj) and hasattr(obj, "__name__"):
             module = getattr(obj, "__module__", None)
             self.modules.add(module if isinstance(module, str) else kind.__module__)
