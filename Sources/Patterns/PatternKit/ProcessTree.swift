@@ -104,9 +104,19 @@ package struct ProcessTree {
                 last - leader < 256
             else { return nil }
             guard next <= last else { return found }
-            found += (next...last).compactMap(ProcessTree.process)
+            found += (next...last).filter(mayBelong).compactMap(ProcessTree.process)
             next = last + 1
         }
+    }
+
+    /// Rules out ended processes and those of this process's other commands, which is much cheaper than reading `/proc`.
+    private func mayBelong(_ id: Int32) -> Bool {
+        let session: Int32 = getsid(id)
+        guard session >= 0 else { return errno != ESRCH }
+        // The children of process 1 include orphans, which may be of this tree.
+        guard session != leader, session > 0, getpid() != 1 else { return true }
+        var status: siginfo_t = siginfo_t()
+        return waitid(P_PID, id_t(session), &status, WEXITED | WNOHANG | WNOWAIT) != 0
     }
 
     /// Nil if the process has ended or is a zombie.

@@ -266,7 +266,7 @@ package func readPrefix(ofFile path: String, limit: Int) -> [UInt8] {
     guard descriptor >= 0 else { return [] }
     defer { close(descriptor) }
     var bytes: [UInt8] = []
-    var chunk = [UInt8](repeating: 0, count: 65_536)
+    var chunk = [UInt8](repeating: 0, count: min(limit, 65_536))
     while bytes.count < limit {
         let n = chunk.withUnsafeMutableBytes { Glibc.read(descriptor, $0.baseAddress, $0.count) }
         if n < 0 && errno == EINTR { continue }
