@@ -142,6 +142,7 @@ def test_subclasses_and_registered_functions_are_warned_about(local: LocalCluste
         ("globals().get('RATE')", True),
         ("[name in globals() for name in ['RATE']]", True),
         ("getattr(sys.modules[__name__], 'RATE', None)", True),
+        ("getattr(sys.modules.get('__main__'), 'RATE', None)", True),
         ("getattr(__main__, 'RATE', None)", True),
         ("rates.of_script()", True),
         ("rates.own()", False),

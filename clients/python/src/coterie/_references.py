@@ -25,7 +25,9 @@ _ARGUMENT_READERS = {"argv", "parse_args", "parse_known_args", "parse_intermixed
 
 def _loaded_modules(code: CodeType) -> list[object]:
     """The constants and names that the code uses as keys of `sys.modules`."""
-    steps = dis.get_instructions(code) if "modules" in code.co_names else ()
+    if "modules" not in code.co_names:
+        return []
+    steps = (step for step in dis.get_instructions(code) if step.argval != "get")
     return [key.argval for step, key in itertools.pairwise(steps) if step.opname == "LOAD_ATTR" and step.argval == "modules"]
 
 
