@@ -347,14 +347,19 @@ let package = Package(
     swiftLanguageModes: [.v6]
 )
 
-// scripts/build-release sets this. `swift build` takes one product or all, and two builds in turn would each end on one core.
-if !isDependency && Context.environment["COTERIE_PROGRAMS_ONLY"] != nil {
-    var needed: Set = ["coterie", "coterie-console"]
-    package.products.removeAll { !needed.contains($0.name) }
-    for _ in sources {
-        for target in sources where needed.contains(target.name) {
+/// Removes the targets that those with these names do not need. `swift build` takes one product or all, and builds every test target.
+@MainActor func keepOnly(_ names: Set<String>) {
+    var needed: Set<String> = names
+    for _ in package.targets {
+        for target in package.targets where needed.contains(target.name) {
             for case .byNameItem(let name, _) in target.dependencies { needed.insert(name) }
         }
     }
-    package.targets = sources.filter { needed.contains($0.name) }
+    package.products.removeAll { !needed.contains($0.name) }
+    package.targets.removeAll { !needed.contains($0.name) }
+}
+
+// scripts/build-release and `scripts/test --only` set this to a list of targets.
+if !isDependency, let names = Context.environment["COTERIE_ONLY_TARGETS"] {
+    keepOnly(Set(names.split(separator: ",").map(String.init)))
 }

@@ -141,7 +141,7 @@ def run_selection(options: argparse.Namespace) -> list[Report]:
         os.environ.update(QUICK_SEEDS | dict(os.environ))
     if filters or skips:
         return [run("the selection", program + filters + skips, shows_output=True)]
-    if options.quick:
+    if options.quick and not options.partial:
         return run_groups({group: program + words for group, words in quick_groups().items()}, processors)
     is_isolated = subprocess.run([*OWN_NETWORK, "true"], capture_output=True, timeout=60, check=False).returncode == 0
     programs = str(Path(options.program).parent)
@@ -159,6 +159,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="scripts/test")
     parser.add_argument("program")
     parser.add_argument("--quick", action="store_true")
+    parser.add_argument("--partial", action="store_true")
     parser.add_argument("--python", action="store_true")
     parser.add_argument("--filter", action="append", default=[])
     parser.add_argument("--skip", action="append", default=[])
@@ -177,7 +178,7 @@ def main() -> int:
         if report.tally.failed:
             print(f"== Why {report.group} failed", *reasons(report), "", sep="\n")
     total = sum((report.tally for report in reports), Tally())
-    if not (options.quick or options.filter or options.skip):
+    if not (options.quick or options.partial or options.filter or options.skip):
         total.save(Path())
     print(f"== The tests took {time.monotonic() - begun:.0f} s\n{total}")
     return 1 if total.failed else 0
