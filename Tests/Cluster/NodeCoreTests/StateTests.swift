@@ -79,7 +79,9 @@ import Wire
     @Test func `an entry takes little more memory than its length`() {
         let command = ClientCommand(
             session: StateTests.session, sequence: 1, firstOutstanding: 1, command: .scheduling(.cancelGather(id: "a")))
-        let payload = LogPayload(milliseconds: 1, commands: [command]).encoded
+        // Enough commands that the allocator's rounding does not count.
+        let payload = LogPayload(milliseconds: 1, commands: Array(repeating: command, count: 100)).encoded
+        #expect(command.command.weight * 100 > 2 * payload.count, "the buffer began too large")
         #expect(payload.capacity < 2 * payload.count)
     }
 
