@@ -8,7 +8,7 @@ import Wire
 public enum FeatureLevel {
     /// The highest level whose log this release can apply. A release that writes something new into the log raises this number,
     /// and names the new commands in ``StateCommand/neededLevel``. Releases before the first level count as level 0.
-    public static let highest = 3
+    public static let highest = 4
     /// The largest number that is accepted from outside.
     public static let limit = 10_000
 }

@@ -1,7 +1,7 @@
 import CPlatform
 
 /// The project's version. `scripts/lib/version.py` copies it into the wheel, the examples and the manual.
-let programVersion = "0.3.0"
+let programVersion = "0.4.0"
 
 /// The output of `coterie version` and `coterie --version`.
 var versionText: String { "coterie \(programVersion)\(programCommit.map { " (\($0))" } ?? "")" }

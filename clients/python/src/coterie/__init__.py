@@ -12,7 +12,7 @@ from ._jobs import Job, ShardResult
 from ._locks import Lock
 from ._queues import Queue, Reservation
 
-__version__ = "0.3.0"
+__version__ = "0.4.0"
 
 __all__ = [
     "Cluster",
