@@ -4,6 +4,7 @@
 import EventLoop
 import Glibc
 import Model
+import Transport
 
 signal(SIGPIPE, SIG_IGN)
 
@@ -14,7 +15,7 @@ func fail(_ error: CoterieError) -> Never {
 }
 
 do throws(CoterieError) {
-    let options = try ConsoleOptions(arguments: Array(CommandLine.arguments.dropFirst()))
+    let options = try ConsoleOptions(arguments: Array(processArguments().dropFirst()))
     if options.wantsHelp {
         print(ConsoleOptions.usage)
         exit(0)

@@ -6,6 +6,7 @@ import Glibc
 import Model
 import Node
 import NodeCore
+import Transport
 import Wire
 
 /// Runs one node from its start to its end.
@@ -126,7 +127,7 @@ enum AgentRun {
     private static func replaceProcess() throws(CoterieError) {
         // After an upgrade the path names the new program, which matches the other programs.
         let program: String = AgentOptions.Programs.ownProgram.replacing(" (deleted)", with: "")
-        execv(program, CommandLine.unsafeArgv)
+        execv(program, processArguments().map { strdup($0) } + [nil])
         throw CoterieError(.failed, "cannot restart \(program) at the new address: \(errnoMessage())")
     }
 

@@ -2,11 +2,12 @@ import ArgumentParser
 import Glibc
 import Manifests
 import Model
+import Transport
 
 // The entry point of `coterie`. Each failure prints one line on stderr, and sets an exit code listed in docs/reference/cli.md.
 signal(SIGPIPE, SIG_IGN)
 signal(SIGINT) { _ in _exit(130) }
-let arguments = Array(CommandLine.arguments.dropFirst())
+let arguments = Array(processArguments().dropFirst())
 var words: [String] = []
 do {
     words = try Invocation.begin(arguments)
