@@ -207,6 +207,10 @@ OPTIONS = [
         http=As(help="Relative paths to texts, put into the working directories of leaves and merge.", note="paths to texts"),
     ),
     Option(
+        "copyFiles", kinds.SWITCH, "Give each leaf a plain copy of the shipped files, however large, and let it run the setup itself.",
+        Field(127), level=4, group="SubmissionFlags",
+    ),
+    Option(
         "here", kinds.HERE, "A shared directory in which leaves, setup and merge run, under the submitter's account.", Field(125),
         group="SubmissionFlags", cli=As(help="Run in the current directory, under your account, on the nodes that share it.", note="a switch"),
         python=As(help="Run in this shared directory, or with True in the current one, under your account.", note="`True` or a path"),

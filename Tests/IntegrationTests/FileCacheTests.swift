@@ -26,11 +26,12 @@ extension Integration {
         private static let damage = #"""
             mkdir -p p/d/e p/keep; echo 1 > p/d/a; echo 2 > p/d/e/b; echo 3 > p/top; echo 4 > p/keep/k; echo 5 > p/old; ln -s d/a p/link
             chmod 750 p/d; chmod 444 p/top; touch -h -d @1000.5 p/* p/d/* p/d/e/b p/keep/k
-            look='{ find . -mindepth 1 ! -name made -printf "%p %y %m %T@\n" | sort; cat made top link d/e/b; } | cksum'
+            look='{ find . -mindepth 1 ! -name made ! -name large -printf "%p %y %m %T@\n" | sort; cat made top link d/e/b; } | cksum'
             printf '%s\n' true 'rm -rf d; mkdir d' 'rm d/e/b' 'mv d moved' 'rm -r keep; touch keep' 'chmod 600 top; echo 6 > top' \
                 'cp -p top d/a' 'rm link; mkdir -p link/x; chmod 0 link' 'chmod 0 d keep/k' 'rm -r d keep top link' 'rm d/e/b' true > harms
-            for cache in '' --cache-setup; do
-                coterie scatter --workdir p --args --parallel 1 $cache --setup 'echo made > made; rm old' \
+            truncate -s 17M large
+            for options in '' --cache-setup '--file large' '--file large --cache-setup'; do
+                coterie scatter --workdir p --args --parallel 1 $options --setup 'echo made > made; rm old' \
                     --leaf "test -O top && test ! -e old && $look && eval \"\$1\"" < harms 2>said
             done | uniq -c | awk '{print $1}'
 
@@ -42,7 +43,7 @@ extension Integration {
                 try await check(
                     cluster,
                     #"""
-                    head -c 8000000 /dev/urandom > model
+                    head -c 17000000 /dev/urandom > model
                     run() { coterie scatter --file model --index 3 --parallel 3 --leaf 'stat -c %i model' "$@"; }
                     { run --name a; run --name b --merge 'cat; stat -c %i model'; } | uniq -c | awk '{print $1}'; entries
                     coterie credential create --role runner --file other.key >/dev/null
@@ -56,7 +57,7 @@ extension Integration {
         @Test(arguments: ["auto", "none"])
         func everyShardFindsTheFilesAsTheSetupLeftThem(sandbox: String) async throws {
             try await withCluster(1, extra: ["--sandbox", sandbox]) { cluster in
-                try await check(cluster, FileCaching.damage, prints: "24\n")
+                try await check(cluster, FileCaching.damage, prints: "48\n")
             }
         }
 
@@ -78,7 +79,7 @@ extension Integration {
                     home=$(mktemp -d /tmp/coterie-user-XXXXXX); trap 'rm -rf $home' EXIT; cd $home; mkdir bin; cp \#(script) script
                     for name in coterie coterie-init coterie-unpack; do cp \#(Programs.directory)/$name bin; done
                     chown -R 65534:65534 .; env -i setpriv --reuid 65534 --regid 65534 --clear-groups bash script
-                    """#, prints: "24\n2\n")
+                    """#, prints: "48\n4\n")
             }
         }
 
@@ -94,6 +95,72 @@ extension Integration {
                     mkdir -p p/__pycache__; touch p/__pycache__/a.pyc
                     coterie scatter --workdir p --index 1 --leaf 'touch b __pycache__/a.pyc __pycache__/b.pyc' 2>&1 | grep -o 'left .* in its'
                     """#, prints: "good\n1\nleft b in its\n")
+            }
+        }
+
+        /// Perl's `rename` is the bare system call, without the fallback of `mv`.
+        private static let renames = #"""
+            mkdir -p p/dist; echo app > p/dist/app
+            cat > p/renames <<'END'
+            move() { perl -e 'rename $ARGV[0], $ARGV[1] or die "$!\n"' "$@"; }
+            set -e; move dist old; move old/app /tmp/a; move /tmp/a "$HOME/b"; move "$HOME/b" /run/coterie/job/work/c
+            cat c; move c "$COTERIE_OUT/c$COTERIE_SHARD"; pwd
+            END
+            run() { coterie scatter --workdir p --index 2 --parallel 1 --retries 0 --leaf '. ./renames' "$@"; }
+
+            """#
+        private static let renamed = "app\n/run/coterie/job/work\n"
+
+        @Test func smallProjectsCanRenameAnything() async throws {
+            try await withCluster(1) { cluster in
+                try await check(
+                    cluster,
+                    FileCaching.renames + #"""
+                        run --setup 'rm -rf /tmp/*' --merge 'cat; . ./renames' --out o 2>said; cat o/c o/c0 o/c1
+                        run --cache-setup --setup 'echo kept > ~/k' --leaf '. ./renames; cat ~/k' --index 1 2>said
+                        """#,
+                    prints: String(repeating: FileCaching.renamed, count: 3) + "app\napp\napp\n" + FileCaching.renamed
+                        + "kept\n")
+            }
+        }
+
+        @Test func aLargeProjectIsCopiedOnRequest() async throws {
+            try await withCluster(1) { cluster in
+                try await check(
+                    cluster,
+                    FileCaching.renames + #"""
+                        mkdir p/many; (cd p/many; seq 1000 | xargs touch)
+                        if run 2>said; then false; fi; grep -q -- --copy-files said
+                        run --copy-files 2>said
+                        run --copy-files --index 1 --cache-setup --setup "perl -e 'rename qw(many few) or die'" 2>said
+                        """#, prints: String(repeating: FileCaching.renamed, count: 3))
+            }
+        }
+
+        @Test func failuresNameWhatDiffersFromAShell() async throws {
+            try await withCluster(1) { cluster in
+                try await check(
+                    cluster,
+                    #"""
+                    mkdir -p runs/mon runs/tue; echo 1 > runs/mon/m.txt; echo 2 > runs/tue/t.txt
+                    fails --retries 0 --files "$PWD/runs/*/*.txt" --leaf 'gzip < "$1" > "$COTERIE_OUT/$1.gz"'
+                    grep -o -m1 'has no folder "mon"' said
+                    fails --retries 0 --index 1 --leaf "perl -e 'seek STDOUT, 0, 0 or die \$!'"
+                    grep -o -m1 'standard output is a pipe' said
+                    """#, prints: "has no folder \"mon\"\nstandard output is a pipe\n")
+            }
+        }
+
+        @Test func aSetupsDaemonMayPrint() async throws {
+            try await withCluster(1) { cluster in
+                try await check(
+                    cluster,
+                    #"""
+                    daemon='until [ -e /tmp/go ]; do sleep 0.02; done; seq 100000 && echo tick >&2 && echo alive > /tmp/word'
+                    coterie scatter --index 1 --env "DAEMON=$daemon" \
+                        --setup 'setsid sh -c "touch /tmp/up; ($DAEMON); touch /tmp/end" & until [ -e /tmp/up ]; do sleep 0.02; done' \
+                        --leaf 'touch /tmp/go; until [ -e /tmp/end ]; do sleep 0.02; done; cat /tmp/word'
+                    """#, prints: "alive\n")
             }
         }
 
@@ -155,7 +222,7 @@ extension Integration {
                 try await check(
                     cluster,
                     #"""
-                    echo 1 > ../f; cd ..; coterie scatter --name a --file f --index 2 --parallel 1 --detach --leaf '\#(leaf)' >/dev/null
+                    echo 1 > ../f; cd ..; truncate -s 17M large; coterie scatter --name a --file f --file large --index 2 --parallel 1 --detach --leaf '\#(leaf)' >/dev/null
                     await 'ls $DATA/pods/*leaf*/containers/leaf/job/*/job/out >/dev/null 2>&1'
                     """#, prints: "")
                 try await cluster.kill9(cluster.nodes[0])
@@ -165,7 +232,7 @@ extension Integration {
                     #"""
                     for run in $DATA/pods/*leaf*/run; do touch $run/go; done
                     coterie gather attach a 2>said > a; sed -n '2p;4p' a
-                    cd ..; coterie scatter --file f --index 1 --leaf 'stat -c %i f' | grep -cx "$(head -1 "$OLDPWD/a")"
+                    cd ..; coterie scatter --file f --file large --index 1 --leaf 'stat -c %i f' | grep -cx "$(head -1 "$OLDPWD/a")"
                     """#, prints: "1\n1\n1\n")
             }
         }

@@ -64,9 +64,10 @@ package final class CommandErrors {
     }
 
     /// The command has ended: the end of what it wrote. Something that it left behind may hold the pipe open; that is not waited for.
-    package func finish() -> [UInt8] {
+    /// With `logsMore`, what it writes later still goes to the log.
+    package func finish(logsMore: Bool = false) -> [UInt8] {
         stream?.readRemaining { take($0) }
-        stream?.close()
+        if logsMore { stream?.onBytes = { self.take($0) } } else { stream?.close() }
         return tail.bytes
     }
 }

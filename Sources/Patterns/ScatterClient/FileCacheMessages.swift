@@ -8,6 +8,8 @@ package enum FileCacheService {
     package static let streams = StoreProtocol(name: "file cache", frameBytes: 8 << 20, concurrency: 1)
     /// The name of the working directory in each layer, and in the overlay.
     package static let workDirectory = "work"
+    /// Where a container keeps its own copy of the files. The name is hidden, so that `rm -rf /tmp/*` spares it.
+    package static let copyDirectory = "/tmp/.coterie-job"
 }
 
 /// The error `unavailable` means that the request should be repeated. After any other, the pod does without the cache.
@@ -25,6 +27,8 @@ package struct FileCacheRequest: TaggedRecord, Sendable {
         case withholdResult
         /// The disk was too full for the leaf's own copies.
         case lacksRoom
+        /// Replaces the mounted overlay with a link to ``FileCacheService/copyDirectory``, which the pod then fills.
+        case useCopy
 
         package static var absent: Kind { .files }
     }

@@ -4,6 +4,7 @@
 import Client
 import EventLoop
 import Glibc
+import JobFiles
 import Model
 import PatternKit
 import ScatterCore
@@ -63,6 +64,7 @@ final class CommandProcess {
     private let spawned: ContinuousClock.Instant = .now
     /// `$COTERIE_OUT`, which a setup lacks.
     private let results: String?
+    private let directory: String
 
     init(
         loop: EventLoop, _ words: [String], in directory: String, variables: [String: String],
@@ -72,6 +74,7 @@ final class CommandProcess {
         output = ResultBuffer(directory: scratch)
         (timer, disk) = (LoopTimer(loop: loop), DiskWatch(scratch, loop: loop))
         results = variables["COTERIE_OUT"]
+        self.directory = directory
         let variables: [String: String] = variables.merging([ProcessTree.variable: mark]) { $1 }
         var options = CommandProcess.options(words, in: directory, variables: variables, scratch: scratch)
         (options.input, options.output) = (input, .pipe)
@@ -144,7 +147,8 @@ final class CommandProcess {
         tree.claimsDetached = { [results] id in
             guard let results else { return false }
             let pipe: String? = (child.output?.descriptor).flatMap { ProcessTree.file(of: getpid(), descriptor: $0) }
-            return ProcessTree.openFiles(of: id).contains { $0 == pipe || $0.hasPrefix(results + "/") }
+            let folder: String = (resolvedPath(results) ?? results) + "/"
+            return ProcessTree.openFiles(of: id).contains { $0 == pipe || $0.hasPrefix(folder) }
         }
         return tree
     }
@@ -186,14 +190,21 @@ final class CommandProcess {
     private func finish(_ status: ChildProcess.ExitStatus, killsBackground: Bool) {
         child?.killGroup(SIGKILL)
         timer.close()
-        var standardError: [UInt8] = errors?.finish() ?? []
-        if killsBackground {
-            if standardError.last ?? 10 != 10 { standardError.append(10) }
-            standardError += "coterie: \(AttemptFacts.killedProcessesNotice)\n".utf8
-        }
+        // The daemons of a setup serve the leaf's shards, and a closed pipe would kill them when they print.
+        let leavesDaemons: Bool = results == nil && status == .exited(0) && verdict == nil
+        var standardError: [UInt8] = errors?.finish(logsMore: leavesDaemons) ?? []
         errors = nil
+        var notices: [String] = []
+        if status != .exited(0) {
+            notices = FailureAdvice(directory: directory, results: results).lines(after: standardError)
+        }
+        if killsBackground { notices.append(AttemptFacts.killedProcessesNotice) }
+        for notice in notices {
+            if standardError.last ?? 10 != 10 { standardError.append(10) }
+            standardError += "coterie: \(notice)\n".utf8
+        }
         child?.output?.readRemaining { store($0) }
-        child?.output?.close()
+        if leavesDaemons { child?.output?.onBytes = { _ in } } else { child?.output?.close() }
         let wasFull: Bool = disk.finish(standardError: standardError)
         if verdict == nil, memory.hasKilled { verdict = .outOfMemory }
         if verdict == nil, let excess = disk.excess { verdict = .notStored(excess) }

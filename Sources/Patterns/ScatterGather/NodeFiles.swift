@@ -10,11 +10,13 @@ import ScatterJobs
 import Transport
 
 final class NodeFiles {
-    /// The overlay. It has the working directory, and all others between which a command may rename files.
+    /// The overlay, or a link to a ``JobFilesCopy``. It has the working directory, and all others between which a command may rename files.
     static let top = "/run/coterie/job"
     static let work = top + "/" + FileCacheService.workDirectory
     static let temporary = top + "/tmp"
     static let home = top + "/home"
+    /// The names of ``temporary`` and ``home``, which a cached setup fills too.
+    static let sideDirectories: [String] = ["tmp", "home"]
     /// The same files, as no command has changed them.
     static let originals = top + "-originals"
     /// Has an entry for everything in ``top`` that was changed or removed, and for the directories above it.
@@ -79,11 +81,17 @@ final class NodeFiles {
         return try await store.send(request.encoded, attachment: attachment)
     }
 
-    /// What commands in the overlay get, unless the job sets it. A temporary file can then be renamed into the working directory. A
-    /// template or `--here` decides about such directories by itself.
-    static var variables: [String: String] {
-        let hasOwn: Bool = ["COTERIE_INHERIT_ENV", "COTERIE_HERE"].contains { environmentVariable($0) != nil }
-        return hasOwn ? [:] : ["TMPDIR": temporary]
+    /// Whether a template or `--here` decides about the temporary directory.
+    static var isTemporaryDirectoryGiven: Bool {
+        ["COTERIE_INHERIT_ENV", "COTERIE_HERE"].contains { environmentVariable($0) != nil }
+    }
+
+    /// What commands in ``work`` get, unless the job sets it. A temporary file can then be renamed into the working directory, and
+    /// a shell shows the same directory in a copy as in the overlay.
+    static func variables(isCopy: Bool) -> [String: String] {
+        var variables: [String: String] = isTemporaryDirectoryGiven ? [:] : ["TMPDIR": temporary]
+        if isCopy { variables["PWD"] = work }
+        return variables
     }
 }
 
@@ -97,11 +105,20 @@ struct MergeDirectory {
     init(for handle: JobHandle, scratch: String) async throws(CoterieError) {
         let node: NodeFiles? = handle.job.fileArchives.isEmpty ? nil : NodeFiles(handle.job, handle)
         defer { node?.close() }
-        if try await node?.mount(.files) != nil {
-            (path, neighbour, variables) = (NodeFiles.work, NodeFiles.top, NodeFiles.variables)
-        } else {
-            (path, neighbour) = (try makeScratch(in: scratch), scratch)
-            for archive in handle.job.fileArchives { try await handle.unpack(archive, into: path) }
+        if let node, try await node.mount(.files) != nil {
+            let isCopy: Bool = try await JobFilesCopy.begin(for: handle.job, on: node, loop: handle.loop)
+            if isCopy {
+                try await handle.loop.blocking {
+                    Result { () throws(CoterieError) in try JobFilesCopy.fillWorkingDirectory() }
+                }.get()
+            }
+            if isCopy || !handle.job.spec.copyFiles {
+                (path, neighbour) = (NodeFiles.work, NodeFiles.top)
+                variables = NodeFiles.variables(isCopy: isCopy)
+                return
+            }
         }
+        (path, neighbour) = (try makeScratch(in: scratch), scratch)
+        for archive in handle.job.fileArchives { try await handle.unpack(archive, into: path) }
     }
 }

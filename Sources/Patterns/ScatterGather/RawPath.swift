@@ -1,6 +1,9 @@
 // Paths in a directory where a user's command works.
+import EventLoop
 import Glibc
 import JobFiles
+import Model
+import Transport
 
 /// A path as bytes. A command may create names that are not UTF-8, and strings equate different spellings of one accent.
 struct RawPath: Hashable, Sendable {
@@ -44,6 +47,34 @@ struct RawPath: Hashable, Sendable {
         chmod(c, 0o700)
         for name in entries() { (self / name).remove() }
         rmdir(c)
+    }
+
+    /// Replaces `target` with a copy of this file, link or directory, with its modes and times.
+    func copy(to target: RawPath) throws(CoterieError) {
+        func failure() -> CoterieError {
+            let reason: String = errnoText()
+            return CoterieError(.failed, "cannot write \(target.text): \(reason)")
+        }
+        target.remove()
+        guard let stamp = FileStamp(self) else { throw failure() }
+        if stamp.isDirectory {
+            guard mkdir(target.c, 0o700) == 0 else { throw failure() }
+            for name in entries() { try (self / name).copy(to: target / name) }
+            guard chmod(target.c, stamp.mode & 0o777) == 0 else { throw failure() }
+        } else if stamp.kind == S_IFLNK {
+            var text = [CChar](repeating: 0, count: Int(PATH_MAX) + 1)
+            guard readlink(c, &text, Int(PATH_MAX)) > 0, symlink(text, target.c) == 0 else { throw failure() }
+        } else {
+            let (from, to) = (
+                open(c, O_RDONLY | O_CLOEXEC), open(target.c, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0o600)
+            )
+            defer { for descriptor in [from, to] where descriptor >= 0 { close(descriptor) } }
+            guard from >= 0, to >= 0, fchmod(to, stamp.mode & 0o777) == 0 else { throw failure() }
+            while case let bytes = try readSome(from, at: nil, limit: 256 << 10).get(), !bytes.isEmpty {
+                if writeAll(to, bytes) != nil { throw failure() }
+            }
+        }
+        guard setModificationTime(stamp.modified, of: target.c) else { throw failure() }
     }
 }
 

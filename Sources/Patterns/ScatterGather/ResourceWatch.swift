@@ -99,7 +99,7 @@ final class DiskWatch {
     }
 
     private static let isInPod: Bool = environmentVariable("COTERIE_CONTAINER") != nil
-    private static let isScratchShared: Bool = NodeFiles.variables.isEmpty
+    private static let isScratchShared: Bool = NodeFiles.isTemporaryDirectoryGiven
 
     @discardableResult
     private func sample() -> ScratchSpace? {

@@ -43,6 +43,7 @@ public enum JobOption: Sendable {
     case decompress
     case workdir
     case files
+    case copyFiles
     case here
     case out
     case summary
@@ -100,6 +101,7 @@ public enum JobOption: Sendable {
         case .decompress: ["--decompress", nil, "decompress=1", "decompress"]
         case .workdir: ["--workdir", nil, "PUT …/files", "workdir"]
         case .files: ["--file", "files", "files", "files"]
+        case .copyFiles: ["--copy-files", "copyFiles", "copyFiles", "copyFiles"]
         case .here: ["--here", "here", "here", "here"]
         case .out: ["--out", nil, "GET …/out", "job.saveFiles(to:)"]
         case .summary: ["--summary", nil, "GET …/wait", "job.wait()"]
@@ -160,6 +162,7 @@ public struct JobOptions: Sendable {
     public var decompress: Bool? = nil
     public var hasWorkdir: Bool = false
     public var hasFiles: Bool = false
+    public var copyFiles: Bool = false
     public var here: String? = nil
     public var hasOut: Bool = false
     public var hasSummary: Bool = false
@@ -217,6 +220,7 @@ public struct JobOptions: Sendable {
         if let recordLines { spec.recordLines = recordLines }
         spec.nulTerminated = nulTerminated
         if let decompress { spec.decompress = decompress }
+        spec.copyFiles = copyFiles
         if let here { spec.here = here }
         if let image { spec.image = image }
         spec.nodeSelector = on

@@ -72,6 +72,8 @@ public struct ScatterGatherSpec: Hashable, Sendable {
     public var cache: Bool
     /// A shared directory in which leaves, setup and merge run, under the submitter's account.
     public var here: String?
+    /// Give each leaf a plain copy of the shipped files, however large, and let it run the setup itself.
+    public var copyFiles: Bool
     /// Records are rows of CSV or TSV, and every shard gets the header.
     public var csv: Bool
     /// Number of header lines, which every shard gets.
@@ -124,6 +126,7 @@ public struct ScatterGatherSpec: Hashable, Sendable {
         fileColumns: [String] = [],
         cache: Bool = false,
         here: String? = nil,
+        copyFiles: Bool = false,
         csv: Bool = false,
         header: Int? = nil,
         recordStart: String? = nil,
@@ -166,6 +169,7 @@ public struct ScatterGatherSpec: Hashable, Sendable {
         self.fileColumns = fileColumns
         self.cache = cache
         self.here = here
+        self.copyFiles = copyFiles
         self.csv = csv
         self.header = header
         self.recordStart = recordStart
@@ -179,6 +183,7 @@ public struct ScatterGatherSpec: Hashable, Sendable {
 
     /// The lowest feature level that has all options of this job.
     public var neededLevel: Int {
+        if copyFiles != false { return 4 }
         if failFast != false { return 3 }
         if outputHeader != nil { return 3 }
         if cacheSetup != false { return 3 }

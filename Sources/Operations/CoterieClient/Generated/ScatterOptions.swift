@@ -65,6 +65,8 @@ public struct ScatterOptions: Hashable, Sendable {
     public var workdir: String? = nil
     /// Files and folders for the working directories of leaves and merge.
     public var files: [String] = []
+    /// Give each leaf a plain copy of the shipped files, however large, and let it run the setup itself.
+    public var copyFiles: Bool = false
     /// A shared directory in which leaves, setup and merge run, under the submitter's account.
     public var here: String? = nil
     /// The job's id (default: a random one).
@@ -135,6 +137,7 @@ public struct ScatterOptions: Hashable, Sendable {
         options.decompress = decompress
         options.hasWorkdir = workdir != nil
         options.hasFiles = !files.isEmpty
+        options.copyFiles = copyFiles
         options.here = here.map(absolutePath)
         options.name = name
         options.image = image

@@ -48,18 +48,20 @@ final class Workspace: @unchecked Sendable {
         for path in [directory, originals, output] { try makeDirectory(path, mode: 0o755) }
     }
 
-    /// For the files that the node has just mounted.
-    init(mounted files: MountedFiles, includingHome: Bool) throws(CoterieError) {
+    /// For the files that the node has just mounted. A ``JobFilesCopy`` still needs ``furnish()``.
+    init(mounted files: MountedFiles, includingHome: Bool, isCopy: Bool = false) throws(CoterieError) {
         let name: String = "/" + FileCacheService.workDirectory
         (top, directory, originals) = (NodeFiles.top, NodeFiles.work, NodeFiles.originals + name)
-        (output, work, changes) = (top + "/out", RawPath(directory), RawPath(NodeFiles.changes + name))
-        variables = NodeFiles.variables.merging(includingHome ? ["HOME": NodeFiles.home] : [:]) { $1 }
+        output = top + "/out"
+        work = RawPath(directory)
+        changes = isCopy ? nil : RawPath(NodeFiles.changes + name)
+        variables = NodeFiles.variables(isCopy: isCopy).merging(includingHome ? ["HOME": NodeFiles.home] : [:]) { $1 }
         times = ArrivalTimes(moved: files.movedTimes)
         watch = DirectoryWatch(work, roots: [])
         for path in [directory, originals, output] { try makeDirectory(path, mode: 0o755) }
     }
 
-    deinit { if changes == nil { RawPath(top).remove() } }
+    deinit { if top != NodeFiles.top { RawPath(top).remove() } }
 
     // MARK: - Finding changes
 
@@ -127,7 +129,7 @@ final class Workspace: @unchecked Sendable {
             if stamp.isDirectory {
                 try keepChanges(in: path)
             } else if stamp != old {
-                try Workspace.copy(work / path, to: RawPath(originals) / path)
+                try (work / path).copy(to: RawPath(originals) / path)
             }
         }
     }
@@ -238,7 +240,7 @@ final class Workspace: @unchecked Sendable {
             } else if found != stamp {
                 if stamp.changed == Workspace.notCompared, let found { stamp.inode = found.inode }
                 if found?.isWritten(since: stamp) == true { discard(path) }
-                try Workspace.copy(RawPath(originals) / path, to: target)
+                try (RawPath(originals) / path).copy(to: target)
                 let restored: FileStamp = FileStamp(target) ?? stamp
                 known[folder]?[name] = restored
                 lastChange = max(lastChange, restored.changed)
@@ -252,30 +254,6 @@ final class Workspace: @unchecked Sendable {
         let latest: Int64 = max(lastChange, watch.lastChange)
         // If the clock was set back, it differs already.
         for _ in 0..<20 where (0..<20_000_000).contains(latest - ArrivalTimes.fileClock) { usleep(1_000) }
-    }
-
-    /// Copies a file or a link, with its mode and time.
-    private static func copy(_ source: RawPath, to target: RawPath) throws(CoterieError) {
-        func failure() -> CoterieError {
-            let reason: String = errnoText()
-            return CoterieError(.failed, "cannot write \(target.text): \(reason)")
-        }
-        target.remove()
-        guard let stamp = FileStamp(source) else { throw failure() }
-        if stamp.kind == S_IFLNK {
-            var text = [CChar](repeating: 0, count: Int(PATH_MAX) + 1)
-            guard readlink(source.c, &text, Int(PATH_MAX)) > 0, symlink(text, target.c) == 0 else { throw failure() }
-        } else {
-            let (from, to) = (
-                open(source.c, O_RDONLY | O_CLOEXEC), open(target.c, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0o600)
-            )
-            defer { for descriptor in [from, to] where descriptor >= 0 { close(descriptor) } }
-            guard from >= 0, to >= 0, fchmod(to, stamp.mode & 0o777) == 0 else { throw failure() }
-            while case let bytes = try readSome(from, at: nil, limit: 256 << 10).get(), !bytes.isEmpty {
-                if writeAll(to, bytes) != nil { throw failure() }
-            }
-        }
-        guard setModificationTime(stamp.modified, of: target.c) else { throw failure() }
     }
 }
 

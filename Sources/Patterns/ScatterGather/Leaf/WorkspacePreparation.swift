@@ -22,8 +22,10 @@ struct WorkspacePreparation {
     let report: Report
 
     func run() async throws(CoterieError) -> Outcome {
-        let cachesSetup: Bool = job.spec.cacheSetup && job.spec.setup != nil
-        let node: NodeFiles? = job.fileArchives.isEmpty && !cachesSetup ? nil : NodeFiles(job, handle)
+        let hasOwnHome: Bool = job.spec.cacheSetup && job.spec.setup != nil
+        // Only an overlay can tell what a setup has changed.
+        let cachesSetup: Bool = hasOwnHome && !job.spec.copyFiles
+        let node: NodeFiles? = job.fileArchives.isEmpty && !hasOwnHome ? nil : NodeFiles(job, handle)
         defer { node?.close() }
         var mounted: MountedFiles? = try await node?.mount(cachesSetup ? .cachedSetup : .files)
         while let node, let files = mounted, files.setup == .wanted {
@@ -43,8 +45,11 @@ struct WorkspacePreparation {
             }
         }
         let workspace: Workspace
-        if let mounted {
-            workspace = try Workspace(mounted: mounted, includingHome: cachesSetup)
+        if let node, let mounted, try await JobFilesCopy.begin(for: job, on: node, loop: handle.loop) {
+            workspace = try Workspace(mounted: mounted, includingHome: hasOwnHome, isCopy: true)
+            try await furnish(workspace, node)
+        } else if let mounted, !job.spec.copyFiles {
+            workspace = try Workspace(mounted: mounted, includingHome: hasOwnHome)
         } else {
             workspace = try await copyFiles(node)
         }
@@ -56,17 +61,27 @@ struct WorkspacePreparation {
     private func memoryFiles() async -> MemoryFiles { await handle.loop.blocking { MemoryFiles() } }
 
     private func copyFiles(_ node: NodeFiles?) async throws(CoterieError) -> Workspace {
+        let workspace: Workspace
         do throws(CoterieError) {
-            let workspace = try Workspace(scratch: options.scratch)
+            workspace = try Workspace(scratch: options.scratch)
             for archive in job.fileArchives {
                 workspace.times = try await handle.unpack(archive, into: workspace.originals)
             }
+        } catch { throw try await reported(error, to: node) }
+        try await furnish(workspace, node)
+        return workspace
+    }
+
+    private func furnish(_ workspace: Workspace, _ node: NodeFiles?) async throws(CoterieError) {
+        do throws(CoterieError) {
             try await handle.loop.blocking { Result { () throws(CoterieError) in try workspace.furnish() } }.get()
-            return workspace
-        } catch {
-            if error.isLackOfSpace { try await node?.persist(in: .lacksRoom) }
-            throw error
-        }
+        } catch { throw try await reported(error, to: node) }
+    }
+
+    /// A node that hears of a full disk ends the leaf, so that the job goes to another node.
+    private func reported(_ error: CoterieError, to node: NodeFiles?) async throws(CoterieError) -> CoterieError {
+        if error.isLackOfSpace { try await node?.persist(in: .lacksRoom) }
+        return error
     }
 
     /// Nil if it has succeeded.

@@ -29,6 +29,14 @@ private final class ContainerAccess: @unchecked Sendable {
         }
     }
 
+    func link(to target: String, then: @escaping @Sendable (CoterieError?) -> Void) {
+        loop.post { [self] in
+            guard let runtime else { return then(CoterieError(.unavailable, "the node is stopping")) }
+            do throws(CoterieError) { try runtime.linkJobFiles(key: key, to: target) } catch { return then(error) }
+            then(nil)
+        }
+    }
+
     func evict(reason: String, message: String) {
         loop.post { [self] in runtime?.evict(key: key, reason: reason, message: message) }
     }
@@ -50,7 +58,8 @@ extension Agent {
         let access = ContainerAccess(loop: loop, runtime: runtime, key: key, container: container)
         let caller = FileCacheSession.Caller(
             job: job.id, pod: pod, isLeaf: isLeaf, site: try runtime.jobFilesSite(key: key, container: container),
-            mount: { access.mount($0, then: $1) }, evict: { access.evict(reason: $0, message: $1) })
+            mount: { access.mount($0, then: $1) }, link: { access.link(to: $0, then: $1) },
+            evict: { access.evict(reason: $0, message: $1) })
         try informedFileCache().serve(link) { FileCacheSession($0, caller) }
     }
 

@@ -16,6 +16,7 @@ final class FileCacheSession: StoreSession {
         var isLeaf: Bool
         var site: JobFilesSite
         var mount: @Sendable (_ layers: [String], _ then: @escaping @Sendable (CoterieError?) -> Void) -> Void
+        var link: @Sendable (_ target: String, _ then: @escaping @Sendable (CoterieError?) -> Void) -> Void
         var evict: @Sendable (_ reason: String, _ message: String) -> Void
     }
 
@@ -58,6 +59,7 @@ final class FileCacheSession: StoreSession {
         case .withholdResult:
             if let claim { cache.endClaim(claim.entry, withholdingFrom: job.key) }
             claim = nil
+        case .useCopy: try await useCopy(of: job)
         case .lacksRoom: try require(.mustWait("its disk has no room for another leaf's copies of the files"))
         }
         return []
@@ -105,6 +107,21 @@ final class FileCacheSession: StoreSession {
         // The files of a job that was deleted meanwhile are gone, which says nothing about this node.
         if failure.code == .failed, names.allSatisfy(cache.disk.isComplete) { cache.noteFailedMount(failure) }
         throw failure
+    }
+
+    private func useCopy(of job: ScatterJob) async throws(CoterieError) {
+        guard caller.site.hasOwnTemporaryDirectory else {
+            throw CoterieError(.failed, "the container's /tmp is a volume, or read-only")
+        }
+        let bytes: Int = job.fileArchives.reduce(0) { $0 + $1.bytes }
+        let verdict: FileCachePlan.Verdict = try cache.makeRoom(for: bytes, of: job, isInBudget: false)
+        // A job that has not asked for a copy can do without one.
+        guard verdict == .fits || job.spec.copyFiles else { throw CoterieError(.tooLarge, "no room for a copy") }
+        try require(verdict)
+        let failure: CoterieError? = await withCheckedContinuation { continuation in
+            caller.link(FileCacheService.copyDirectory) { continuation.resume(returning: $0) }
+        }
+        if let failure { throw failure }
     }
 
     private func pause(until deadline: MonotonicTime) async throws(CoterieError) {

@@ -39,6 +39,7 @@ extension ScatterGatherSpec {
         field(112, &cache)
         field(125, &here)
         field(126, &resources.gpus)
+        field(127, &copyFiles)
     }
 
     /// The specification as the cluster keeps it.

@@ -35,6 +35,7 @@ extension ScatterOptions {
         try arguments.read("decompress", into: &self.decompress)
         try arguments.read("workdir", into: &self.workdir)
         try arguments.read("files", into: &self.files)
+        try arguments.read("copyFiles", into: &self.copyFiles)
         try arguments.read("here", into: &self.here)
         try arguments.read("name", into: &self.name)
         try arguments.read("image", into: &self.image)

@@ -51,6 +51,7 @@ FIELDS: dict[str, tuple[str, Callable[[Any], object]]] = {
     "file_columns": ("fileColumns", lambda value: list(value)),
     "cache": ("cache", lambda value: value or None),
     "grid": ("grid", lambda value: list(value)),
+    "copy_files": ("copyFiles", lambda value: value or None),
     "here": ("here", lambda value: directory(value)),
     "name": ("name", lambda value: value),
     "image": ("image", lambda value: value),
@@ -117,6 +118,7 @@ class Submitter(abc.ABC):
         decompress: bool | None = None,
         workdir: StrPath | None = None,
         files: Iterable[StrPath] = (),
+        copy_files: bool = False,
         here: bool | StrPath | None = None,
         name: str | None = None,
         image: str | None = None,
@@ -170,6 +172,7 @@ class Submitter(abc.ABC):
         decompress: Whether input in gzip, zstd, xz or bzip2 is decompressed.
         workdir: A project to ship as the working directory; honours .gitignore.
         files: Files and folders for the working directories of leaves and merge.
+        copy_files: Give each leaf a plain copy of the shipped files, however large, and let it run the setup itself.
         here: Run in this shared directory, or with True in the current one, under your account.
         name: The job's id (default: a random one).
         image: What the pods see as their root file system. (default: localhost/host)
@@ -219,6 +222,7 @@ class Submitter(abc.ABC):
             "decompress": decompress,
             "workdir": workdir,
             "files": files,
+            "copy_files": copy_files,
             "here": here,
             "name": name,
             "image": image,

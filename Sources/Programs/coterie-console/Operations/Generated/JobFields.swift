@@ -39,6 +39,7 @@ extension JobOptions {
         Field(name: "cache", schema: .boolean, isRequired: false, text: "Reuse the results of your earlier jobs with this option, for shards that would get the same."),
         Field(name: "grid", schema: .list(.string, limit: 64), isRequired: false, text: "Axes such as NAME=A,B or NAME=1..5: one shard for each combination, in $NAME."),
         Field(name: "files", schema: .strings, isRequired: false, text: "Relative paths to texts, put into the working directories of leaves and merge."),
+        Field(name: "copyFiles", schema: .boolean, isRequired: false, text: "Give each leaf a plain copy of the shipped files, however large, and let it run the setup itself."),
         Field(name: "here", schema: .string, isRequired: false, text: "A shared directory in which leaves, setup and merge run, under the submitter's account."),
         Field(name: "name", schema: .string, isRequired: false, text: "The job's id (default: a random one)."),
         Field(name: "image", schema: .string, isRequired: false, text: "What the pods see as their root file system. (default: localhost/host)"),
@@ -90,6 +91,7 @@ extension JobOptions {
         self.cache = body["cache"] == true
         self.grid = body["grid"]?.arrayValue?.compactMap(\.stringValue) ?? []
         self.hasFiles = body["files"]?.objectValue?.isEmpty == false
+        self.copyFiles = body["copyFiles"] == true
         self.here = body["here"]?.stringValue
         self.name = body["name"]?.stringValue
         self.image = body["image"]?.stringValue

@@ -156,6 +156,8 @@ struct ShippedFileFlags: JobFlags {
 }
 
 struct SubmissionFlags: JobFlags {
+    @Flag(help: "Give each leaf a plain copy of the shipped files, however large, and let it run the setup itself.")
+    var copyFiles: Bool = false
     @Flag(help: "Run in the current directory, under your account, on the nodes that share it.")
     var here: Bool = false
     @Option(help: ArgumentHelp("The job's id (default: a random one).", valueName: "name"))
@@ -176,6 +178,7 @@ struct SubmissionFlags: JobFlags {
     var detach: Bool = false
 
     func add(to options: inout JobOptions) throws(CoterieError) {
+        options.copyFiles = copyFiles
         options.here = here ? absolutePath(".") : nil
         options.name = name
         options.image = image
