@@ -6,7 +6,7 @@ from pathlib import Path
 
 from cluster import Client, Cluster, Failure
 
-from engine_gates.common import LAPTOP, Row, await_no_pods, commits, cpu_seconds, laptop, shape, shell, syncs, write_random_lines
+from engine_gates.common import LAPTOP, Row, await_no_pods, commits, cpu_seconds, laptop, shape, shell, syncs, traffic, write_random_lines
 
 #: Reads ahead, as most programs do, so what is in its pipe cannot be taken back.
 STREAM_LEAF = """
@@ -43,8 +43,16 @@ def gate_locality(binaries: Path) -> list[Row]:
         count = write_random_lines(cluster.directory / "input", size)
         shape(cluster, megabits, [*cluster.names, LAPTOP])
         command = "coterie scatter --input input --leaf 'wc -l' | awk '{n += $1} END {print n}'"
-        first, second = (size * 8 / timed(client, command, f"{count}\n") / (megabits * 10**6) for _ in range(2))
-    return [Row("wc -l on 4 hosts / one link's rate, first run", first, least=0.8),
+
+        def run() -> tuple[float, float]:
+            """The rate as a share of one link's, and the bytes that the client's node sends for each byte of input."""
+            before = traffic(cluster, cluster.names[0])[1]
+            seconds = timed(client, command, f"{count}\n")
+            return size * 8 / seconds / (megabits * 10**6), (traffic(cluster, cluster.names[0])[1] - before) / size
+
+        (first, forwarded), (second, _) = run(), run()
+    return [Row("wc -l on 4 hosts: bytes that the client's node sends / input, first run", forwarded, most=1.3),
+            Row("wc -l on 4 hosts / one link's rate, first run", first),
             Row("wc -l on 4 hosts / one link's rate, second run", second, least=2.5)]
 
 

@@ -6,7 +6,7 @@ from pathlib import Path
 import hosts
 from cluster import Cluster, until
 
-from engine_gates.common import Row, await_no_pods, shell, traffic
+from engine_gates.common import Row, await_no_pods, laptop, shell, traffic
 
 SIZE = 20_000_000
 LEAVES = 8
@@ -42,4 +42,18 @@ def gate_shipped_file(binaries: Path) -> list[Row]:
         Row("a shipped file: copies that a node receives", received, most=1.3),
         Row("a shipped file: copies on a node's disk", max(kept, kept_again), most=2.5),
         Row("a shipped file in a second job: copies that a node receives", again, most=0.1),
+    ]
+
+
+def gate_remote_client(binaries: Path) -> list[Row]:
+    """A shipped file from a client that is not on a node. Its node receives the upload, and then the stripes that it did not keep."""
+    with Cluster(binaries, 4, hosts=True) as cluster, laptop(cluster) as client:
+        (cluster.directory / "model").write_bytes(os.urandom(SIZE))
+        before = {name: traffic(cluster, name)[0] for name in cluster.names}
+        shell(client, "coterie scatter --name j --detach --file model --index 4 --parallel 4 --leaf 'cksum model > /tmp/read; sleep 1000'")
+        until("all hosts have read the file", lambda: all(list(node.data.glob("pods/*/containers/leaf/tmp/read")) for node in cluster.nodes))
+        own, *others = ((traffic(cluster, name)[0] - before[name]) / SIZE for name in cluster.names)
+    return [
+        Row("a shipped file from another host: copies that the client's node receives", own, most=1.3, required=False),
+        Row("a shipped file from another host: copies that another node receives", max(others), most=1.3),
     ]
