@@ -54,7 +54,7 @@ extension Integration {
                 try await expectNoSecret(node)
                 try await node.run("upgrade finish")
                 try await node.run("snapshot save again.snap")
-                try await ReleaseFixture.start("again.snap", in: node.bench, expectNoSecret)
+                try await ReleaseFixture.start("again.snap", in: node.bench, clock: node.clock, expectNoSecret)
             }
         }
 

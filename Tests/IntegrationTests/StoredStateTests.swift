@@ -6,6 +6,10 @@ import Wire
 
 extension Integration {
     @Suite(.enabled(if: Programs.canRunPods, "pods need root")) struct StoredState {
+        /// The feature level of each release.
+        private static let levels = ["3777284": 0, "cf94399": 1, "f179d1b": 2, "998d45ee": 3]
+        private static let releases = levels.keys.sorted()
+
         /// What `now` lacks of `recorded`. Objects may have gained members.
         private func differences(_ recorded: JSONValue, _ now: JSONValue?, at path: String) -> [String] {
             switch (recorded, now) {
@@ -27,7 +31,7 @@ extension Integration {
             }
         }
 
-        @Test(arguments: ["3777284", "cf94399", "f179d1b"], ["crashed", "restored", "saved.snap"])
+        @Test(arguments: releases, ["crashed", "restored", "saved.snap"])
         func everythingIsThere(release: String, source: String) async throws {
             try await ReleaseFixture.open(release, source) { node in
                 try await expectRecordedAnswers(node, of: release)
@@ -36,7 +40,8 @@ extension Integration {
                 #expect(try await node.run("queue put mail --key order-17", input: "grüße").lines == ["5"])
                 try await node.run("queue put mail", input: String(repeating: "x", count: 101), code: 2)
                 // A restore skips the ids that the lost history may have issued.
-                let skipsIDs = source == "saved.snap" || release == "f179d1b" && source == "restored"
+                let level = try #require(StoredState.levels[release])
+                let skipsIDs = source == "saved.snap" || level >= 2 && source == "restored"
                 let next = skipsIDs ? 8 + 1 << 32 : 8
                 #expect(try await node.run("queue put mail", input: "new").lines == ["\(next)"])
                 // A restore frees all leases, and makes a new node.
@@ -45,9 +50,9 @@ extension Integration {
                 let status = try await node.json("status")
                 if isSameNode { #expect(status["cordoned"] == ["n0"]) }
                 #expect(status["learners"] == [])
-                if release != "3777284" {
-                    let level: JSONValue = release == "cf94399" ? 1 : 2
-                    #expect(status["featureLevel"]?["cluster"] == level && status["featureLevel"]?["held"] == true)
+                if level > 0 {
+                    #expect(status["featureLevel"]?["cluster"] == JSONValue(level))
+                    #expect(status["featureLevel"]?["held"] == true)
                     try await node.run("--address \(node.address) --key shop.key queue peek mail")
                     try await node.run("--address \(node.address) --key shop.key get pods", code: 5)
                     try await node.run("--address \(node.address) --key revoked.key status", code: 5)
@@ -57,8 +62,9 @@ extension Integration {
             }
         }
 
-        @Test(arguments: ["crashed", "stopped"]) func jobContentAndStoredLogsAreThere(source: String) async throws {
-            try await ReleaseFixture.open("f179d1b", source) { node in
+        @Test(arguments: ["f179d1b", "998d45ee"], ["crashed", "stopped"])
+        func jobContentAndStoredLogsAreThere(release: String, source: String) async throws {
+            try await ReleaseFixture.open(release, source) { node in
                 #expect(try await node.run("logs --stored -l app=talker").stdout.contains("a stored line"))
                 try await node.finishUpgrade()
                 let table = try await node.run("gather result table --out files")
@@ -74,7 +80,28 @@ extension Integration {
             }
         }
 
-        @Test(arguments: ["3777284", "cf94399", "f179d1b"], ["crashed", "stopped"])
+        @Test(arguments: ["crashed", "stopped"]) func cachedResultsAndRetriesAreThere(source: String) async throws {
+            try await ReleaseFixture.open("998d45ee", source) { node in
+                try await node.finishUpgrade()
+                func run(_ words: String..., input: String? = nil) async throws -> Outcome {
+                    try await node.bench.run(words, input: input, extra: ["COTERIE_ADDRESS": node.socket])
+                }
+                // Each run of this leaf prints another number, so equal lines come from the cache.
+                let stored = try await node.run("gather result cached").lines
+                let again = try await run(
+                    "scatter", "--cache", "--args", "--leaf", "echo $1 $(od -An -N8 -tu8 /dev/urandom)",
+                    input: "b\na\nc\n")
+                #expect(stored.count == 2 && again.lines.prefix(2) == stored.reversed()[...], "\(stored) \(again)")
+                #expect(again.lines.count == 3 && again.lines[2].hasPrefix("c "), "\(again)")
+                // The variable of its first retry is still set.
+                let retried = try await run("gather", "retry", "sheet", "--leaf", "echo $name $WORD again")
+                #expect(retried.code == 0 && retried.lines == ["one", "two changed again"], "\(retried)")
+                let refused = try await run("gather", "retry", "misaligned", "--leaf", "cat")
+                #expect(refused.code == 1 && refused.stderr.contains("wrong shards"), "\(refused)")
+            }
+        }
+
+        @Test(arguments: releases, ["crashed", "stopped"])
         func podsRunAgainWithTheirData(release: String, source: String) async throws {
             try await ReleaseFixture.open(release, source) { node in
                 try await node.finishUpgrade()

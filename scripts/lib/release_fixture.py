@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Any
 
 from cluster import TIMEOUT, Client, isolate_mounts, new_parser, program_directory, run_script, stop, workspace
-from release_state import has_level_2, has_levels, populated_node
+from release_state import has_level, has_levels, populated_node
 
 QUESTIONS = ["queue list", "gather list", "get pods", *(f"queue peek {job}" for job in range(2, 8))]
 LEVEL_1_QUESTIONS = [
@@ -28,6 +28,7 @@ LEVEL_1_QUESTIONS = [
     "get leaderelections", "get services", "get pvc", "get configmaps", "get secrets",
 ]
 LEVEL_2_QUESTIONS = ["queue settings mail", *(f"gather show {job}" for job in ("table", "merged", "mend"))]
+LEVEL_3_QUESTIONS = [f"gather show {job}" for job in ("cached", "sheet", "misaligned")]
 # These change with time, with the directory, or when the pods start again.
 VOLATILE = {"file", "status", "generation", "nodeName", "waiting", "nextAgeMilliseconds"}
 
@@ -62,8 +63,10 @@ def record(programs: Path, target: Path) -> None:
             if has_levels(client):
                 client.run("upgrade", "hold")
                 questions += LEVEL_1_QUESTIONS
-            if has_level_2(client):
+            if has_level(client, 2):
                 questions += LEVEL_2_QUESTIONS
+            if has_level(client, 3):
+                questions += LEVEL_3_QUESTIONS
             answers = {question: stable(client.json(*question.split())) for question in questions}
             client.run("snapshot", "save", "saved.snap")
             answers["snapshot inspect saved.snap"] = stable(client.json("snapshot", "inspect", "saved.snap"))

@@ -18,8 +18,10 @@ def populated_node(programs: Path, directory: Path, *, http: bool = False) -> It
         client = node.client
         add_removed_node(cluster)
         add_jobs(client)
-        if has_level_2(client):
+        if has_level(client, 2):
             add_level_2(client)
+        if has_level(client, 3):
+            add_level_3(client)
         add_gathers(client)
         client.run("apply", "-f", str(RELEASES / "level-0.yaml"))
         if has_levels(client):
@@ -36,8 +38,8 @@ def has_levels(client: Client) -> bool:
     return "featureLevel" in client.json("status")
 
 
-def has_level_2(client: Client) -> bool:
-    return bool(client.json("status").get("featureLevel", {}).get("node", 0) >= 2)
+def has_level(client: Client, level: int) -> bool:
+    return bool(client.json("status").get("featureLevel", {}).get("node", 0) >= level)
 
 
 def add_removed_node(cluster: Cluster) -> None:
@@ -97,6 +99,23 @@ def add_level_2(client: Client) -> None:
     client.run("apply", "-f", str(RELEASES / "level-2.yaml"))
     until("the line is stored", lambda: "a stored line" in client.run("logs", "--stored", "-l", "app=talker"))
     client.run("delete", "pod", "talker")
+
+
+def add_level_3(client: Client) -> None:
+    """`cached` has results in the cache, `sheet` rows and a changed retry, and `misaligned` answers that no retry may keep. And an account."""
+    until("feature level 3", lambda: client.json("status")["featureLevel"]["cluster"] >= 3)
+    (client.directory / "sheet.csv").write_text("name,code\none,0\ntwo,65\n")
+    jobs = {
+        "cached": (0, "a\nb\n", "--cache", "--args", "--leaf", "echo $1 $(od -An -N8 -tu8 /dev/urandom)"),
+        "sheet": (7, "", "--rows", "sheet.csv", "--shell", "bash", "--output-header", "0", "--setup", "true", "--cache-setup",
+                  "--leaf", 'echo "$name"; exit "$code"'),
+        "misaligned": (1, "1\n2\n3\n", "--stream-leaf", "--lines", "1", "--parallel", "1", "--leaf", "while read -r n; do printf 'a\\nb\\n'; done"),
+    }
+    for name, (code, text, *words) in jobs.items():
+        client.run("scatter", "--name", name, "--keep", "3650d", "--detach", *words, stdin=text)
+        client.run("gather", "wait", name, code=code)
+    client.run("gather", "retry", "sheet", "--env", "WORD=changed", "--retries", "1", "--shard-timeout", "1h", code=7)
+    client.run("credential", "create", "--role", "runner", "--account", "daemon", "--name", "bound", "--expires", "36500d", "--file", "bound.key")
 
 
 def have_pods_settled(client: Client) -> bool:

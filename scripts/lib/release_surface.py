@@ -18,7 +18,7 @@ from typing import Any
 
 import release_http
 from cluster import RELEASES, TIMEOUT, Client, Node, new_parser, program_directory, run_script, until, workspace
-from release_state import has_level_2, populated_node
+from release_state import has_level, populated_node
 
 ELECTOR_PORT = 14040
 OBJECTS = [
@@ -45,6 +45,7 @@ LEVEL_2_COMMANDS = [
     "gather show table", "gather shards mend", "gather wait merged", "queue settings mail", "queue jobs mail",
     "logs --stored -l app=talker", "gather delete merged",
 ]
+LEVEL_3_COMMANDS = ["gather show cached", "gather show sheet", "gather shards sheet", "gather logs sheet", "gather wait cached"]
 OFFLINE_COMMANDS = [
     "snapshot inspect saved.snap", "snapshot restore saved.snap --data restored", "journal verify --data n0",
     "journal dump --data n0", "recover --force-new-cluster --data n0",
@@ -132,8 +133,8 @@ def running_node(node: Node) -> Iterator[str]:
     until("the console answers", lambda: list(route("", node.http_port, "GET /healthz")))
     for path in CONSOLE_ROUTES:
         yield from route(f"console GET {path}", node.http_port, "GET " + path.replace("GATHER", gather))
-    if has_level_2(client):
-        for command in LEVEL_2_COMMANDS:
+    if has_level(client, 2):
+        for command in LEVEL_2_COMMANDS + (LEVEL_3_COMMANDS if has_level(client, 3) else []):
             yield from documents(command, client.run("--json", *command.split()))
         yield from release_http.declared(node.http_port)
         token = client.json("credential", "create", "--role", "operator")["key"]
