@@ -28,9 +28,7 @@ extension Integration {
             try await withCluster(3) { cluster in
                 // The first node that gets the shard is the unfit one.
                 let leaf = #"[ $COTERIE_ATTEMPT = 1 ] && touch /tmp/unfit; [ -e /tmp/unfit ] && exit 75; echo "$1""#
-                // Under load, another node's leaf can take longer to start than the shard waits for it.
-                let words = ["scatter", "--args", "--retries", "10", "--leaf", leaf]
-                let outcome = try await cluster.ok(words, input: "a\n")
+                let outcome = try await cluster.ok(["scatter", "--args", "--leaf", leaf], input: "a\n")
                 #expect(outcome.stdout == "a\n")
             }
         }
