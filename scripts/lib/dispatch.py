@@ -19,7 +19,7 @@ COMMANDS = {
         "footprint": ("bench.footprint", "whether memory, descriptors and disk level off over many jobs"),
         "killed": ("bench.killed", "how long the locks and jobs of killed processes stay taken"),
         "queues": ("bench.queues", "queues beside NATS JetStream, and workers beside xargs"),
-        "jobs": ("bench.jobs", "scatter jobs beside xargs, GNU parallel, HyperQueue and Ray"),
+        "jobs": ("bench.jobs", "scatter jobs beside xargs, GNU parallel and Ray"),
         "scale-out": ("bench.scale_out", "the efficiency of a scatter job on 1 to 12 hosts, beside xargs"),
         "python": ("bench.python", "the Python executor beside Dask, Ray and ProcessPoolExecutor"),
         "workloads": ("bench.workloads", "pods during agent restarts, singleton pods, and many pods"),

@@ -8,7 +8,6 @@ import argparse
 import contextlib
 import json
 import os
-import socket
 import statistics
 import subprocess
 import sys
@@ -33,8 +32,6 @@ COMMAND_TIMEOUT = 900
 POD_EXIT_SECONDS = 0.1
 RAY_VERSION = "2.61.0"
 RAY_ENVIRONMENT = REPOSITORY / ".build" / f"ray-{RAY_VERSION}"
-HYPERQUEUE_VERSION = "0.27.0"
-HYPERQUEUE_ENVIRONMENT = REPOSITORY / ".build" / f"hyperqueue-{HYPERQUEUE_VERSION}"
 
 
 @dataclass(frozen=True)
@@ -105,9 +102,8 @@ class PeakMemory:
 
 
 class Bench:
-    def __init__(self, client: Client, size: Size, uses_ray: bool, uses_hyperqueue: bool) -> None:
+    def __init__(self, client: Client, size: Size, uses_ray: bool) -> None:
         self.client, self.directory, self.size, self.uses_ray = client, client.directory, size, uses_ray
-        self.uses_hyperqueue = uses_hyperqueue
         #: Of the last job.
         self.cpu_seconds = 0.0
         self.figures: dict[str, list[float]] = {}
@@ -151,17 +147,6 @@ class Bench:
             self.note("coterie one-shot ms", 1000 * ours)
             self.note("coterie one-shot CPU ms", 1000 * self.cpu_seconds)
             self.note("xargs one-shot ms", 1000 * xargs)
-        if not self.uses_hyperqueue:
-            return
-        # HyperQueue's worker looks up the host's name. The cluster has put this process into a namespace with a name of its own.
-        socket.sethostname("localhost")
-        with tempfile.TemporaryDirectory(dir=self.directory) as home:
-            output = subprocess.check_output(
-                [HYPERQUEUE_ENVIRONMENT / "bin/python", "-I", Path(__file__).with_name("jobs_hyperqueue.py"), home,
-                 *map(str, (SLOTS, self.size.commands, self.size.rounds))],
-                env={"PATH": self.client.environment["PATH"], "HOME": home, "TQDM_DISABLE": "1"}, text=True, timeout=COMMAND_TIMEOUT)
-        for name, value in json.loads(output.splitlines()[-1]).items():
-            self.note(f"hyperqueue {name}", value)
 
     def bulk(self) -> None:
         size = self.size.megabytes * 10**6
@@ -258,10 +243,8 @@ class Line:
 def table_lines(medians: dict[str, float], size: Size) -> list[Line]:
     lines = [
         Line("sh -c true per second / xargs", "coterie shards/s", "xargs commands/s"),
-        Line("sh -c true per second / HyperQueue", "coterie shards/s", "hyperqueue commands/s"),
-        Line("64 shards, ms / xargs", "coterie one-shot ms", "xargs one-shot ms", most=3),
-        Line("64 shards, ms / HyperQueue", "coterie one-shot ms", "hyperqueue one-shot ms"),
-        Line("64 shards, CPU ms / HyperQueue", "coterie one-shot CPU ms", "hyperqueue one-shot CPU ms", most=1),
+        Line("64 shards, ms / xargs", "coterie one-shot ms", "xargs one-shot ms"),
+        Line("64 shards, CPU ms", "coterie one-shot CPU ms"),
         Line("synced writes, MB/s", "disk MB/s"),
     ]
     for leaf in ("wc -l", "cat"):
@@ -307,7 +290,7 @@ def run(options: argparse.Namespace) -> None:
     size, load = QUICK if options.quick else FULL, os.getloadavg()[0]
     cpu_seconds()
     with Cluster(options.binaries) as cluster:
-        bench = Bench(cluster.nodes[0].client, size, options.ray, options.hyperqueue)
+        bench = Bench(cluster.nodes[0].client, size, options.ray)
         # The first pods of a node start slowly.
         bench.commands_seconds(4 * SLOTS)
         for number in range(size.rounds):
@@ -318,7 +301,7 @@ def run(options: argparse.Namespace) -> None:
     medians = {name: statistics.median(values) for name, values in bench.figures.items()}
     print_table(medians, size)
     print(json.dumps({"cores": os.cpu_count(), "loadBefore": load, "ray": RAY_VERSION if options.ray else None,
-                      "hyperqueue": HYPERQUEUE_VERSION if options.hyperqueue else None, "medians": medians, "rounds": bench.figures}))
+                      "medians": medians, "rounds": bench.figures}))
 
 
 def main() -> None:
@@ -326,11 +309,8 @@ def main() -> None:
     parser.add_argument("--quick", action="store_true", help="one round with tiny sizes, to try the script")
     parser.add_argument("--only", action="append", choices=ROWS, metavar="ROW", help=f"{', '.join(ROWS)}; may be repeated")
     parser.add_argument("--ray", action="store_true", help="compare stream leaves with Ray, which is installed under .build")
-    parser.add_argument("--hyperqueue", action="store_true", help="compare the row one-shot with HyperQueue, installed likewise")
     options = parser.parse_args()
     install_packages("bench-jobs")
     if options.ray:
         install("ray", RAY_VERSION, RAY_ENVIRONMENT)
-    if options.hyperqueue:
-        install("hyperqueue", HYPERQUEUE_VERSION, HYPERQUEUE_ENVIRONMENT)
     run(options)

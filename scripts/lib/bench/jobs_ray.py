@@ -59,9 +59,10 @@ def main() -> None:
         lines = [f"{number}\n" for number in range(items)]
         batches = [lines[first:first + BATCH] for first in range(0, items, BATCH)]
         task = ray.remote(echo)
+        # The batches come first, because Ray goes on releasing many single tasks after they have returned.
         rates = {
-            "ray tasks": calls * per_second(lambda _, value: task.remote(value), lines[:calls]),
             "ray batched": items * per_second(lambda _, value: task.remote(value), batches),
+            "ray tasks": calls * per_second(lambda _, value: task.remote(value), lines[:calls]),
         }
         actors = [ray.remote(Echo).remote() for _ in range(slots)]
         rates["ray actors"] = calls * per_second(lambda number, value: actors[number % slots].echo.remote(value), lines[:calls])

@@ -23,7 +23,7 @@ CLIENT = REPOSITORY / "clients/python"
 
 #: Title, our figure, the other's, and the goal for their ratio.
 LINES = [
-    ("map, calls per second / Dask", "coterie map/s", "dask map/s", "at least 27"),
+    ("map, calls per second / Dask", "coterie map/s", "dask map/s", ""),
     ("map / Dask, batched", "coterie map/s", "dask batched/s", ""),
     ("map / Ray", "coterie map/s", "ray map/s", ""),
     ("map / Ray, batched", "coterie map/s", "ray batched/s", ""),

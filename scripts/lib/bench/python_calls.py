@@ -100,9 +100,11 @@ def main() -> None:
         while time.monotonic() < warm:
             map_all(square, numbers[:25 * workers])
         times = [seconds(lambda: call(square, 7), 49) for _ in range(single_calls)]
-        figures = {"call ms": 1000 * statistics.median(times), "map/s": calls / seconds(lambda: map_all(square, numbers), squares(numbers))}
+        figures = {"call ms": 1000 * statistics.median(times)}
+        # The batches come first, because Dask and Ray go on releasing the tasks of a large map after it has returned.
         if name != "coterie":
             figures["batched/s"] = calls / seconds(lambda: sum(map_all(squares, batches), []), squares(numbers))
+        figures["map/s"] = calls / seconds(lambda: map_all(square, numbers), squares(numbers))
     print(json.dumps(figures))
 
 

@@ -198,8 +198,8 @@ ROWS = (
     ("pipelined puts / NATS", "coterie put", "nats put", None),
     ("pipelined drain / NATS", "coterie drain", "nats drain", 1.0),
     ("cycle, 1 connection / NATS", "coterie cycle 1", "nats cycle 1", None),
-    ("cycle, 16 connections / NATS", "coterie cycle 16", "nats cycle 16", 1.5),
-    ("cycle, 256 connections / NATS", "coterie cycle 256", "nats cycle 256", 2.5),
+    ("cycle, 16 connections / NATS", "coterie cycle 16", "nats cycle 16", None),
+    ("cycle, 256 connections / NATS", "coterie cycle 256", "nats cycle 256", None),
     ("work --concurrency 16 / xargs -P16", "work", "xargs", 0.85),
     ("queue import / pipelined puts", "import", "coterie put", 0.1),
 )

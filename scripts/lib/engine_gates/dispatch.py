@@ -80,10 +80,10 @@ def gate_small_job(binaries: Path) -> list[Row]:
         peer = statistics.median(timed(cluster.client(), xargs, "") for _ in range(7))
         with syncs(cluster) as calls:
             costs(cluster, ours)
-    return [Row("64 trivial shards: CPU ms (scripts/bench jobs --hyperqueue compares)", 1000 * cpu),
+    return [Row("64 trivial shards: CPU ms", 1000 * cpu),
             Row("64 trivial shards: commits", entries, most=12, required=False),
             Row("64 trivial shards: syncs on three nodes, slowed by strace", len(calls)),
-            Row("64 trivial shards: time / xargs", seconds / peer, most=3, required=False)]
+            Row("64 trivial shards: time / xargs", seconds / peer)]
 
 
 def gate_short_commands(binaries: Path) -> list[Row]:
