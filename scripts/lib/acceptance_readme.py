@@ -8,6 +8,7 @@ from acceptance_host import Host
 from fresh_system import ROOT, Failure
 
 GREP = 'grep " 500$"'
+COMPRESSED = "compressed log"
 # The number of lines in the log, and how many of them match.
 CASES = {
     "no match": (50_000, 0),
@@ -15,6 +16,7 @@ CASES = {
     "many matches": (50_000, 7_000),
     "fewer lines than shards": (3, 2),
     "empty log": (0, 0),
+    COMPRESSED: (50_000, 28),
 }
 
 
@@ -41,5 +43,7 @@ def check(host: Host, case: str) -> None:
     lines, matches = CASES[case]
     host.run("rm -f errors.log; cat > access.log", access_log(lines, matches))
     host.run(f"{GREP} < access.log > expected.log; test $(wc -l < expected.log) = {matches}")
+    if case == COMPRESSED:
+        host.run("gzip access.log && mv access.log.gz access.log")
     host.run(opening_command())
     host.run("cmp expected.log errors.log")
