@@ -1,14 +1,13 @@
-from concurrent.futures import Future
 from typing import Any
 
-from coterie._batching import MAX_BYTES, Backlog, Call
+from coterie._batching import MAX_BYTES, Backlog, Call, TimedFuture, next_size
 from coterie._packing import Packer
 
 FUNCTION = b"function"
 
 
 def backlog_of(count: int, seconds: float | None, arguments: bytes = b"") -> tuple[Backlog, list[Call]]:
-    backlog, calls = Backlog(), [Call(Future(), "key", FUNCTION, arguments) for _ in range(count)]
+    backlog, calls = Backlog(), [Call(TimedFuture(), "key", FUNCTION, arguments) for _ in range(count)]
     backlog.add(calls)
     if seconds is not None:
         backlog.observe("key", seconds)
@@ -45,6 +44,19 @@ def test_cancelled_calls_are_dropped_and_sent_ones_run() -> None:
         call.future.cancel()
     assert [call for batch in iter(lambda: backlog.take_batch(1), []) for call in batch] == calls[1::2]
     assert not any(call.future.cancel() for call in calls[1::2])
+
+
+def test_calls_that_come_back_keep_their_order() -> None:
+    backlog, calls = backlog_of(6, None)
+    for batch in [backlog.take_batch(1) for _ in range(3)]:
+        backlog.put_back(batch)
+    assert backlog.take_all() == calls
+
+
+def test_batches_of_joblib_follow_the_cost_of_their_calls() -> None:
+    call = Call(TimedFuture(), "key", FUNCTION, b"")
+    assert [next_size(16, 16, call.cost(seconds, 0)) for seconds in (1e-4, 0.1, 60)] == [64, 31, 1]
+    assert next_size(16, 16, call.cost(1e-4, 16 * MAX_BYTES)) == 1
 
 
 def test_a_simple_function_is_pickled_again_only_after_a_change() -> None:

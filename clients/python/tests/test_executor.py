@@ -238,3 +238,23 @@ def test_an_interrupted_map_frees_its_workers(local: LocalCluster, tmp_path: Pat
                 print(pool.submit(abs, -1).result())
     """
     assert local.script(tmp_path, script) == "1\n"
+
+
+@pytest.mark.parametrize("quick", [0, 40])
+def test_a_failed_map_starts_few_slow_calls(quick: int, cluster: coterie.Cluster) -> None:
+    """A process pool with one worker starts two of them."""
+
+    def convert(seconds: float) -> None:
+        time.sleep(seconds)
+        os.environ["SLOW"] = os.getenv("SLOW", "") + "x" * bool(seconds)
+
+    with coterie.Executor(1, cluster=cluster) as pool:
+        with pytest.raises(ValueError, match="non-negative"):
+            list(pool.map(convert, [0] * quick + [-1] + [1.1] * 40))
+        assert len(pool.submit(os.getenv, "SLOW", "").result(TIMEOUT)) <= 2
+
+
+def test_one_worker_keeps_the_order_when_calls_turn_slow(cluster: coterie.Cluster) -> None:
+    with coterie.Executor(1, cluster=cluster) as pool:
+        ends = list(pool.map(lambda seconds: os.system(f"sleep {seconds}") or time.monotonic(), [0, 1.1, 0, 0, 0]))
+    assert ends == sorted(ends)

@@ -12,6 +12,7 @@ from sklearn.svm import SVC
 
 import coterie
 import coterie.joblib
+from coterie import _lane
 
 
 def test_grid_search_survives_the_loss_of_the_clients_node(installed: dict[str, str], monkeypatch: pytest.MonkeyPatch) -> None:
@@ -63,12 +64,17 @@ def test_a_loop_runs_its_initializer(local: LocalCluster, installed: dict[str, s
 
 
 def test_quick_calls_are_batched(cluster: coterie.Cluster, installed: dict[str, str], monkeypatch: pytest.MonkeyPatch) -> None:
-    # By default, joblib enlarges batches only while they return within 0.2 s, which none does on a busy machine.
-    monkeypatch.setattr(coterie.joblib.CoterieBackend, "MIN_IDEAL_BATCH_DURATION", 60)
-    monkeypatch.setattr(coterie.joblib.CoterieBackend, "MAX_IDEAL_BATCH_DURATION", 600)
+    """Every reply is delayed, as on a busy cluster."""
+
+    def deliver_late(lane: _lane.Lane, result: coterie.ShardResult) -> None:
+        time.sleep(0.06)
+        deliver(lane, result)
+
+    deliver = _lane.Lane._deliver
+    monkeypatch.setattr(_lane.Lane, "_deliver", deliver_late)
     with coterie.Executor(2, cluster=cluster, env=installed) as pool, joblib.parallel_config(backend="coterie", executor=pool):
-        jobs = joblib.Parallel()(joblib.delayed(os.getenv)("COTERIE_JOB") for _ in range(2000))
-        assert len(jobs) == 2000 and cluster.job(jobs[-1]).status()["shards"]["total"] < 1000
+        jobs = joblib.Parallel()(joblib.delayed(os.getenv)("COTERIE_JOB") for _ in range(300))
+        assert len(jobs) == 300 and cluster.job(jobs[-1]).status()["shards"]["total"] < 75
 
 
 def test_a_failed_loop_frees_its_workers(cluster: coterie.Cluster, installed: dict[str, str]) -> None:

@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+import itertools
 from collections import deque
 from collections.abc import Hashable
 from concurrent.futures import Future
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, TypeVar
 
 from ._modules import Code
-from ._values import Part, Value
+from ._protocol import SLOW_SECONDS
+from ._values import Part, Value, total_size
+
+T = TypeVar("T")
 
 #: A batch should take about this long: enough to hide a durable round trip, and little enough to keep the workers evenly loaded.
 TARGET_SECONDS = 0.1
@@ -20,14 +24,19 @@ MAX_BYTES = 4 << 20
 BYTES_PER_SECOND = 10e6
 #: Quick batches on their way for each worker: one runs while the others are being stored.
 BATCHES_PER_WORKER = 3
-#: A slower call is sent only when a worker is free for it, so that it can be cancelled until it begins.
-_SLOW_SECONDS = 1.0
+#: A batch of joblib cannot end early, so its size grows by at most this factor at a time.
+_GROWTH = 4
 _REMEMBERED_FUNCTIONS = 1024
+
+
+class TimedFuture(Future[T]):
+    #: The seconds that the call has taken on its worker, and an estimate of those for moving its own data.
+    cost: float | None = None
 
 
 @dataclass(eq=False, slots=True)
 class Call:
-    future: Future[Any]
+    future: TimedFuture[Any]
     #: Calls with the same key are expected to take the same time.
     key: Hashable
     function: Part
@@ -43,11 +52,24 @@ class Call:
     has_large_result: bool = False
     #: A worker did not have its values.
     lacks_values: bool = False
+    #: Its place in the order of submission.
+    number: int = 0
+    #: That of the batch in which it was sent last.
+    forecast: int | None = None
 
     @property
     def size(self) -> int:
         """Without the values."""
         return len(self.definitions) + len(self.function) + len(self.arguments)
+
+    def cost(self, seconds: float, result_size: int) -> float:
+        own_values = total_size(value for value in self.values if not value.is_shared)
+        return seconds + (len(self.function) + len(self.arguments) + own_values + result_size) / BYTES_PER_SECOND
+
+
+def next_size(size: int, calls: int, cost: float) -> int:
+    """How many calls joblib should put into a batch instead of `size`, now that a batch of `calls` has cost so many seconds."""
+    return max(1, min(int(calls * 2 * TARGET_SECONDS / cost), max(size, _GROWTH * calls), MAX_CALLS))
 
 
 def target_seconds(call: Call) -> float:
@@ -61,15 +83,23 @@ class Backlog:
     def __init__(self) -> None:
         self._calls: deque[Call] = deque()
         self._seconds: dict[Hashable, float] = {}
+        self._numbers = itertools.count()
+        self._forecast = 0
 
     def __len__(self) -> int:
         return len(self._calls)
 
     def add(self, calls: list[Call]) -> None:
+        for call in calls:
+            call.number = next(self._numbers)
         self._calls.extend(calls)
 
     def put_back(self, calls: list[Call]) -> None:
-        self._calls.extendleft(reversed(calls))
+        """Restores the order of submission."""
+        earlier, last = [], max((call.number for call in calls), default=0)
+        while self._calls and self._calls[0].number < last:
+            earlier.append(self._calls.popleft())
+        self._calls.extendleft(sorted(calls + earlier, key=lambda call: -call.number))
 
     def take_all(self) -> list[Call]:
         calls = list(self._calls)
@@ -82,9 +112,15 @@ class Backlog:
         if len(self._seconds) > _REMEMBERED_FUNCTIONS:
             del self._seconds[next(iter(self._seconds))]
 
-    def load(self, call: Call) -> int:
-        """How many of a worker's `BATCHES_PER_WORKER` the call's batch counts for."""
-        return 1 if self._seconds.get(call.key, float("inf")) < _SLOW_SECONDS else BATCHES_PER_WORKER
+    def forecast(self, call: Call) -> int | None:
+        """For the batch that starts with this call. None unless it is expected to be quick."""
+        return self._forecast if self._seconds.get(call.key, float("inf")) < SLOW_SECONDS else None
+
+    def revise(self, forecast: int | None, seconds: list[float]) -> bool:
+        """Takes the times of the calls that a batch has run. Returns whether they refute the current forecast."""
+        is_refuted = forecast == self._forecast and (not seconds or max(seconds) >= SLOW_SECONDS)
+        self._forecast += is_refuted
+        return is_refuted
 
     def take_batch(self, workers: int) -> list[Call]:
         """Marks the calls as running and drops cancelled and abandoned ones. Empty only if no call is left."""

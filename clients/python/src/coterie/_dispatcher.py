@@ -12,7 +12,7 @@ from typing import Any
 
 from . import _outcomes
 from ._archive import Tree
-from ._batching import BATCHES_PER_WORKER, BYTES_PER_SECOND, MAX_BYTES, Backlog, Call, target_seconds
+from ._batching import BATCHES_PER_WORKER, BYTES_PER_SECOND, MAX_BYTES, Backlog, Call, TimedFuture, target_seconds
 from ._changes import MissedEdits
 from ._environment import Environment
 from ._errors import JobFailed, WorkerCrashed, log
@@ -88,7 +88,7 @@ class Dispatcher:
                 and self._packages.may_be_missing()
             ):
                 # Otherwise the values would be uploaded a second time, with the packages.
-                self._probe = Call(Future(), None, b"", b"", code=code, is_alone=True, has_large_result=True)
+                self._probe = Call(TimedFuture(), None, b"", b"", code=code, is_alone=True, has_large_result=True)
                 self._backlog.add([self._probe])
             self._backlog.add(calls)
         self._dispatch()
@@ -154,6 +154,7 @@ class Dispatcher:
         values = list(dict.fromkeys(value for call in calls for value in call.values))
         lane = self._lane_for(calls[0], values)
         attached = lane.delivery.attach(values, self.workers, was_missed=any(call.lacks_values for call in calls))
+        forecast = calls[0].forecast = self._backlog.forecast(calls[0])
         batch = Batch(
             calls=[(call.definitions, call.function, call.arguments) for call in calls if call is not self._probe],
             budget=3 * target_seconds(calls[0]),
@@ -162,9 +163,10 @@ class Dispatcher:
             values={value.digest: value.read() for value in attached},
             shared=[value.digest for value in attached if value.is_shared],
             modules=self._packages.needed,
+            forecast=forecast,
         )
         # A job of its own takes none of the workers, and does not tell how many there are.
-        lane.send(calls, encode(batch), 1 if lane.is_single else self._backlog.load(calls[0]))
+        lane.send(calls, encode(batch), 1 if lane.is_single or forecast is not None else BATCHES_PER_WORKER)
 
     def _lane_for(self, call: Call, values: list[Value]) -> Lane:
         """Takes the first call of a batch, which is the only one that can be large, and the values of all."""
@@ -232,13 +234,18 @@ class Dispatcher:
                 call.is_alone = call.has_large_result = True
             else:
                 times[call.key].append(outcome.seconds)
+                call.future.cost = call.cost(outcome.seconds, len(outcome.payload))
                 answered.append((call, outcome))
                 continue
             again.append(call)
-        file_seconds = sum(len(file.data) for file in reply.files) / BYTES_PER_SECOND / len(outcomes)
+        file_seconds = sum(len(file.data) for file in reply.files) / BYTES_PER_SECOND / max(1, len(outcomes))
         with self.lock:
             for key, seconds in times.items():
                 self._backlog.observe(key, sum(seconds) / len(seconds) + file_seconds)
+            if self._backlog.revise(calls[0].forecast, [outcome.seconds for outcome in outcomes]):
+                # Each batch that was sent ahead may occupy a worker now.
+                for each in self._lanes:
+                    each.loads = dict.fromkeys(each.loads, 1 if each.is_single else BATCHES_PER_WORKER)
             self._backlog.put_back(again + calls[len(outcomes) :])
             edits = self._missed_edits.notes(self._is_idle())
         _outcomes.show(reply, result.node, self._printer, self._warned)

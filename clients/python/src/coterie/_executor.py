@@ -15,7 +15,7 @@ from concurrent.futures import BrokenExecutor, Future
 from typing import Any, ParamSpec, TypeVar, cast
 
 from ._archive import StrPath
-from ._batching import Call
+from ._batching import Call, TimedFuture
 from ._cluster import Cluster, connect
 from ._dispatcher import MAX_CALL_BYTES, Dispatcher
 from ._environment import Environment
@@ -40,7 +40,7 @@ def _check_process(owner: int) -> None:
         raise BrokenExecutor(f"the executor belongs to process {owner}, and does not work after a fork: create one in this process")
 
 
-class _Future(Future[T]):
+class _Future(TimedFuture[T]):
     """Raises in a forked child, where no thread would ever finish it."""
 
     process: int

@@ -33,6 +33,8 @@ STREAM_BYTES = 56 << 20
 PRINTED_BYTES = 1 << 20
 #: Further log records of a batch go to its standard error.
 RECORD_BYTES = 4 << 20
+#: A slower call is sent only when a worker is free for it, so that it can be cancelled until it begins.
+SLOW_SECONDS = 1.0
 
 FRAME = struct.Struct(">I")
 _OUTCOME = struct.Struct(">BdQ")
@@ -125,6 +127,9 @@ class Batch(NamedTuple):
     shared: Sequence[str] = ()
     #: Installed top-level modules that the worker must have before a call starts.
     modules: Sequence[str] = ()
+    #: Numbers the forecast that the calls are quick, on which the batch was sent ahead. A worker that has met a slow call in such a
+    #: batch starts no other of the same forecast. The client sends their calls again, unless they have been abandoned meanwhile.
+    forecast: int | None = None
 
 
 class Kind(enum.IntEnum):

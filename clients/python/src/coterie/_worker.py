@@ -29,6 +29,7 @@ from ._protocol import (
     FRAME,
     PRINTED_BYTES,
     RECORD_BYTES,
+    SLOW_SECONDS,
     START,
     UNFIT,
     UNFIT_EXIT,
@@ -239,6 +240,8 @@ class _Worker:
         self._child: _Child | None = None
         self._batches = (f"{self._name}/{number}" for number in itertools.count())
         self.relay = Relay([], None)
+        #: The last forecast that a slow call has refuted.
+        self._refuted = -1
 
     def prepare_child(self) -> CallRunner:
         child = os.getpid()
@@ -262,12 +265,14 @@ class _Worker:
         self.relay = Relay([spool.file.fileno() for spool in spools], None if self._start.is_durable else name)
         if missing := self._imports.missing(batch.modules):
             outcomes, news = _needs(missing, has_interrupted=False).encode(), News()
-        elif not batch.calls:
+        elif not batch.calls or batch.forecast is not None and batch.forecast <= self._refuted:
             outcomes, news = b"", News()
         else:
             if self._child is None or self._child.has_ended():
                 self._child = _Child(self)
             outcomes, news = self._child.run(request, batch)
+            if batch.forecast is not None and any(outcome.seconds >= SLOW_SECONDS for outcome in decode_outcomes(outcomes)):
+                self._refuted = batch.forecast
         files = self._watch.take(batch.room - len(outcomes)) if self._watch else []
         if files is None:
             count = len(list(decode_outcomes(outcomes)))

@@ -10,21 +10,23 @@ Further keywords of `parallel_config` are options of the `Executor` that each pa
 
 from __future__ import annotations
 
+import functools
 import threading
 from collections.abc import Callable, Iterable
 from concurrent.futures import Future
 from typing import Any
 
 import joblib
-from joblib.parallel import AutoBatchingMixin, ParallelBackendBase
+from joblib.parallel import BatchedCalls, ParallelBackendBase
 
+from ._batching import TimedFuture, next_size
 from ._executor import Executor
 
 #: What `n_jobs=-1` means to code that asks before any worker has started.
 _ASSUMED_WORKERS = 8
 
 
-class CoterieBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore[misc]
+class CoterieBackend(ParallelBackendBase):  # type: ignore[misc]
     default_n_jobs = -1
     supports_retrieve_callback = True
 
@@ -33,7 +35,7 @@ class CoterieBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore[mi
         if executor is not None and options:
             raise ValueError(f"pass {', '.join(options)} to the executor, not to the backend")
         self._pool, self._owns_executor, self._options = executor, executor is None, options
-        self._size = _ASSUMED_WORKERS
+        self._size, self._batch_size = _ASSUMED_WORKERS, 1
         #: The initializer of the loop that has started the executor, and all its options.
         self._start: dict[str, Any] = {}
         self._pool_options: dict[str, Any] = {}
@@ -58,7 +60,7 @@ class CoterieBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore[mi
     ) -> int:
         if self.effective_n_jobs(n_jobs) == 1:
             return 1
-        self.parallel = parallel  # The batch sizes are reported through it.
+        self.parallel = parallel
         with self._lock:
             start: dict[str, Any] = {"initializer": initializer, "initargs": initargs} if initializer else {}
             if self._pool is None:
@@ -75,12 +77,21 @@ class CoterieBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore[mi
             raise
         return self.effective_n_jobs(n_jobs)
 
-    def submit(self, func: Callable[[], object], callback: Callable[[Future[Any]], object] | None = None) -> Future[Any]:
+    def compute_batch_size(self) -> int:
+        """Goes by the time on the worker. Going by the round trip, as joblib does, would end batching just when round trips are slow."""
+        return self._batch_size
+
+    def _observe(self, calls: int, future: Future[Any]) -> None:
+        self._futures.discard(future)
+        if isinstance(future, TimedFuture) and future.cost:
+            self._batch_size = next_size(self._batch_size, calls, future.cost)
+
+    def submit(self, func: BatchedCalls, callback: Callable[[Future[Any]], object] | None = None) -> Future[Any]:
         if (executor := self._pool) is None:
             raise RuntimeError("the parallel loop has ended")
         future = executor.submit(func)
         self._futures.add(future)
-        future.add_done_callback(self._futures.discard)
+        future.add_done_callback(functools.partial(self._observe, len(func)))
         if callback:
             future.add_done_callback(callback)
         return future
@@ -99,7 +110,7 @@ class CoterieBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore[mi
         executor.terminate_workers()
 
     def terminate(self) -> None:
-        self.reset_batch_stats()
+        self._batch_size = 1
         with self._lock:
             self._loops = max(0, self._loops - 1)
             if self._loops or not self._owns_executor or self._pool is None:
