@@ -109,7 +109,8 @@ def add_level_3(client: Client) -> None:
         "cached": (0, "a\nb\n", "--cache", "--args", "--leaf", "echo $1 $(od -An -N8 -tu8 /dev/urandom)"),
         "sheet": (7, "", "--rows", "sheet.csv", "--shell", "bash", "--output-header", "0", "--setup", "true", "--cache-setup",
                   "--leaf", 'echo "$name"; exit "$code"'),
-        "misaligned": (1, "1\n2\n3\n", "--stream-leaf", "--lines", "1", "--parallel", "1", "--leaf", "while read -r n; do printf 'a\\nb\\n'; done"),
+        "misaligned": (7, "1\n2\n3\n", "--stream-leaf", "--parallel", "1", "--cache",
+                       "--leaf", "while read -r n; do if [ $n = 3 ]; then printf 'note\\n3\\n'; else echo $n; fi; done"),
     }
     for name, (code, text, *words) in jobs.items():
         client.run("scatter", "--name", name, "--keep", "3650d", "--detach", *words, stdin=text)

@@ -58,7 +58,7 @@ CONSOLE_ROUTES = [
 ]
 ELECTOR_ROUTES = ["GET /", "GET /v1", "GET /v1/watch", "GET /v1/check?token=1", "POST /v1/resign"]
 # The keys below these are data, not part of the format.
-MAPS = {"labels", "matchLabels", "annotations", "tags", "data", "nodeSelector"}
+MAPS = {"labels", "matchLabels", "annotations", "tags", "data", "nodeSelector", "podNodes"}
 TYPES = {bool: "boolean", int: "number", float: "number", str: "string", list: "array", dict: "object"}
 
 
