@@ -144,7 +144,7 @@ def run_selection(options: argparse.Namespace) -> list[Report]:
     if options.quick and not options.partial:
         return run_groups({group: program + words for group, words in quick_groups().items()}, processors)
     is_isolated = subprocess.run([*OWN_NETWORK, "true"], capture_output=True, timeout=60, check=False).returncode == 0
-    programs = str(Path(options.program).parent)
+    programs = os.environ.get("COTERIE_BINARIES") or str(Path(options.program).parent)
     commands = {}
     if options.python:
         commands[PYTHON] = ["env", f"COTERIE_BINARIES={programs}", "scripts/test-python"]
