@@ -5,6 +5,9 @@ import io
 import shlex
 from dataclasses import dataclass, field
 
+#: The limits that a job is meant to exceed, in bytes and seconds.
+SMALL_MEMORY, SHORT_DEADLINE = 8 << 20, 0.5
+
 
 @dataclass
 class Input:
@@ -81,6 +84,14 @@ class Job:
     has_absolute_paths: bool = False
     #: The axes of a grid over files or rows.
     grid: dict = field(default_factory=dict)
+    has_second_credential: bool = False
+    #: What has changed since the previous run of the case.
+    edit: str = ""
+
+    @property
+    def can_print_more(self):
+        """Whether the output stays determined if each shard prints a line first."""
+        return self.has_exact_cuts and not (self.input and self.input.header) and "streamLeaf" not in self.options
 
     @property
     def has_exact_cuts(self):
@@ -132,10 +143,13 @@ class Job:
     def __str__(self):
         tree = self.tree
         lines = [
+            self.edit and f"then, after a change of the {self.edit}:",
             f"leaf: {self.leaf}",
             f"sharder: {self.sharder} {self.value or ''}" + " (absolute)" * self.has_absolute_paths + " (decompress)" * self.decompress,
             self.input and f"input: {self.input}: {self.input.data[:100]!r}",
             self.options and f"options: {self.options}",
+            self.grid and f"grid: {self.grid}",
+            self.has_second_credential and "with the second credential",
             tree.entries and f"files: {shlex.join(entry.path for entry in tree.entries)}; workdir: {tree.is_workdir}; named: {tree.named}",
             tree.git and f"git: {'; '.join(tree.git)}",
         ]
@@ -151,3 +165,5 @@ class Outcome:
     files: dict[str, bytes] | None = None
     #: Warnings, or the reason for a failure.
     messages: list[str] = field(default_factory=list)
+    #: That of the command line; None for other clients.
+    exit_code: int | None = None

@@ -17,7 +17,9 @@ from option_table import Client as Table
 from lib.cluster import Failure
 
 #: Lines of standard error that are no warnings: what the cache had, what leaves print, and why a job or a request waits.
-NOTICE = re.compile(r"coterie: scatter: reused \d+ of |\[(shard \d+|merge) on |coterie: (scatter: )?gather \S+ waits|coterie: waiting for a leader")
+NOTICE = re.compile(
+    r"coterie: scatter: reused \d+ of |\[(shard \d+|merge) on |coterie: (scatter: )?(gather|job) \S+ waits|coterie: waiting for a leader"
+)
 
 
 def is_text(data):
@@ -56,6 +58,8 @@ class Client:
         self.messages = []
         #: The options that this client has given to Coterie.
         self.used = set()
+        #: The shards that waited at a gate when a fault struck, with their nodes.
+        self.held = {}
         first = rng.randrange(len(self.ports))
         self.ports = self.ports[first:] + self.ports[:first]
         self.input_file = project.parent / "input"
@@ -146,11 +150,12 @@ class CommandLine(Client):
     def collect(self, *words, stdin=b""):
         out, flags = self.new_folder(), ["--summary", self.project.parent / "summary"]
         flags += [] if "streamLeaf" in self.job.options else ["--out", out]
+        flags += [self.use("propagate")] if "propagate" in self.job.options else []
         self.use("summary", *["out"] * self.job.returns_files)
         code, output = self.coterie(*words, *flags, stdin=stdin)
-        if code not in ((0, 65) if "propagate" in self.job.options else (0, 1, 7)):
+        if code not in (0, 1, 7) and "propagate" not in self.job.options:
             raise Refusal(f"exit code {code}")
-        return Outcome("failed" if code else "succeeded", output, reference.files_below(out))
+        return Outcome("failed" if code else "succeeded", output, reference.files_below(out), exit_code=code)
 
     def summary(self):
         return figures(json.loads((self.project.parent / "summary").read_text()))
@@ -164,7 +169,7 @@ class CommandLine(Client):
             if name == "input" and self.sometimes(0.5):
                 stdin = job.input.data
             elif value is True:
-                words += [] if name == "detach" else [self.use(name)]
+                words += [] if name in ("detach", "propagate") else [self.use(name)]
             else:
                 values = [",".join(map(str, value))] if BY_NAME[name].kind is kinds.EXIT_CODES else items(value)
                 words += [f"{self.use(name)}={one}" + "s" * is_duration(name, value) for one in values]
@@ -243,7 +248,7 @@ class Python(Client):
         super().__init__(*arguments, **keywords)
         self.connection = None
         handler = logging.Handler()
-        handler.emit = lambda record: self.messages.append(record.getMessage())
+        handler.emit = lambda record: NOTICE.match(text := record.getMessage()) or self.messages.append(text)
         logging.getLogger("coterie").handlers = [handler]
 
     def call(self, function):

@@ -3,23 +3,37 @@
 import contextlib
 import http.client
 import json
+import signal
 import time
 from dataclasses import dataclass
 from pathlib import Path
 
+import hosts
 from lib import stand_ins
-from lib.cluster import TIMEOUT, Cluster, Failure, until
+from lib.cluster import TIMEOUT, Cluster, Failure, Node, until
 
 NUMBERS = range(3)
 HTTP_PORTS = [7800 + number for number in NUMBERS]
 STREAM_PORTS = [7700 + number for number in NUMBERS]
 DISK_SIZE = "2g"
-#: For jobs with `here`: the directory below the cluster's, the account, and the key that is bound to it.
+FIRST_GROUP = 53_000
+#: The directory below the cluster's for jobs with `here`, their account, and the second credential, which is bound to it.
 SHARED, ACCOUNT, ACCOUNT_KEY = "shared", "differential", "account.key"
 
 
 class Refusal(Exception):
     """The cluster has answered with an error."""
+
+
+class Agent(Node):
+    """Runs with a group id of its own, by which a partition tells its packets from those of other agents on loopback."""
+
+    def __init__(self, cluster, number, flags):
+        super().__init__(cluster, number)
+        self.group, self.port, self.flags = FIRST_GROUP + number, STREAM_PORTS[number], flags
+
+    def inside(self, *words):
+        return ["setpriv", f"--regid={self.group}", "--clear-groups", *words]
 
 
 @dataclass
@@ -30,6 +44,10 @@ class Site:
     directory: Path
     python_client: Path
     swift_driver: Path
+    #: The options of the table that the programs do not have, because they are of an older release.
+    unknown_options: frozenset
+    #: A directory that leaves can read. Each case has its gates below it.
+    gates: Path
     key_name: str = "cluster.key"
 
     @property
@@ -68,6 +86,18 @@ class Site:
     def jobs(self):
         return json.loads(self.request("GET", "/v1/gathers")[0])["gathers"]
 
+    def get(self, name, part=""):
+        return json.loads(self.request("GET", f"/v1/gathers/{name}/{part}".rstrip("/"))[0])
+
+    def root_node(self, name):
+        return until("the root is reported as running", lambda: self.get(name).get("podNodes", {}).get(f"gather-{name}-root"))
+
+    def kill_root(self, name):
+        for process in hosts.pod_processes(self.directory / self.root_node(name)):
+            with contextlib.suppress(OSError):
+                if f"/gather-{name}-root".encode() in Path(f"/proc/{process['pid']}/environ").read_bytes():
+                    hosts.send(process, signal.SIGKILL)
+
     def remove_job(self, name):
         with contextlib.suppress(Refusal):
             try:
@@ -88,14 +118,24 @@ def is_ready(port):
         return connection.getresponse().status == 200
 
 
+def mount_gates():
+    """Pods have their own /tmp and /var/tmp, so this covers an empty directory in the test's mount namespace."""
+    for path in map(Path, ("/srv", "/media", "/mnt", "/opt")):
+        if path.is_dir() and not any(path.iterdir()):
+            hosts.run(["mount", "-t", "tmpfs", "-o", "mode=755", "tmpfs", str(path)])
+            return path
+    raise Failure("the test needs one of /srv, /media, /mnt and /opt to be an empty directory")
+
+
 @contextlib.contextmanager
 def running(programs):
     """Yields the directory and the nodes."""
     cluster = Cluster(programs, len(NUMBERS), http=True, tmpfs=DISK_SIZE)
+    cluster.nodes = [Agent(cluster, number, node.flags) for number, node in enumerate(cluster.nodes)]
     stand_ins.add_accounts(cluster.directory, {ACCOUNT: 52001})
     (cluster.directory / SHARED).mkdir()
     cluster.flags += ["--shared-dir", str(cluster.directory / SHARED), "--cdi-dir", str(stand_ins.describe_gpus(cluster.directory))]
     with cluster:
-        cluster.client().run("credential", "create", "--role", "admin", "--account", ACCOUNT, "--file", str(cluster.directory / ACCOUNT_KEY))
+        cluster.client().run("credential", "create", "--role", "runner", "--account", ACCOUNT, "--file", str(cluster.directory / ACCOUNT_KEY))
         await_health(cluster.nodes)
         yield cluster.directory, cluster.nodes

@@ -1,22 +1,17 @@
 """Runs a client's job with a fault. Each function returns the outcome, and whether the fault struck while the job was active."""
 
 import contextlib
+import functools
 import os
 import select
-import shutil
 import signal
 import socket
-import subprocess
 import threading
 import time
 
-import cluster
-from lib.cluster import TIMEOUT
-
-#: These affect all jobs, so their cases run alone.
-CLUSTER_WIDE = ("killed node", "node killed in upload", "full disk")
-#: How long a node stays down or full at most.
-OUTAGE_SECONDS = 2
+import engine
+import node_faults
+from node_faults import dead, outage
 
 
 def none(client, nodes):
@@ -96,57 +91,15 @@ def broken_upload(client, nodes):
         return client.run(client.job.leaf), has_struck.is_set()
 
 
-@contextlib.contextmanager
-def outage(nodes, fault):
-    """Yields a function that starts `fault`, which ends with the block or after a while. The cluster is healthy afterwards."""
-    is_over, threads = threading.Event(), []
-
-    def start():
-        stack = contextlib.ExitStack()
-        stack.enter_context(fault)
-        threads.append(threading.Thread(target=lambda: (is_over.wait(OUTAGE_SECONDS), stack.close())))
-        threads[0].start()
-
-    try:
-        yield start
-    finally:
-        is_over.set()
-        for thread in threads:
-            thread.join()
-        cluster.await_health(nodes)
-
-
-@contextlib.contextmanager
-def dead(node):
-    node.process.kill()
-    node.process.wait()
-    yield
-    node.start()
-
-
-@contextlib.contextmanager
-def full(node):
-    def resize(size):
-        subprocess.run(["mount", "-o", f"remount,size={size}", node.data], check=True, timeout=TIMEOUT)
-
-    resize(shutil.disk_usage(node.data).used + (16 << 20))
-    with contextlib.suppress(OSError), open(node.data / "filler", "wb", buffering=0) as filler:
-        while True:
-            filler.write(bytes(1 << 20))
-    yield
-    resize(cluster.DISK_SIZE)
-    (node.data / "filler").unlink()
-
-
 def node_killed_in_upload(client, nodes):
     # Mostly the node that receives the upload.
     node = nodes[type(client).ports.index(client.ports[0])] if client.rng.random() < 0.6 else client.rng.choice(nodes)
-    with outage(nodes, dead(node)) as start, relay(client, lambda: await_stored_part(client) or start()) as has_struck:
+    with outage(nodes, [dead(node)]) as start, relay(client, lambda: await_stored_part(client) or start()) as has_struck:
         return client.run(client.job.leaf), has_struck.is_set()
 
 
 def while_running(site, nodes, fault, run):
-    """Starts `fault` once a shard runs."""
+    """Starts `fault` once a shard runs. This is for the executor, whose jobs have no gates."""
     has_ended, has_struck = threading.Event(), threading.Event()
 
     def watch():
@@ -155,7 +108,7 @@ def while_running(site, nodes, fault, run):
                 has_struck.set()
                 return start()
 
-    with outage(nodes, fault) as start:
+    with outage(nodes, [fault]) as start:
         (watcher := threading.Thread(target=watch)).start()
         try:
             return run(), has_struck.is_set()
@@ -164,15 +117,12 @@ def while_running(site, nodes, fault, run):
             watcher.join()
 
 
-def killed_node(client, nodes):
-    return while_running(client.site, nodes, dead(client.rng.choice(nodes)), lambda: client.run(client.job.leaf))
-
-
-def full_disk(client, nodes):
-    return while_running(client.site, nodes, full(client.rng.choice(nodes)), lambda: client.run(client.job.leaf))
-
-
-BY_NAME = {
-    "none": none, "retry": retry, "killed client": killed_client, "broken upload": broken_upload, "killed node": killed_node,
-    "node killed in upload": node_killed_in_upload, "full disk": full_disk,
+#: These affect all jobs, so their cases run alone.
+CLUSTER_WIDE = {
+    **{name: functools.partial(node_faults.strike, [name]) for name in node_faults.BY_NAME},
+    "two at once": node_faults.two_at_once, "node killed in upload": node_killed_in_upload,
+}
+BY_NAME = CLUSTER_WIDE | {
+    "none": none, "retry": retry, "killed client": killed_client, "broken upload": broken_upload,
+    "recall": engine.recall, "hedge": engine.hedge, "lost root": engine.lost_root,
 }

@@ -96,6 +96,11 @@ def drop_last_terminator(source):
     source.records[-1] = last or source.records[-1]
 
 
+def as_text(source):
+    """What a job gets that cuts compressed or UTF-16 data into lines."""
+    return Input("lines", io.BytesIO(source.data).readlines(), encoding="binary", data=source.data)
+
+
 def compress(data, method):
     if method == "zstd":
         return subprocess.run(["zstd", "-q1"], input=data, capture_output=True, check=True, timeout=60).stdout

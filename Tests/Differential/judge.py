@@ -2,49 +2,65 @@
 
 import itertools
 import re
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import inputs
+from cases import SHORT_DEADLINE, SMALL_MEMORY
+
+#: What the manual allows in an ambiguous case. A success always needs the reference's outcome.
+REFUSAL, REFUSAL_OR_SUCCESS, WARNING, SUCCESS = "a refusal", "a refusal or a success", "a success with a warning", "a success"
 
 
 @dataclass
 class Ambiguity:
-    """Allows a refusal, a failure or a warning instead of the reference's outcome."""
+    """A case in which Coterie may or must refuse, fail or warn."""
 
     reason: str
-    #: A regular expression. Only a warning that names this cause counts.
+    #: A regular expression. Only a message that names this cause counts.
     cause: str
-    #: Whether a success needs the warning even if its output is right.
-    needs_warning: bool = False
-    #: If set, a warning excuses only this other output.
-    other_output: bytes | None = None
+    allows: str
+    #: With the warning, the output may have this header once more for each result.
+    repeated_header: bytes = b""
+
+
+def is_cut_as_text(job, decompresses):
+    """Whether the manual says that the job gets pieces of its compressed or UTF-16 input."""
+    source = job.input
+    if not source or job.wants_raw_input:
+        return False
+    return source.encoding == "utf-16" or bool(source.compression) and not (decompresses and source.compression in inputs.DECODED)
 
 
 def ambiguity(job, fault, decompresses, reference):
     """The fixed rules. They do not look at anything that Coterie does. `decompresses`: whether the client is asked to."""
-    source, output = job.input, reference.outcome.output
+    source, options = job.input, job.options
     if fault == "full disk":
-        return Ambiguity("a node's disk is full", "disk|room|space", other_output=output)
-    if "memory" in job.options:
-        return Ambiguity("the leaf needs more memory than its limit", "memory", other_output=output)
-    if job.has_absolute_paths and {path.rpartition("/")[2] for path in job.value} & {path.rpartition("/")[2] for path in job.tree.named}:
-        return Ambiguity("an input file and a shipped file have the same base name", "name", other_output=output)
-    if source and not job.wants_raw_input:
-        if source.compression and not (decompresses and source.compression in inputs.DECODED):
-            return Ambiguity(f"the input is {source.compression}, which the client is not asked or able to decode", source.compression)
-        if source.damage:
-            return Ambiguity(f"the input is {source.damage}", "truncated|incomplete|record", needs_warning=True)
-        if source.encoding == "utf-16":
-            return Ambiguity("the input is UTF-16", "UTF-16")
+        return Ambiguity("a node's disk is full", "disk|no room|no space", REFUSAL_OR_SUCCESS)
+    if options.get("memory") == SMALL_MEMORY:
+        # A node without the memory controller cannot enforce the limit.
+        return Ambiguity("the leaf needs more memory than its limit", "memory", REFUSAL_OR_SUCCESS)
+    if options.get("deadline") == SHORT_DEADLINE:
+        return Ambiguity("no shard ends before the deadline", "deadline", REFUSAL)
+    if "cache" in options and "COTERIE_SHARD" in job.leaf and job.sharder != "index":
+        return Ambiguity("a leaf with the cache names its shard's number", "COTERIE_SHARD", REFUSAL)
+    if job.has_absolute_paths and (names := {path.rpartition("/")[2] for path in job.value} & {path.rpartition("/")[2] for path in job.tree.named}):
+        return Ambiguity("an input file and a shipped file have the same base name", "|".join(map(re.escape, names)), REFUSAL)
+    if is_cut_as_text(job, decompresses):
+        name = source.compression or source.encoding
+        return Ambiguity(f"the input is {name}, which the client does not decode", name, REFUSAL if source.format == "csv" else WARNING)
+    if source and source.damage == "truncated":
+        return Ambiguity("the compressed input is truncated", "truncated", REFUSAL)
+    if source and source.damage:
+        return Ambiguity("the last record is incomplete", "last record", WARNING)
     if reference.discarded:
-        return Ambiguity("the leaf writes a file that is discarded", "|".join(map(re.escape, reference.discarded)), True, output)
-    if source and source.header and "outputHeader" not in job.options:
+        return Ambiguity("the leaf writes a file that is discarded", "|".join(map(re.escape, reference.discarded)), WARNING)
+    if source and source.header and "outputHeader" not in options:
         results = [result for result in reference.results if result]
-        if job.has_new_columns and (len(results) > 1 or not job.has_exact_cuts):
-            joined = b"".join(results) if job.has_exact_cuts and "merge" not in job.options else None
-            return Ambiguity("the results have a new header, and the job does not say so", "header", other_output=joined)
+        if job.has_new_columns and results and (len(results) > 1 or not job.has_exact_cuts):
+            header = b"".join(line + b"\n" for line in results[0].split(b"\n")[:job.result_header])
+            return Ambiguity("the results have a new header, and the job does not say so", "--output-header", SUCCESS, header)
         if not job.result_header and can_begin_alike(job, results):
-            return Ambiguity("all results begin with the same row of data", "header", other_output=output)
+            return Ambiguity("all results begin with the same row of data", "--output-header", SUCCESS)
     return None
 
 
@@ -72,6 +88,8 @@ def difference(expected, actual, is_unordered=False):
     if actual.files is not None and actual.files != expected.files:
         names = sorted(name for name in actual.files | expected.files if actual.files.get(name) != expected.files.get(name))
         return f"these returned files are missing, extra or different: {names[:5]}"
+    if actual.exit_code not in (None, expected.exit_code):
+        return f"the exit code is {actual.exit_code} instead of {expected.exit_code}"
     return None
 
 
@@ -79,16 +97,60 @@ def names_cause(outcome, cause):
     return any(re.search(cause, message, re.IGNORECASE) for message in outcome.messages)
 
 
+def failure_cause(reference):
+    return "|".join(rf"signal {-code}\b" if code < 0 else rf"exit\D*{code}\b" for code in set(reference.failures))
+
+
+def is_part_of(part, whole):
+    """Whether `part` is `whole` with some bytes left out."""
+    rest = iter(whole)
+    return all(byte in rest for byte in part)
+
+
+def without_repeats(output, header):
+    return header + output.replace(header, b"") if output.startswith(header) else output
+
+
+def ordinary_verdict(reference, actual, is_unordered):
+    if problem := difference(reference.outcome, actual, is_unordered):
+        return problem
+    if not reference.failures:
+        return "a warning in an ordinary case" if actual.messages else None
+    return None if actual.state == "succeeded" or names_cause(actual, failure_cause(reference)) else "failed without naming a shard's exit code"
+
+
+def refusal_verdict(reference, actual, ambiguous):
+    if ambiguous.allows not in (REFUSAL, REFUSAL_OR_SUCCESS):
+        return f"{actual.state}, but the manual promises {ambiguous.allows}"
+    if not names_cause(actual, ambiguous.cause):
+        return f"{actual.state} without saying that {ambiguous.reason}"
+    return None if is_part_of(actual.output or b"", b"".join(reference.results)) else "failed with output that no shard has"
+
+
 def verdict(reference, actual, ambiguous, is_unordered=False):
     """What is wrong with the outcome, or None."""
-    problem = difference(reference.outcome, actual, is_unordered)
-    if actual.state != "succeeded" and not actual.messages:
-        return f"{actual.state} without a reason"
     if not ambiguous:
-        is_unexpected = actual.messages and not reference.has_failed_shards
-        return problem or ("a warning in an ordinary case" if is_unexpected else None)
+        return ordinary_verdict(reference, actual, is_unordered)
     if actual.state != "succeeded":
-        return None
-    if not names_cause(actual, ambiguous.cause):
-        return f"without a warning, {problem}" if problem else f"no warning, although {ambiguous.reason}" if ambiguous.needs_warning else None
-    return problem if ambiguous.other_output not in (None, actual.output) else None
+        return refusal_verdict(reference, actual, ambiguous)
+    if ambiguous.allows == REFUSAL:
+        return f"succeeded, although {ambiguous.reason}"
+    expected, has_warned = reference.outcome, names_cause(actual, ambiguous.cause)
+    if ambiguous.allows == WARNING and not has_warned:
+        return f"no warning, although {ambiguous.reason}"
+    if actual.messages and not has_warned:
+        return "a warning about something else"
+    if has_warned and (header := ambiguous.repeated_header):
+        expected, actual = (replace(one, output=without_repeats(one.output, header)) for one in (expected, actual))
+    return difference(expected, actual, is_unordered)
+
+
+def reuse_verdict(job, keys, earlier_keys, reused, is_undisturbed):
+    """Each earlier result of an equal shard is reused once. A fault may make some unavailable. The keys are counters."""
+    possible = (keys & earlier_keys).total() if "cache" in job.options else 0
+    if not job.has_exact_cuts and {key[0] for key in keys} & {key[0] for key in earlier_keys} and "cache" in job.options:
+        # The reference has all input as one shard, so it cannot count.
+        return "no result was reused, although nothing that counts has changed" if possible and not reused else None
+    if reused > possible or reused < possible and is_undisturbed:
+        return f"{reused} results were reused from the cache instead of {possible}"
+    return None

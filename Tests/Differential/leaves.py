@@ -8,6 +8,8 @@ import inputs
 LINE_FILTERS = ["cat", "tr a-z A-Z", "sed 's/a/<&>/g'", "cut -b 2-9", "awk '{ print length($0) \":\" $0 }'", "awk 'length($0) % 2'"]
 SHARD_FILTERS = ["cksum", "wc -c", "sort", "head -n 1", "tac", 'echo "[$COTERIE_SHARD]"; cat', "od -An -tx1 | tail -n 2", "printf x"]
 SUM = "awk '{ s += $1 } END { print s + 0 }'"
+#: The serial run passes this.
+HANG = '[ -z "$COTERIE_NODE" ] || { echo partial; sleep 1000; }'
 LIST_TEXTS = "find . -type f -exec cksum {} + | sort"
 LIST_FILES = f"find . -type f -printf '%p %m %Ts\\n' -o -type l -printf '%p -> %l\\n' | sort; {LIST_TEXTS}"
 
@@ -73,7 +75,11 @@ def csv_program(delimiter, statement):
 
 def for_parameters(rng, job):
     """For shards that have no standard input."""
-    if job.sharder == "files":
+    if job.has_folders:
+        job.leaf = 'find "$1" -type f -printf "%p %m\\n" -exec cat {} ";" | sort; ls in'
+    elif job.sharder == "rows":
+        job.leaf = 'printf "<%s>" "$sample" "$note"; echo' + '; cat ${reads:+"$reads"} /dev/null; find . -type f' * ("fileColumns" in job.options)
+    elif job.sharder == "files":
         job.leaf = 'cksum < "$1"' if job.has_absolute_paths else rng.choice(['cksum "./$1"', 'cat < "$1"'])
     elif job.sharder == "grid":
         job.leaf = "printf '<%s>' " + " ".join(f'"${name}"' for name in job.value) + "; echo"
@@ -81,6 +87,8 @@ def for_parameters(rng, job):
         job.leaf = rng.choice(["printf '<%s>\\n' \"$1\"", 'printf %s "$1" | cksum'])
     else:
         job.leaf = rng.choice(['echo "$COTERIE_SHARD of $COTERIE_SHARDS"', 'seq "$COTERIE_SHARD"'])
+    if job.grid:
+        job.leaf = "printf '<%s>' " + " ".join(f'"${name}"' for name in job.grid) + f"; {job.leaf}"
 
 
 def add_output_files(rng, job):
@@ -98,6 +106,19 @@ def add_failure(rng, job):
     elif rng.random() < 0.4:
         job.options["minSuccess"] = 0.6
     job.leaf = f'if {condition}; then echo partial; echo why >&2; {ending}; fi; {job.leaf}'
+
+
+def add_fail_fast(rng, job):
+    """The shards after the one that fails never end, so only the option ends the job."""
+    last = rng.randint(0, 2)
+    job.options |= {"failFast": True, "parallel": 1, "retries": 0}
+    job.leaf = f'[ $COTERIE_SHARD != {last} ] || exit {rng.choice([3, 65])}; [ $COTERIE_SHARD -lt {last} ] || {HANG}; {job.leaf}'
+
+
+def add_timeout(rng, job):
+    """The first attempt of a shard never ends. On a loaded machine, other attempts can reach the limit too."""
+    job.options |= {"shardTimeout": 1, "retries": 100}
+    job.leaf = f'[ "$COTERIE_SHARD $COTERIE_ATTEMPT" != "{rng.randint(0, 1)} 1" ] || {HANG}; {job.leaf}'
 
 
 def add_merge(rng, job):

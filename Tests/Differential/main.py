@@ -18,18 +18,24 @@ from pathlib import Path
 from xml.etree import ElementTree
 
 import cluster
+import engine
 import faults
+import generator
 import scenarios
 from lib.cluster import REPOSITORY, program_directory, run_script
+from option_table import BY_NAME, unknown_to
 from trial import Trial
 
 AMBIGUOUS_SHARE = 0.1
+#: The seeds of a default run include all of `generator.SCHEDULE`, and each oddity.
+DEFAULT_CASES = 140
 
 
 def parse_options():
     parser = argparse.ArgumentParser(prog="scripts/check differential", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--seed", type=int, default=1, help="that of the first case (default 1)")
-    parser.add_argument("--cases", type=int, help="default 240, or 50 with --uploads")
+    parser.add_argument("--cases", type=int, help=f"default {DEFAULT_CASES}, or 50 with --uploads")
+    parser.add_argument("--only", type=int, nargs="+", metavar="SEED", help="only these cases")
     parser.add_argument("--scenarios", action="store_true", help="only the fixed jobs that compare all clients; a default run includes them")
     parser.add_argument("--uploads", action="store_true", help="only large uploads from Python, each with a node killed midway")
     parser.add_argument("--programs", type=program_directory, default=str(REPOSITORY / ".build/debug"), metavar="DIR")
@@ -41,52 +47,73 @@ def parse_options():
     return parser.parse_args()
 
 
+def listing(counter):
+    return ", ".join(f"{name} {count}" for name, count in counter.most_common())
+
+
 def report(trial, options):
-    words = ["scripts/check", "differential", "--seed", str(trial.seed), "--cases", "1", *["--uploads"] * options.uploads]
+    words = ["scripts/check", "differential", "--only", str(trial.seed), *["--uploads"] * options.uploads]
     for name in ("programs", "python_client", "swift_driver"):
         words += ["--" + name.replace("_", "-"), str(value)] if (value := getattr(options, name)) else []
-    title = f"seed {trial.seed}: {trial.client}, fault: {trial.fault}" + (f", ambiguous: {trial.ambiguity.reason}" if trial.ambiguity else "")
+    title = f"seed {trial.seed}: {trial.client}, {trial.plan.shape}, fault: {trial.fault}" + (f", ambiguous: {trial.ambiguity.reason}" if trial.ambiguity else "")
     if trial.problem:
-        print(f"✘ {title}\n" + textwrap.indent(f"{trial.problem}\n{trial.description}\nrepeat: {shlex.join(words)}", "    "), flush=True)
+        print(f"✘ {title}\n" + textwrap.indent(f"{trial.problem}\n{trial.description}repeat: {shlex.join(words)}", "    "), flush=True)
     elif options.verbose:
-        print(f"{'➜' if trial.is_skipped else '✔'} {title} ({trial.seconds:.1f} s)", flush=True)
+        print(f"{'➜' if trial.is_skipped else '✔'} {title} ({trial.seconds:.1f} s) {listing(trial.events)}", flush=True)
     return trial
 
 
-def run_trials(options):
+def run_trials(options, unknown_options):
     """Returns the trials, and the problems of the scenarios: None if they did not run."""
-    count = 0 if options.scenarios else options.cases or (50 if options.uploads else 240)
-    trials = [Trial(seed, options.uploads) for seed in range(options.seed, options.seed + count)]
+    count = 0 if options.scenarios else options.cases or (50 if options.uploads else DEFAULT_CASES)
+    trials = [Trial(seed, options.uploads) for seed in options.only or range(options.seed, options.seed + count)]
+    if count and not options.only:
+        print(f"seeds {options.seed} to {options.seed + count - 1}", flush=True)
     sys.path.insert(0, str(options.python_client.resolve() / "src"))
     # Once, instead of in each process.
     for module in ("coterie", "httpx"):
         importlib.import_module(module)
     with cluster.running(options.programs) as (directory, nodes):
         driver = options.swift_driver or options.programs / "differential-driver"
-        site = cluster.Site(options.programs, directory, options.python_client.resolve(), driver.resolve())
+        site = cluster.Site(options.programs, directory, options.python_client.resolve(), driver.resolve(), unknown_options, cluster.mount_gates())
         pool = concurrent.futures.ProcessPoolExecutor(options.parallel, multiprocessing.get_context("fork"))
         try:
-            has_scenarios = options.scenarios or not (options.cases or options.uploads) and site.swift_driver.exists()
+            has_scenarios = options.scenarios or not (options.cases or options.only or options.uploads) and site.swift_driver.exists()
             fixed = [pool.submit(scenarios.run, name, site) for name in scenarios.SCENARIOS if has_scenarios]
             futures = [pool.submit(trial.run, site) for trial in trials if trial.fault not in faults.CLUSTER_WIDE]
             done = [report(future.result(), options) for future in concurrent.futures.as_completed(futures)]
-            problems = scenarios.problems([future.result() for future in fixed]) if fixed else None
+            problems = scenarios.problems([future.result() for future in fixed], unknown_options) if fixed else None
         finally:
             pool.shutdown(cancel_futures=True)
         return done + [report(trial.run(site, nodes), options) for trial in trials if trial.fault in faults.CLUSTER_WIDE], problems
 
 
-def write_junit(path, trials, share_problem, scenario_problems):
+def gaps(trials, options, unknown_options):
+    """What a run of CI's seeds, or of a whole round, has failed to reach."""
+    is_whole = options.cases >= generator.ROUND if options.cases else options.seed == 1
+    if not is_whole or options.only or options.scenarios or options.uploads:
+        return []
+    events = sum((trial.events for trial in trials), Counter())
+    missing = {
+        "no case has used these options": BY_NAME.keys() - unknown_options - set().union(*(trial.used for trial in trials)),
+        "the engine never made any": {kind for kind in engine.KINDS if not events[kind]},
+        "these faults never struck": set(generator.NODE_FAULTS) - {trial.fault for trial in trials if trial.has_struck or trial.is_skipped},
+    }
+    is_vague = sum(bool(trial.ambiguity) for trial in trials) > math.ceil(AMBIGUOUS_SHARE * len(trials))
+    return [f"{text}: {', '.join(sorted(names))}" for text, names in missing.items() if names] + ["more than a tenth of the cases are ambiguous"] * is_vague
+
+
+def write_junit(path, trials, coverage_problems, scenario_problems):
     suite = ElementTree.Element("testsuite")
     for client in sorted({trial.client for trial in trials}):
         test = ElementTree.SubElement(suite, "testcase", classname="differential", name=client)
         if seeds := sorted(trial.seed for trial in trials if trial.client == client and trial.problem):
-            ElementTree.SubElement(test, "failure", message=f"seeds {seeds}; repeat one with: scripts/check differential --seed {seeds[0]} --cases 1")
+            ElementTree.SubElement(test, "failure", message=f"seeds {seeds}; repeat one with: scripts/check differential --only {seeds[0]}")
         elif any(trial.is_skipped for trial in trials if trial.client == client):
             ElementTree.SubElement(test, "skipped", message="differential-driver is not built")
-    test = ElementTree.SubElement(suite, "testcase", classname="differential", name="ambiguous share")
-    if share_problem:
-        ElementTree.SubElement(test, "failure", message=share_problem)
+    test = ElementTree.SubElement(suite, "testcase", classname="differential", name="coverage")
+    if coverage_problems:
+        ElementTree.SubElement(test, "failure", message="; ".join(coverage_problems))
     test = ElementTree.SubElement(suite, "testcase", classname="differential", name="scenarios")
     if scenario_problems is None:
         ElementTree.SubElement(test, "skipped", message="the scenarios need differential-driver, and no --cases")
@@ -97,23 +124,26 @@ def write_junit(path, trials, share_problem, scenario_problems):
 
 def main(options):
     begun = time.monotonic()
-    trials, scenario_problems = run_trials(options)
-    for problem in scenario_problems or []:
+    if unknown_options := unknown_to(options.programs):
+        print(f"left out, because the programs lack them: {', '.join(sorted(unknown_options))}")
+    trials, scenario_problems = run_trials(options, unknown_options)
+    coverage_problems = gaps(trials, options, unknown_options)
+    for problem in coverage_problems + (scenario_problems or []):
         print(f"✘ {problem}")
     if scenario_problems is not None:
         print(f"{len(scenarios.SCENARIOS)} scenarios in all clients, {len(scenario_problems)} problems")
     ran = [trial for trial in trials if not trial.is_skipped]
     failed, ambiguous = (sum(bool(getattr(trial, name)) for trial in ran) for name in ("problem", "ambiguity"))
-    share_problem = "more than a tenth of the cases are ambiguous" * (ambiguous > math.ceil(AMBIGUOUS_SHARE * len(trials)))
-    struck = Counter(trial.fault for trial in ran if trial.has_struck)
-    print("clients:", ", ".join(f"{name} {count}" for name, count in Counter(trial.client for trial in ran).most_common()))
-    print("faults that struck:", ", ".join(f"{name} {count}" for name, count in struck.most_common()) or "none")
+    print("clients:", listing(Counter(trial.client for trial in ran)))
+    print("shapes:", listing(Counter(trial.plan.shape for trial in ran)) + f"; up to {max((trial.most_shards for trial in ran), default=0)} shards")
+    print("faults that struck:", listing(Counter(trial.fault for trial in ran if trial.has_struck)) or "none")
+    print("in the engine:", listing(sum((trial.events for trial in ran), Counter())) or "nothing")
     if len(ran) < len(trials):
         print(f"{len(trials) - len(ran)} Swift cases were skipped (swift build --product differential-driver)")
     print(f"{len(ran)} cases in {time.monotonic() - begun:.0f} s, {ambiguous} ambiguous, {failed} failed")
     if options.junit_xml:
-        write_junit(options.junit_xml, trials, share_problem, scenario_problems)
-    sys.exit(share_problem or int(failed > 0 or bool(scenario_problems)))
+        write_junit(options.junit_xml, trials, coverage_problems, scenario_problems)
+    return int(bool(failed or coverage_problems or scenario_problems))
 
 
 if __name__ == "__main__":

@@ -1,5 +1,7 @@
 """Runs a job's commands one after another. It shares no code with Coterie, and asks git which files a project has."""
 
+import hashlib
+import io
 import itertools
 import os
 import shutil
@@ -15,7 +17,10 @@ class Reference:
     outcome: Outcome
     #: The output of each shard that succeeded.
     results: list[bytes] = field(default_factory=list)
-    has_failed_shards: bool = False
+    #: The exit code of each shard that failed for good; the negative number of a signal.
+    failures: list[int] = field(default_factory=list)
+    #: For each shard that succeeded, all that the manual says its cached result depends on: digests of the job's part, and of its own.
+    keys: list[tuple[bytes, bytes]] = field(default_factory=list)
     #: Files that leaves have written in their working directory.
     discarded: set[str] = field(default_factory=set)
 
@@ -104,11 +109,53 @@ def join(results, header_lines):
     return first + b"".join(b"".join(result.split(b"\n", header_lines)[header_lines:]) for result in others)
 
 
+def described(paths, directory):
+    """The name, mode and content of each file."""
+    files = [(path, directory / path) for path in sorted(paths)]
+    return [(path, os.readlink(file) if file.is_symlink() else (file.stat().st_mode, file.read_bytes())) for path, file in files]
+
+
+def own_files(job, arguments, variables, project):
+    """Those that only this shard gets."""
+    names = arguments if job.sharder == "files" else job.paths_of(variables) if job.sharder == "rows" else []
+    return contents([Path(project, name).relative_to(project) for name in names], project)
+
+
+def digest(*values):
+    return hashlib.sha256(repr(values).encode()).digest()
+
+
+def cache_keys(job, parts, project, shipped):
+    options = [job.options.get(name) for name in ("setup", "shell", "okExit", "env", "cpus", "gpus", "on", "template")]
+    context = digest(job.has_second_credential, job.leaf, options, described(shipped, project))
+    for number, (stdin, arguments, variables) in enumerate(parts):
+        files = described(own_files(job, arguments, variables, project), project)
+        place = (number, len(parts)) if job.sharder == "index" else None
+        yield context, digest(stdin, [] if job.has_absolute_paths else arguments, files, variables, place)
+
+
+def stream(job, inputs, execute):
+    """A stream leaf gets all shards in one run. Returns the answer to each."""
+    if "frames" not in job.options:
+        answers = io.BytesIO(execute(b"".join(inputs)))
+        return [b"".join(answers.readline() for _ in range(part.count(b"\n"))) for part in inputs]
+    answers = io.BytesIO(execute(b"".join(len(part).to_bytes(4, "big") + part for part in inputs)))
+    return [answers.read(int.from_bytes(answers.read(4), "big")) for _ in inputs]
+
+
+def exit_code(job, reference):
+    if reference.outcome.state == "succeeded":
+        return 0
+    if "propagate" in job.options:
+        return reference.failures[0] if reference.failures[0] > 0 else 128 - reference.failures[0]
+    return 7 if reference.results else 1
+
+
 def run(job, project, scratch, environment):
     options, numbers = job.options, itertools.count()
     shell, containers = options.get("shell", "sh"), options.get("template", {}).get("spec", {}).get("containers", [])
     environment = environment | {one["name"]: one["value"] for leaf in containers for one in leaf["env"]} | options.get("env", {})
-    shipped = shipped_paths(job.tree, project, environment)
+    shipped = paths_below(project) if "here" in options else shipped_paths(job.tree, project, environment)
     prepared = scratch / "prepared"
     copy(shipped, project, prepared)
     if "setup" in options:
@@ -116,33 +163,43 @@ def run(job, project, scratch, environment):
     reference, files = Reference(Outcome("failed")), {}
 
     def execute(command, stdin, arguments, variables, origin, paths):
-        """Returns the output, or None after a failure."""
+        """Returns the output, or the exit code of a failure."""
         work, out = (scratch / f"{name}{next(numbers)}" for name in ("work", "out"))
         out.mkdir()
         copy(paths, origin, work)
-        if job.sharder == "files" and not job.has_absolute_paths:
-            copy(contents(arguments, project), project, work)
-        if job.sharder == "rows" and command == job.leaf:
-            copy(contents(job.paths_of(variables), project), project, work)
+        if command == job.leaf and not job.has_absolute_paths:
+            copy(own_files(job, arguments, variables, project), project, work)
         before = stamps(work)
         done = subprocess.run(
             [shell, "-c", command, shell, *arguments], input=stdin, capture_output=True, cwd=work, timeout=120,
             env=environment | variables | {"COTERIE_OUT": str(out)},
         )
         if done.returncode not in [0, *options.get("okExit", [])]:
-            return None
+            return done.returncode
         files.update(files_below(out))
         reference.discarded |= {path for path, stamp in stamps(work).items() if before.get(path) != stamp}
         return done.stdout
 
-    parts = shards(job, project)
-    for number, (stdin, arguments, variables) in enumerate(parts):
+    def run_shard(number, stdin, arguments, variables):
         for attempt in range(1, options.get("retries", 3) + 2):
             counts = {"COTERIE_SHARD": str(number), "COTERIE_SHARDS": str(len(parts)), "COTERIE_ATTEMPT": str(attempt)}
-            if (result := execute(job.leaf, stdin, arguments, variables | counts, prepared, paths_below(prepared))) is not None:
-                reference.results.append(result)
+            if isinstance(result := execute(job.leaf, stdin, arguments, variables | counts, prepared, paths_below(prepared)), bytes):
                 break
-    reference.has_failed_shards = len(reference.results) < len(parts)
+        return result
+
+    parts = shards(job, project)
+    if "streamLeaf" in options:
+        results = stream(job, [part[0] for part in parts], lambda stdin: execute(job.leaf, stdin, [], {}, prepared, paths_below(prepared)))
+    else:
+        results = (run_shard(number, *part) for number, part in enumerate(parts))
+    for result, key in zip(results, cache_keys(job, parts, project, shipped), strict=True):
+        if isinstance(result, bytes):
+            reference.results.append(result)
+            reference.keys.append(key)
+        else:
+            reference.failures.append(result)
+            if "failFast" in options:
+                break
     has_succeeded = len(reference.results) >= options.get("minSuccess", 1) * len(parts)
     output = join(reference.results, job.result_header)
     if "merge" in options:
@@ -151,4 +208,5 @@ def run(job, project, scratch, environment):
             (results / f"{number:06}").write_bytes(result)
         output = execute(options["merge"], output, [], {"COTERIE_RESULTS": str(results)}, project, shipped) if has_succeeded else b""
     reference.outcome = Outcome("succeeded" if has_succeeded else "failed", output, files)
+    reference.outcome.exit_code = exit_code(job, reference)
     return reference

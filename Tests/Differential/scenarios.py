@@ -21,6 +21,7 @@ from clients import CommandLine, Manifest, Python, Swift
 from cluster import ACCOUNT, ACCOUNT_KEY, SHARED, STREAM_PORTS, Refusal
 from http_client import HTTP, InlineHTTP
 from option_table import BY_NAME, DEFAULT_SHARDERS, Client, offers
+from settings import TEMPLATE
 
 CLIENTS = [CommandLine, Manifest, HTTP, InlineHTTP, Swift, Python]
 SCENARIO_SECONDS = 600
@@ -39,7 +40,6 @@ ROWS = [
     {"sample": "é", "note": "", "reads": "in/b.fq", "extra": ""},
     {"sample": "1e3", "note": "a,b", "reads": "in/a 1.fq", "extra": "more"},
 ]
-TEMPLATE = {"spec": {"containers": [{"name": "leaf", "image": "localhost/host", "env": [{"name": "WHO", "value": "the template"}]}]}}
 
 SCENARIOS = {
     "defaults": Job("echo $COTERIE_SHARD", "index", 1),
@@ -68,6 +68,10 @@ SCENARIOS = {
         'mkdir "$COTERIE_OUT/in"; { stat -c "%a %Y" "$1"; cat tool "$1"; } > "$COTERIE_OUT/$1"', "files", ["in/a b", "in/empty"],
         tree=Tree([Entry("in/a b", b"text\n", 0o750), Entry("in/empty"), Entry("tool", b"shipped\n"), Entry(".gitignore", b"in\n")], is_workdir=True),
         options={"merge": 'echo merged > "$COTERIE_OUT/total"'},
+    ),
+    "copied-files": Job(
+        "cat data/note; rm -r data", "index", 2, tree=Tree([Entry("data/note", b"shipped\n")], is_workdir=True, is_plain=True),
+        options={"copyFiles": True, "parallel": 1},
     ),
     "host": Job(
         f'[ -z "$COTERIE_NODE" ] || [ "$(id -un) ${{PWD##*/}} $(ls /dev/nvidia[0-9] | wc -l)" = "{ACCOUNT} project 2" ] && echo right', "index", 1,
@@ -160,6 +164,8 @@ def run(name, site):
         raise TimeoutError(f"no end within {SCENARIO_SECONDS} s")
 
     report = Report(name)
+    if not SCENARIOS[name].options.keys() <= BY_NAME.keys() - site.unknown_options:
+        return report
     signal.signal(signal.SIGALRM, give_up)
     signal.alarm(SCENARIO_SECONDS)
     is_here = "here" in SCENARIOS[name].options
@@ -175,7 +181,7 @@ def run(name, site):
     return report
 
 
-def problems(reports):
+def problems(reports, unknown_options):
     """What went wrong, what all clients have failed to store, and what no scenario has used."""
     found = [f"scenario {report.name}: {problem}" for report in reports for problem in report.problems]
     defaults = next(report.stored for report in reports if report.name == "defaults")
@@ -186,6 +192,6 @@ def problems(reports):
                 found.append(f"scenario {report.name}: {option.name} is not stored")
     used = set().union(*(report.used for report in reports))
     for client in Client:
-        if missing := [name for name in BY_NAME if offers(client, name) and (client, name) not in used]:
+        if missing := [name for name in BY_NAME if name not in unknown_options and offers(client, name) and (client, name) not in used]:
             found.append(f"no scenario has used these options in the client {client.value}: {', '.join(missing)}")
     return found

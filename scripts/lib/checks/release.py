@@ -5,6 +5,7 @@ It ends with a table, and exits with 1 unless every step passed.
 """
 
 import os
+import random
 import shlex
 import signal
 import subprocess
@@ -14,11 +15,16 @@ from pathlib import Path
 from cluster import REPOSITORY, install_packages, new_parser, require_root
 
 LOGS = Path(".build/release-check")
+#: Each run draws new cases. The step's command, which is printed, has the seed that repeats them.
+FIRST_SEED = random.randrange(10**6, 10**9)
 #: Each step's command, in the repository, and the minutes after which it is stopped. A word with * names a file of scripts/package.
 STEPS = {
     "package": ("scripts/package", 60),
     "installations": ("scripts/fresh installations", 30),
     "upgrade": ("scripts/check upgrade --binaries .build/release", 90),
+    "swift-driver": ("swift build --product differential-driver", 30),
+    "differential": (
+        f"scripts/check differential --seed {FIRST_SEED} --cases 2000 --programs .build/release --swift-driver .build/debug/differential-driver", 60),
     "chaos": ("scripts/check chaos", 30),
     "chaos-scatter": ("scripts/check chaos-scatter", 30),
     "grace": ("scripts/check grace", 20),
