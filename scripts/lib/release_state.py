@@ -105,7 +105,7 @@ def add_level_3(client: Client) -> None:
     """`cached` has results in the cache, `sheet` rows and a changed retry, and `misaligned` answers that no retry may keep. And an account."""
     until("feature level 3", lambda: client.json("status")["featureLevel"]["cluster"] >= 3)
     (client.directory / "sheet.csv").write_text("name,code\none,0\ntwo,65\n")
-    jobs = {
+    jobs: dict[str, tuple[int, str, *tuple[str, ...]]] = {
         "cached": (0, "a\nb\n", "--cache", "--args", "--leaf", "echo $1 $(od -An -N8 -tu8 /dev/urandom)"),
         "sheet": (7, "", "--rows", "sheet.csv", "--shell", "bash", "--output-header", "0", "--setup", "true", "--cache-setup",
                   "--leaf", 'echo "$name"; exit "$code"'),
