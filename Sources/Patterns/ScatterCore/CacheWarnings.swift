@@ -54,7 +54,8 @@ extension ScatterGatherSpec {
             let isContinued: Bool =
                 text.dropFirst(start + path.count).drop { $0 == "\"" }.first.map("$*".contains) ?? false
             if parts.count == 1, path.hasSuffix("/") ? !isContinued : isQuoted { return nil }
-            return parts.count == 2 && ["d", "p", "q"].contains(parts[1]) ? nil : path
+            // These end a command of sed, as in `/x/d` and `s/,/ /g`.
+            return parts.count <= 2 && ["d", "g", "p", "q"].contains(parts.last ?? "") ? nil : path
         }
     }
 }

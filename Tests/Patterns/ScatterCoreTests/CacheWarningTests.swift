@@ -23,6 +23,7 @@ private func warnings(_ leaf: String, _ change: (inout ScatterGatherSpec) -> Voi
     @Test(arguments: [
         "od /dev/urandom >/tmp/x", #"cat "$d"/data/a $d/data/b ./data/c"#, "curl http://host/data/a", "expr 4 / 2",
         "sed '/note/d; s/a/b/'", "awk '/two words/ || $1 ~ /x/ {print $1 /2/ 3}'", "grep '/'",
+        "sed 's/,/ /g'", "sed 's/ /x/g'", "sed 's/a/<&>/g'",
     ])
     func otherSlashesAreNot(leaf: String) { #expect(warnings(leaf).isEmpty) }
 
