@@ -36,6 +36,7 @@ COMMANDS = {
         "grace": ("checks.chaos_grace", "a host that is cut off or paused keeps its running work"),
         "locks": ("checks.locks", "a lock never has two holders"),
         "differential": ("checks/differential.sh", "generated jobs give the output of a serial run, through every client"),
+        "corpus": ("checks/corpus.sh", "ordinary jobs give the results that they gave in earlier releases"),
         "engine": ("engine_gates", "what jobs cost on large hosts, on slow links and beside other users"),
         "standing": ("checks.standing", "a standing service keeps answering during faults"),
         "vm": ("vm.main", "the package on virtual machines"),

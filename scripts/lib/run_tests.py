@@ -25,6 +25,7 @@ OWN_NETWORK = ["unshare", "--net", "sh", "-c", 'ip link set lo up && exec "$@"',
 INTEGRATION = "IntegrationTests."
 PYTHON = "Python client"
 DIFFERENTIAL = "Differential test"
+CORPUS = "Corpus of ordinary jobs"
 LOG = Path(".build/test.log")
 EXPECTED_SKIPS = Path("Tests/expected-skips.txt")
 QUICK = Path("Tests/quick.txt")
@@ -88,7 +89,7 @@ def run(group: str, command: list[str], shows_output: bool) -> Report:
         # Within a process, one test after another: many of them run programs and measure deadlines.
         flags = ["--no-parallel", "--event-stream-version", "0", "--event-stream-output-path"]
         read: Callable[[Iterable[str]], list[Outcome]] = outcomes
-        if group in (PYTHON, DIFFERENTIAL):
+        if group in (PYTHON, DIFFERENTIAL, CORPUS):
             flags, read = ["--junit-xml"], pytest_outcomes
         begun = time.monotonic()
         process = subprocess.Popen([*command, *flags, events.name], stdout=None if shows_output else file, stderr=subprocess.STDOUT)
@@ -150,6 +151,7 @@ def run_selection(options: argparse.Namespace) -> list[Report]:
         commands[PYTHON] = ["env", f"COTERIE_BINARIES={programs}", "scripts/test-python"]
         # Two cases at a time, because other groups run beside it.
         commands[DIFFERENTIAL] = ["scripts/check", "differential", "--programs", programs, "--parallel", "2"]
+        commands[CORPUS] = ["scripts/check", "corpus", "--binaries", programs]
     commands |= {group: program + words for group, words in all_groups(program).items()}
     prefix = OWN_NETWORK if is_isolated else []
     return run_groups({group: prefix + command for group, command in commands.items()}, 2 * processors if is_isolated else 1)

@@ -1,0 +1,9 @@
+#!/usr/bin/env bash
+# Runs a corpus of ordinary jobs, and compares the results with those of earlier releases. Needs root.
+#   scripts/check corpus [--binaries DIR] [--parallel N] [--record COMMIT | --compare OLD NEW] [PATTERN…]
+set -euo pipefail
+repository=$(realpath "$(dirname "$0")/../../..")
+python=$repository/.build/pytest/bin/python
+if [ "${1:-}" = --help ] && [ ! -x "$python" ]; then exec sed -n '2,3s/^# //p' "$0"; fi
+if [ "${1:-}" != --help ]; then "$repository/scripts/test-python" --install-only; fi
+PYTHONPATH=$repository/scripts/lib exec "$python" "$repository/Tests/Corpus/main.py" "$@"
