@@ -1,6 +1,7 @@
 """What a worker gets of the user's code, files and packages."""
 
 import inspect
+import json
 import os
 import shutil
 import subprocess
@@ -169,3 +170,32 @@ def test_installed_outside_the_checkout(source: str, local: LocalCluster, tmp_pa
     version = local.json("version")["version"]
     assert local.script(tmp_path, script, tmp_path / "site-packages") == f"{tmp_path}/site-packages/coterie/__init__.py {version} 42\n"
     assert (tmp_path / "site-packages/coterie/py.typed").exists()
+
+
+def test_plain_folders_editable_versions_and_pickles_of_the_scripts_classes(local: LocalCluster, tmp_path: Path) -> None:
+    info = "site-packages/shop-1.2.dist-info"
+    files = {
+        "steps/clean.py": "tidy = str.strip",
+        "project/src/shop/__init__.py": "from importlib.metadata import version\nVERSION = version('shop')",
+        f"{info}/METADATA": "Name: shop\nVersion: 1.2\n",
+        f"{info}/RECORD": "__editable__.shop-1.2.pth,,\n",
+        f"{info}/direct_url.json": json.dumps({"url": (tmp_path / "project").as_uri(), "dir_info": {"editable": True}}),
+    }
+    write(tmp_path, files)
+    script = """
+        import coterie, pickle, sys
+        sys.path += ["site-packages", "project/src"]
+        import shop
+
+        class Batch: pass
+        class Given: pass
+
+        def main(given):
+            from steps.clean import tidy
+            return tidy(" a "), shop.VERSION, pickle.dumps([Batch, type(given), main])
+
+        with coterie.Executor(1) as pool:
+            text, version, data = pool.submit(main, Given()).result()
+        print(text, version, pickle.loads(data) == [Batch, Given, main])
+    """
+    assert local.script(tmp_path, script) == "a 1.2 True\n"

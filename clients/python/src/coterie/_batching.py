@@ -80,7 +80,8 @@ def target_seconds(call: Call) -> float:
 class Backlog:
     """The calls that wait in the client."""
 
-    def __init__(self) -> None:
+    def __init__(self, max_calls: int | None = None) -> None:
+        self._max_calls = min(MAX_CALLS, max_calls or MAX_CALLS)
         self._calls: deque[Call] = deque()
         self._seconds: dict[Hashable, float] = {}
         self._numbers = itertools.count()
@@ -125,7 +126,7 @@ class Backlog:
     def take_batch(self, workers: int) -> list[Call]:
         """Marks the calls as running and drops cancelled and abandoned ones. Empty only if no call is left."""
         # Half of a worker's share at most, so that batches shrink towards the end and all workers finish together.
-        limit = min(MAX_CALLS, max(1, len(self._calls) // (2 * workers)))
+        limit = min(self._max_calls, max(1, len(self._calls) // (2 * workers)))
         batch: list[Call] = []
         values: set[Value] = set()
         seconds, size = 0.0, 0

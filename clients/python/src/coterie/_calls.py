@@ -13,7 +13,7 @@ from collections.abc import Iterator, Sequence
 from importlib.machinery import PathFinder
 from typing import Any
 
-from . import _definitions, _inherited
+from . import _definitions, _inherited, _main_module, _spawn
 from ._imports import Imports, Originals
 from ._pickling import DurablePickler, Pickler, dumps, load_parts
 from ._protocol import INITIALIZER, SETTINGS, Batch, Kind, News, Outcome, Raised, Received, Setting, Start, encode
@@ -112,7 +112,10 @@ class CallRunner:
         self._reported: set[str] = set()
         self._failure: bytes | None = None
         self._numpy_errors = dict(start.numpy_errors)
+        self._calls_left = start.calls_per_process or sys.maxsize
         _definitions.shared.start()
+        _main_module.replace()
+        root = os.getcwd()
         settings, initializer = os.path.abspath(SETTINGS), os.path.abspath(INITIALIZER)
         try:
             if start.here:
@@ -124,6 +127,8 @@ class CallRunner:
                     for setting in pickle.load(file):
                         _apply(setting)
             _inherited.filter_warnings(start.warning_filters)
+            if start.script is not None:
+                _spawn.import_script(start.script, root)
             if os.path.exists(initializer):
                 _initialize(initializer)
         except BaseException as error:
@@ -162,18 +167,19 @@ class CallRunner:
             outcome = Outcome(kind, now - last, payload).encode()
             yield outcome
             room, last = room - len(outcome), now
+            self._calls_left -= 1
             # The next result should still fit, so the batch ends long before the reply is full.
-            if now - began > batch.budget or room < batch.room * 7 // 8:
+            if now - began > batch.budget or room < batch.room * 7 // 8 or not self._calls_left:
                 return
 
     def news(self) -> News:
-        notes = _definitions.notes.copy()
+        news = News(notes=_definitions.notes.copy(), is_spent=not self._calls_left)
         _definitions.notes.clear()
         if len(sys.modules) == self._module_count:
-            return News(notes=notes)
+            return news
         self._module_count = len(sys.modules)
         names = {name for name in list(sys.modules) if "." not in name} - self._reported - sys.stdlib_module_names
         self._reported |= names
         found = {name: getattr(sys.modules.get(name), "__dict__", {}).get("__version__") for name in names}
         versions = {name: str(version) for name, version in found.items() if isinstance(version, str)}
-        return News(versions, self._imports.other_versions(names - _AT_START), notes)
+        return news._replace(versions=versions, distributions=self._imports.other_versions(names - _AT_START))

@@ -172,6 +172,12 @@ def namespace(token: int, basics: dict[str, Any]) -> dict[str, Any]:
     return _state.namespaces[token]
 
 
+def of_script() -> list[dict[str, Any]]:
+    """The globals of the script that have arrived, and its classes by name."""
+    kinds = {kind.__name__: kind for kind in _state.classes.values() if kind.__module__ == "__main__"}
+    return [*(names for names in _state.namespaces.values() if names.get("__name__") == "__main__"), kinds]
+
+
 def sentinel(token: int) -> object:
     return _state.sentinels.setdefault(token, object())
 

@@ -59,7 +59,7 @@ class Dispatcher:
         #: Stands for the batch without calls that asks which packages a node lacks.
         self._probe: Call | None = None
         self.lock, self._uploading = threading.RLock(), threading.Lock()
-        self._backlog = Backlog()
+        self._backlog = Backlog(environment.calls_per_process)
         self._lanes: list[Lane] = []
         self.workers = options.get("max_workers") or 1
         #: The version of the user's modules that the open lane runs, and its packages.

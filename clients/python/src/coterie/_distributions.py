@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import csv
 import functools
+import json
 import os
 import re
 import sys
@@ -13,6 +14,7 @@ from dataclasses import dataclass, field
 from importlib.util import cache_from_source
 from pathlib import Path
 from types import FunctionType, ModuleType
+from urllib.parse import unquote, urlsplit
 
 from ._protocol import Platform
 
@@ -47,6 +49,15 @@ class Distribution:
     @property
     def pin(self) -> str:
         return f"{self.name}=={self.version}"
+
+    @functools.cached_property
+    def project(self) -> Path | None:
+        """The folder of its source, if it is installed as editable."""
+        with contextlib.suppress(ValueError, LookupError, TypeError):
+            origin = json.loads(_text(self.info / "direct_url.json"))
+            if origin["dir_info"]["editable"]:
+                return Path(unquote(urlsplit(origin["url"]).path)).resolve()
+        return None
 
     @functools.cached_property
     def _places(self) -> list[str]:
@@ -127,6 +138,13 @@ def _read(info: Path) -> Distribution:
 class Installed:
     by_name: dict[str, Distribution] = field(default_factory=dict)
     by_module: dict[str, list[Distribution]] = field(default_factory=dict, compare=False)
+
+    def editable_metadata(self, modules: list[Path]) -> Iterator[tuple[str, Path]]:
+        """What `importlib.metadata` reads of the editable projects that have these modules, by its path below `sys.path`."""
+        for each in self.by_name.values():
+            if each.project and any(path.resolve().is_relative_to(each.project) for path in modules):
+                files = each.info / "METADATA", each.info / "entry_points.txt"
+                yield from ((f"{each.info.name}/{file.name}", file) for file in files if file.is_file())
 
     def closure(self, modules: Iterable[str]) -> list[Distribution]:
         """The distributions of the modules, what they require, and the optional ones that they use in this process."""

@@ -26,6 +26,7 @@ from ._references import ANY_MODULE, ARGUMENTS, SCRIPT_GLOBALS, SUBCLASSES
 from ._requirements import Requirements
 from ._settings import without_arguments
 from ._shipping import Layer
+from ._spawn import Script
 from ._values import Value
 
 #: In a shell. With `here`, the shipped files are not in the working directory.
@@ -92,8 +93,10 @@ class Environment:
         out: StrPath | None = None,
         is_durable: bool = False,
         is_cached: bool = False,
+        script: Script | None = None,
+        calls_per_process: int | None = None,
     ) -> None:
-        """With `is_cached`, the job's files and variables are the same whenever its calls are."""
+        """With `is_cached`, the job's files and variables are the same whenever its calls are. Workers import `script`."""
         _options.check(options, returns_files)
         fields, env = _options.request_fields(options), options.get("env") or {}
         workdir, python, initializer = options.get("workdir"), options.get("python"), options.get("initializer")
@@ -102,13 +105,20 @@ class Environment:
         main = getattr(sys.modules["__main__"], "__file__", None)
         folders = _spellings(".", main and os.path.dirname(os.path.abspath(main)), workdir)
         self._start = Start(returns_files=returns_files, is_durable=is_durable, out=_spellings(out), folders=folders, here=here)
+        self._start = self._start._replace(calls_per_process=calls_per_process)
+        self._script, self.calls_per_process = script, calls_per_process
         self._has_begun, self._follows_directory = False, options.get("here") is True
         self._given = set(env)
         self._examined: tuple[int, int, Code | None] = 0, 0, None
         self._warned: set[str] = set()
         self._workdir = None if workdir is None else Path(workdir).resolve()
-        self._modules = OwnModules(Path(here) if here else self._workdir, initializer is not None)
-        self.packer = Packer(self._modules, is_stable=is_cached)
+        self._modules = OwnModules(Path(here) if here else self._workdir, initializer is not None, sends_settings=not script)
+        self.packer = Packer(self._modules, is_stable=is_cached, by_name=bool(script))
+        if script and script.module:
+            self.packer.references.modules.add(script.module)
+            self._modules.include([script.module.partition(".")[0]])
+        elif script and script.file:
+            self.packer.references.note_source(script.file[1].data)
         requirements = Requirements(options.get("requirements", ()))
         if is_cached and requirements.unpinned:
             raise ValueError(f"the cache would not notice a new version of {requirements.unpinned[0]!r}: pin it, as in name==1.0")
@@ -149,7 +159,8 @@ class Environment:
         # Among the job's files, unlike in its options, only its owner can read them.
         variables = {name: value for name, value in _variables.for_workers().items() if name not in self._given}
         self._start = self._start._replace(variables=variables, log_levels=_logs.levels(), loggers=_logs.handled())
-        self._start = self._start._replace(warning_filters=_inherited.warning_filters(), numpy_errors=_inherited.numpy_errors())
+        if not self._script:
+            self._start = self._start._replace(warning_filters=_inherited.warning_filters(), numpy_errors=_inherited.numpy_errors())
         self._initializer, self._has_begun = None, True
 
     def snapshot(self, is_idle: bool) -> Code:
@@ -162,11 +173,14 @@ class Environment:
         counts = len(references.modules), len(references.variables)
         if counts != self._examined[:2] or code is not self._examined[2]:
             _, modules, variables = references.through(code.sources())
+            while self._modules.include_folders(modules):
+                code = self._modules.snapshot()
+                _, modules, variables = references.through(code.sources())
             self.packages.foresee(modules)
-            if SUBCLASSES in modules and (names := self._subclasses_in_script()):
+            if SUBCLASSES in modules and not self._script and (names := self._subclasses_in_script()):
                 problem = f"calls use __subclasses__(), but workers know {', '.join(names[:3])} only if the calls refer to them"
                 show_notes([f"{problem}: list such classes in a global, or define them in a module"], self._warned)
-            if SCRIPT_GLOBALS in modules:
+            if SCRIPT_GLOBALS in modules and not self._script:
                 problem = "calls look up the script's globals by name, as with globals(), but workers get only those used directly"
                 show_notes([f"{problem}: keep such values in a dictionary, or pass them as arguments"], self._warned)
             self._examined = *counts, code
@@ -208,9 +222,11 @@ class Environment:
         if here := start.here:
             paths = {place: path.resolve() for place, (path, _) in code.files.items() if place.endswith(".py")}
             start = start._replace(originals={place: str(path) for place, path in paths.items() if path.is_relative_to(here)})
-        tree = self._project.tree | self._tree | {SETTINGS: Content(code.settings), START: Content(encode(start))}
+        tree = self._project.tree | self._tree | {SETTINGS: Content(code.settings)}
         tree.update((f"{VALUES}/{value.digest}", Content(value.read())) for value in values)
         tree.update((f"{LIBRARY}/{place}", content) for place, (_, content) in code.files.items())
+        own = [path for paths in code.places.values() for path in paths]
+        tree.update((f"{LIBRARY}/{place}", path) for place, path in selection.installed.editable_metadata(own))
         for name, file in (("coterie", __file__), ("cloudpickle", cloudpickle.__file__)):
             tree.update((f"{LIBRARY}/{place}", path) for place, path in code_files(name, Path(file).parent))
         tree[f"{LIBRARY}/coterie/_public.py"] = Path(__file__).with_name("__init__.py")
@@ -224,6 +240,9 @@ class Environment:
             is_shipped = target in tree or package in tree or path.suffix == ".pyc"
             if target and is_shipped and tree.get(target) in (None, path.resolve()):
                 tree[target] = content
+        if self._script:
+            start = start._replace(script=self._add_script(self._script, tree))
+        tree[START] = Content(encode(start))
         python_path = ":".join(f'"$PWD"/{shlex.quote(place)}' for place in [*sorted(search), LIBRARY, SITE])
         tree[f"{DIRECTORY}/worker"] = Content(
             f"cd {FILES} || exit\nexport PYTHONHASHSEED={shlex.quote(self._hash_seed)}\n"
@@ -234,6 +253,20 @@ class Environment:
             f'IFS= read -r python <{DIRECTORY}/python\nexec "$python" -u -m coterie._worker\n'.encode()
         )
         return tree
+
+    def _add_script(self, script: Script, tree: Tree) -> dict[str, str]:
+        """Puts the script where it finds the files around it, and returns `Start.script`."""
+        if script.file is None:
+            return {"module": script.module} if script.module else {}
+        path, content = script.file
+        if self._start.here and path.is_relative_to(self._start.here):
+            return {"path": str(path)}
+        place = self._in_workdir(path)
+        if place is None or place not in tree:
+            # Under its own name, it could hide a module from elsewhere.
+            place = f"{LIBRARY}/{path.name}" if f"{LIBRARY}/{path.name}" in tree and path.suffix == ".py" else f"{LIBRARY}/__mp_main__.py"
+        tree[place] = content
+        return {"path": place}
 
     def _in_workdir(self, path: Path) -> str | None:
         path = path.resolve()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import textwrap
-from concurrent.futures import BrokenExecutor
+from concurrent.futures.process import BrokenProcessPool
 from typing import Any
 
 log = logging.getLogger("coterie")
@@ -46,7 +46,7 @@ class LeaseLost(CoterieError):
     __module__ = "coterie"
 
 
-class WorkerCrashed(BrokenExecutor):
+class WorkerCrashed(BrokenProcessPool):
     """A call ended its process, for example with `os._exit` or a segmentation fault. The executor remains usable."""
 
     __module__ = "coterie"

@@ -12,8 +12,10 @@ import time
 from collections import deque
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
 from concurrent.futures import BrokenExecutor, Future
+from multiprocessing.context import BaseContext
 from typing import Any, ParamSpec, TypeVar, cast
 
+from . import _spawn
 from ._archive import StrPath
 from ._batching import Call, TimedFuture
 from ._cluster import Cluster, connect
@@ -83,6 +85,8 @@ class Executor(concurrent.futures.Executor):
 
     Args:
         max_workers: run exactly this many workers, whatever else runs on the nodes.
+        mp_context: with a `spawn` or `forkserver` context, each worker imports the script, and functions travel by name.
+        max_tasks_per_child: a worker process is replaced after this many calls. It implies `spawn`.
         cluster: a connection, or a name or URL for `connect`.
         packages: installed packages to ship, besides those that the calls are seen to need.
         requirements: lines of a pip requirements file and paths of wheels, or the path of such a file. Nodes install them.
@@ -106,7 +110,11 @@ class Executor(concurrent.futures.Executor):
     def __init__(
         self,
         max_workers: int | None = None,
+        mp_context: BaseContext | None = None,
+        initializer: Callable[..., object] | None = None,
+        initargs: Iterable[object] = (),
         *,
+        max_tasks_per_child: int | None = None,
         cluster: Cluster | str | None = None,
         packages: Iterable[str] = (),
         requirements: StrPath | Iterable[StrPath] = (),
@@ -117,8 +125,6 @@ class Executor(concurrent.futures.Executor):
         here: bool | StrPath = False,
         out: StrPath | None = None,
         env: Mapping[str, str] | None = None,
-        initializer: Callable[..., object] | None = None,
-        initargs: Iterable[object] = (),
         call_timeout: float | None = None,
         idle_timeout: float = 600,
         on: Mapping[str, str] | None = None,
@@ -131,8 +137,12 @@ class Executor(concurrent.futures.Executor):
         options = cast(WorkerOptions, {name: value for name, value in locals().items() if name in WorkerOptions.__optional_keys__})
         if idle_timeout <= 0:
             raise ValueError("idle_timeout must be greater than 0")
+        _spawn.check_guard()
+        script = _spawn.Script.find() if self._is_spawning(mp_context, max_tasks_per_child) else None
         self._process = os.getpid()
-        self._environment = Environment(options, returns_files=out is not None, out=out)
+        self._environment = Environment(
+            options, returns_files=out is not None, out=out, script=script, calls_per_process=max_tasks_per_child
+        )
         self._packer, self._has_fixed_size = self._environment.packer, max_workers is not None
         output = None if out is None else Output(out)
         self._cluster = cluster if isinstance(cluster, Cluster) else connect(cluster)
@@ -141,6 +151,18 @@ class Executor(concurrent.futures.Executor):
         self._last_function: Part = b""
         self._last_definitions: Part = b""
         _active.add(self)
+
+    @staticmethod
+    def _is_spawning(context: BaseContext | None, max_tasks_per_child: int | None) -> bool:
+        if max_tasks_per_child is None:
+            return _spawn.is_spawning(context)
+        if not isinstance(max_tasks_per_child, int):
+            raise TypeError("max_tasks_per_child must be an integer")
+        if max_tasks_per_child <= 0:
+            raise ValueError("max_tasks_per_child must be greater than 0")
+        if context is not None and not _spawn.is_spawning(context):
+            raise ValueError("max_tasks_per_child cannot be combined with the start method fork: pass another mp_context, or none")
+        return True
 
     def _finish(self) -> None:
         if self._owns_cluster:
@@ -239,6 +261,8 @@ class Executor(concurrent.futures.Executor):
             return
         self._dispatcher.stop_jobs()
         self.shutdown(cancel_futures=True)
+
+    kill_workers = terminate_workers
 
     def _pickle_function(self, fn: Callable[..., object]) -> PackedFunction | Exception:
         _check_process(self._process)

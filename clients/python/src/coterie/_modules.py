@@ -113,11 +113,14 @@ def _own_places(name: str, spec: ModuleSpec | None) -> list[Path]:
     return [path for path in (Path(place).absolute() for place in places) if _is_own(path)]
 
 
-def _beside_main() -> dict[str, list[Path]]:
-    """The modules and packages next to the script or notebook, which a function may import when it runs."""
+def _main_directory() -> Path:
     main = sys.modules["__main__"]
     is_script = getattr(main, "__spec__", None) is None and hasattr(main, "__file__")
-    directory = Path(main.__file__ or "").resolve().parent if is_script else Path.cwd()
+    return Path(main.__file__ or "").resolve().parent if is_script else Path.cwd()
+
+
+def _beside_main(directory: Path) -> dict[str, list[Path]]:
+    """The modules and packages next to the script or notebook, which a function may import when it runs."""
     if not _is_own(directory) or not os.access(directory, os.R_OK):
         return {}
     return {
@@ -135,11 +138,13 @@ def _import_mark() -> tuple[int, str]:
 
 
 class OwnModules:
-    def __init__(self, workdir: Path | None, has_initializer: bool) -> None:
+    def __init__(self, workdir: Path | None, has_initializer: bool, sends_settings: bool) -> None:
         self._workdir, self._has_initializer = workdir, has_initializer
+        self._sends_settings = sends_settings
         self._warned: set[str] = set()
         self._code = Code()
-        self._places = _beside_main()
+        self._directory = _main_directory()
+        self._places = _beside_main(self._directory)
         #: The files of each top-level module, as they were on the disk when it was first seen or last reloaded.
         self._on_disk: dict[str, dict[str, tuple[Path, Content]]] = {}
         self._stamps: dict[str, dict[Path, Stamp | None]] = {}
@@ -161,6 +166,11 @@ class OwnModules:
             if name.isidentifier() and (places := _own_places(name, importlib.util.find_spec(name))):
                 self._places[name], self._imports = places, None
         return len(self._places) > count
+
+    def include_folders(self, names: Iterable[str]) -> bool:
+        """Like `include`, but only for folders beside the script that have code. They need no `__init__.py`."""
+        folders = (self._directory / name for name in set(names) - self._places.keys() if name.isidentifier())
+        return self.include(folder.name for folder in folders if os.path.isdir(folder) and any(code_files(folder.name, folder)))
 
     def code_paths(self) -> Iterator[Path]:
         return (path for place, (path, _) in self._code.files.items() if place.endswith(_CODE))
@@ -197,7 +207,8 @@ class OwnModules:
         files = {place: file for package in self._on_disk.values() for place, file in package.items()} | self._loaded_files()
         notes: list[str] = []
         if files != self._code.files or outdated or self._imports is None:
-            settings, notes = find_settings({name: loaded.source.data for name, loaded in self._loaded.items()}, self._has_initializer)
+            sources = {name: loaded.source.data for name, loaded in self._loaded.items() if self._sends_settings}
+            settings, notes = find_settings(sources, self._has_initializer)
             if (files, settings) != (self._code.files, self._code.settings):
                 self._code = Code(dict(self._places), files, settings)
         self._imports = imports

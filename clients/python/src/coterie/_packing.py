@@ -51,9 +51,10 @@ class _Deferred:
 class Packer:
     """One for each executor, whose workers it tells objects apart for."""
 
-    def __init__(self, own_modules: Container[str] = (), is_stable: bool = False) -> None:
-        """With `is_stable`, equal calls have equal pickles in every process."""
+    def __init__(self, own_modules: Container[str] = (), is_stable: bool = False, by_name: bool = False) -> None:
+        """With `is_stable`, equal calls have equal pickles in every process. With `by_name`, calls have no definitions."""
         self._own_modules, self.is_stable = own_modules, is_stable
+        self.by_name = by_name
         self._token: Callable[[object], int] = _stable.Tokens().of if is_stable else id
         self.store, self.references = Store(), References()
         self._objects: dict[int, Any] = {}
@@ -243,6 +244,9 @@ class _CallPickler(_PartPickler):
         self.needs: dict[_Need, object] = {}
 
     def reducer_override(self, obj: Any) -> Any:
+        if self._packer.by_name:
+            self._packer.references.note(obj)
+            return NotImplemented
         # The usual case, in which cloudpickle's work would be thrown away.
         is_main = type(obj) is FunctionType and obj.__module__ == "__main__"
         is_cached = type(obj) is CACHED and hasattr(obj, "__qualname__") and not is_importable(obj)

@@ -94,6 +94,10 @@ class Start(NamedTuple):
     #: Arguments of `warnings.filterwarnings` and `numpy.seterr`.
     warning_filters: Sequence[tuple[object, ...]] = ()
     numpy_errors: dict[str, str] = {}
+    #: The script's "module" or "path", if it has one. None unless workers import it.
+    script: dict[str, str] | None = None
+    #: A process is replaced after this many calls.
+    calls_per_process: int | None = None
 
 
 class PickledCall(NamedTuple):
@@ -186,6 +190,8 @@ class News(NamedTuple):
     notes: Sequence[str] = ()
     #: Some of the files that calls have left in the pod's own temporary folders.
     temporary_files: str = ""
+    #: The process has run its last call.
+    is_spent: bool = False
 
 
 class Reply(NamedTuple):

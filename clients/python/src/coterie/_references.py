@@ -103,6 +103,11 @@ class References:
             module = getattr(obj, "__module__", None)
             self.modules.add(module if isinstance(module, str) else kind.__module__)
 
+    def note_source(self, source: bytes) -> None:
+        modules, variables = _scan_source(source)
+        self.modules |= modules
+        self.variables |= variables
+
     def through(self, sources: Mapping[str, bytes]) -> Reached:
         """Follows the user's own modules, whose sources are given by name."""
         own: dict[str, list[bytes]] = {}

@@ -165,7 +165,9 @@ class _Child:
                 for outcome in runner.run(pickle.loads(request)):
                     self._outcomes.file.write(outcome)
                     self._outcomes.file.flush()
-                _write_frame(answers, encode(runner.news()))
+                _write_frame(answers, encode(news := runner.news()))
+                if news.is_spent:
+                    break
         except BaseException:
             traceback.print_exc()
             os._exit(1)
@@ -202,8 +204,11 @@ class _Child:
         began = time.monotonic()
         with contextlib.suppress(BrokenPipeError):
             _write_frame(self._requests, request)
-        if news := self._await_answer(batch.call_timeout):
-            return self._outcomes.take(), pickle.loads(news)
+        if answer := self._await_answer(batch.call_timeout):
+            news: News = pickle.loads(answer)
+            if news.is_spent:
+                self.has_ended(wait=True)
+            return self._outcomes.take(), news
         outcomes = list(decode_outcomes(self._outcomes.take()))
         missing = self._worker.missing.take().decode().split()
         if len(outcomes) < len(batch.calls) and missing:
