@@ -54,8 +54,9 @@ class Call:
     lacks_values: bool = False
     #: Its place in the order of submission.
     number: int = 0
-    #: That of the batch in which it was sent last.
+    #: Those of the last batch that started with it.
     forecast: int | None = None
+    ticket: int = 0
 
     @property
     def size(self) -> int:

@@ -13,9 +13,10 @@ from collections.abc import Iterator, Sequence
 from importlib.machinery import PathFinder
 from typing import Any
 
-from . import _definitions, _inherited, _main_module, _spawn
+from . import _arrays, _definitions, _inherited, _main_module, _spawn
 from ._imports import Imports, Originals
-from ._pickling import DurablePickler, Pickler, dumps, load_parts
+from ._looks import Looks
+from ._pickling import DurablePickler, ResultPickler, dumps, load_parts
 from ._protocol import INITIALIZER, SETTINGS, Batch, Kind, News, Outcome, Raised, Received, Setting, Start, encode
 from ._value_cache import ValueCache, ValueMissing
 
@@ -52,6 +53,7 @@ def _pickle_exception(error: BaseException) -> bytes | None:
 
 
 def _describe(error: BaseException) -> bytes:
+    _arrays.add_remedy(error)
     frames = error.__traceback__
     while frames and frames.tb_frame.f_code.co_filename == __file__:
         frames = frames.tb_next
@@ -104,7 +106,7 @@ def _initialize(path: str) -> None:
 class CallRunner:
     def __init__(self, imports: Imports, start: Start) -> None:
         """Runs the initializer. If that fails, every call fails with its exception."""
-        self._imports, self._pickler = imports, DurablePickler if start.is_durable else Pickler
+        self._imports, self._pickler = imports, DurablePickler if start.is_durable else ResultPickler
         self._values = ValueCache()
         #: The last ones, as they arrived and put together.
         self._definitions: tuple[Received, bytes] = b"", b""
@@ -115,6 +117,9 @@ class CallRunner:
         self._calls_left = start.calls_per_process or sys.maxsize
         _definitions.shared.start()
         _main_module.replace()
+        self._looks = Looks(start)
+        if start.project:
+            self._looks.install()
         root = os.getcwd()
         settings, initializer = os.path.abspath(SETTINGS), os.path.abspath(INITIALIZER)
         try:
@@ -173,7 +178,8 @@ class CallRunner:
                 return
 
     def news(self) -> News:
-        news = News(notes=_definitions.notes.copy(), is_spent=not self._calls_left)
+        looks, removed = self._looks.take()
+        news = News(notes=_definitions.notes.copy(), is_spent=not self._calls_left, looks=looks, removed=removed)
         _definitions.notes.clear()
         if len(sys.modules) == self._module_count:
             return news

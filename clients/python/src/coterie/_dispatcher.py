@@ -10,7 +10,7 @@ from collections.abc import Callable
 from concurrent.futures import CancelledError, Future, InvalidStateError
 from typing import Any
 
-from . import _outcomes
+from . import _outcomes, _pids
 from ._archive import Tree
 from ._batching import BATCHES_PER_WORKER, BYTES_PER_SECOND, MAX_BYTES, Backlog, Call, TimedFuture, target_seconds
 from ._changes import MissedEdits
@@ -155,6 +155,7 @@ class Dispatcher:
         lane = self._lane_for(calls[0], values)
         attached = lane.delivery.attach(values, self.workers, was_missed=any(call.lacks_values for call in calls))
         forecast = calls[0].forecast = self._backlog.forecast(calls[0])
+        calls[0].ticket = _pids.tickets.take(self.workers)
         batch = Batch(
             calls=[(call.definitions, call.function, call.arguments) for call in calls if call is not self._probe],
             budget=3 * target_seconds(calls[0]),
@@ -164,6 +165,7 @@ class Dispatcher:
             shared=[value.digest for value in attached if value.is_shared],
             modules=self._packages.needed,
             forecast=forecast,
+            ticket=calls[0].ticket,
         )
         # A job of its own takes none of the workers, and does not tell how many there are.
         lane.send(calls, encode(batch), 1 if lane.is_single or forecast is not None else BATCHES_PER_WORKER)
@@ -218,6 +220,8 @@ class Dispatcher:
             return self._on_unfit(lane, calls, result) if is_unfit else self._on_lost(calls, result)
         reply: Reply = pickle.loads(memoryview(result.output)[FRAME.size if lane.is_single else 0 :])
         self.has_replies = True
+        if not reply.news.has_used_ticket:
+            _pids.tickets.give_back(calls[0].ticket)
         answered, again, times = [], [], defaultdict(list)
         outcomes = list(decode_outcomes(reply.outcomes))
         for call, outcome in zip(calls, outcomes, strict=False):

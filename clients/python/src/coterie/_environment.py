@@ -105,7 +105,7 @@ class Environment:
         main = getattr(sys.modules["__main__"], "__file__", None)
         folders = _spellings(".", main and os.path.dirname(os.path.abspath(main)), workdir)
         self._start = Start(returns_files=returns_files, is_durable=is_durable, out=_spellings(out), folders=folders, here=here)
-        self._start = self._start._replace(calls_per_process=calls_per_process)
+        self._start = self._start._replace(calls_per_process=calls_per_process, project=None if here else os.path.abspath(workdir or "."))
         self._script, self.calls_per_process = script, calls_per_process
         self._has_begun, self._follows_directory = False, options.get("here") is True
         self._given = set(env)
@@ -240,6 +240,8 @@ class Environment:
             is_shipped = target in tree or package in tree or path.suffix == ".pyc"
             if target and is_shipped and tree.get(target) in (None, path.resolve()):
                 tree[target] = content
+        libraries = {path.parent for path in own} | ({self._script.file[0].parent} if self._script and self._script.file else set())
+        start = start._replace(libraries=sorted(map(str, libraries)))
         if self._script:
             start = start._replace(script=self._add_script(self._script, tree))
         tree[START] = Content(encode(start))

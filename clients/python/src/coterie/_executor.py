@@ -23,7 +23,7 @@ from ._dispatcher import MAX_CALL_BYTES, Dispatcher
 from ._environment import Environment
 from ._lane import RESULT_THREAD
 from ._options import WorkerOptions
-from ._packing import PackedFunction
+from ._packing import PackedFunction, Sharing
 from ._progress import Progress
 from ._values import Part, total_size
 from ._written import Output
@@ -264,12 +264,12 @@ class Executor(concurrent.futures.Executor):
 
     kill_workers = terminate_workers
 
-    def _pickle_function(self, fn: Callable[..., object]) -> PackedFunction | Exception:
+    def _pickle_function(self, fn: Callable[..., object], sharing: Sharing = None) -> PackedFunction | Exception:
         _check_process(self._process)
         with self._dispatcher.lock:
             self._environment.begin()
         try:
-            packed = self._packer.function(fn)
+            packed = self._packer.function(fn, sharing)
         except Exception as error:
             return error
         # Calls that share the object share one copy in their batch.

@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable
 from concurrent.futures import Future
 from typing import Any
 
+from . import _unshipped
 from ._distributions import installed
 from ._errors import JobWarning, RemoteError, RemoteTraceback, VersionWarning, WorkerCrashed
 from ._printing import Printer
@@ -20,6 +21,7 @@ from ._protocol import DIRECTORY, Kind, News, Outcome, Raised, Reply
 _FRAME_WITHOUT_SOURCE = re.compile(r'^  File "(?P<file>.+\.py|<ipython.*>)", line (?P<line>\d+), in .*\n(?!    )', re.MULTILINE)
 #: In the set of what has been warned about, beside the names of packages.
 _FILES, _TEMPORARY_FILES = "discarded files", "temporary files"
+_MISSED, _KEPT = "missed files", "removed files"
 
 
 def show(reply: Reply, node: str, printer: Printer, warned: set[str]) -> None:
@@ -29,6 +31,12 @@ def show(reply: Reply, node: str, printer: Printer, warned: set[str]) -> None:
         warned.add(_TEMPORARY_FILES)
         problem = f"calls on {node} left files in a temporary folder that only their worker has: {reply.news.temporary_files}"
         warnings.warn(f"{problem} (to get them, write to relative paths and pass out= or return_files=)", JobWarning, stacklevel=1)
+    if _MISSED not in warned and (note := _unshipped.missed(reply.news.looks)):
+        warned.add(_MISSED)
+        warnings.warn(note, JobWarning, stacklevel=1)
+    if _KEPT not in warned and (note := _unshipped.kept(reply.news.removed)):
+        warned.add(_KEPT)
+        warnings.warn(note, JobWarning, stacklevel=1)
     show_notes(reply.news.notes, warned)
     _check_versions(reply.news, node, warned)
 

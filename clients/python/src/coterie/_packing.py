@@ -16,7 +16,7 @@ from collections.abc import Callable, Container, Sequence
 from types import BuiltinFunctionType, CodeType, FunctionType, ModuleType
 from typing import Any, TypeVar
 
-from . import _definitions, _shared, _stable, _unchanged
+from . import _arrays, _definitions, _shared, _stable, _unchanged
 from ._attributes import Place, index, is_marker
 from ._changes import Inputs
 from ._errors import JobWarning
@@ -36,6 +36,8 @@ _SEARCHED_MEMO_BYTES = 1 << 20
 #: A global, by the token of its namespace and its name, or a class, by its token and "".
 _Need = tuple[int, str]
 _Shared = tuple[Place, object]
+#: Tells whether the pool that an executor stands in for would share an array with its workers.
+Sharing = Callable[[Any], bool] | None
 
 
 class _Deferred:
@@ -71,11 +73,11 @@ class Packer:
         #: The last simple function: its parts, the number of modules, whose submodules count too, and its pickles.
         self._last: tuple[list[object], int, PackedFunction] | None = None
 
-    def function(self, function: Callable[..., object]) -> PackedFunction:
+    def function(self, function: Callable[..., object], sharing: Sharing = None) -> PackedFunction:
         parts, last = _unchanged.parts_of(function), self._last
         if parts and last and last[1] == len(sys.modules) and _unchanged.are_identical(parts, last[0]):
             return last[2].again()
-        packed = PackedFunction(self, function)
+        packed = PackedFunction(self, function, sharing)
         self._last = (parts, len(sys.modules), packed.again()) if parts else None
         return packed
 
@@ -87,7 +89,7 @@ class Packer:
         return _Deferred(_definitions.namespace, self.token(names), {name: names[name] for name in _BASIC_GLOBALS if name in names})
 
     def initializer(self, function: Callable[..., object], args: tuple[object, ...]) -> PickledCall:
-        pickler = _CallPickler(self)
+        pickler = _CallPickler(self, sharing=None if self.by_name else _arrays.is_shared_by_fork)
         parts = pickler.part(function), pickler.part((args, {}))
         self._paths |= pickler.paths
         return PickledCall(*map(flatten, (self.definitions(pickler.needs, is_initializer=True), *parts)))
@@ -149,8 +151,8 @@ class Packer:
 class PackedFunction:
     """A callable as it is now, for any number of calls."""
 
-    def __init__(self, packer: Packer, function: Callable[..., object]) -> None:
-        self._packer, self._pickler = packer, _CallPickler(packer)
+    def __init__(self, packer: Packer, function: Callable[..., object], sharing: Sharing = None) -> None:
+        self._packer, self._pickler = packer, _CallPickler(packer, sharing=sharing)
         self.function = self._pickler.part(function)
         self.definitions = packer.definitions(self._pickler.needs)
         self._extended: dict[frozenset[_Need], Part] = {}
@@ -239,11 +241,15 @@ class _PartPickler(Pickler):
 class _CallPickler(_PartPickler):
     """Refers to definitions, and lists them in `needs`."""
 
-    def __init__(self, packer: Packer, earlier: _CallPickler | None = None) -> None:
+    def __init__(self, packer: Packer, earlier: _CallPickler | None = None, sharing: Sharing = None) -> None:
         super().__init__(packer, earlier)
+        self._sharing: Sharing = earlier._sharing if earlier else sharing
         self.needs: dict[_Need, object] = {}
 
     def reducer_override(self, obj: Any) -> Any:
+        if _arrays.is_array(obj):
+            is_shared = self._sharing and obj.flags.writeable and self._sharing(obj)
+            return _arrays.reduce_protected(obj) if is_shared else _arrays.reduce_writable(obj)
         if self._packer.by_name:
             self._packer.references.note(obj)
             return NotImplemented
@@ -275,6 +281,11 @@ class _DefinitionPickler(_PartPickler):
     def __init__(self, packer: Packer) -> None:
         super().__init__(packer)
         self.used_globals: dict[_Need, object] = {}
+
+    def reducer_override(self, obj: Any) -> Any:
+        if _arrays.is_array(obj) and obj.flags.writeable and _arrays.is_shared_by_fork(obj):
+            return _arrays.reduce_protected(obj)
+        return super().reducer_override(obj)
 
     def refer_to(self, anchors: Sequence[object]) -> Part:
         return self.substitute([(value, _Deferred(_definitions.anchor, number)) for number, value in enumerate(anchors)])

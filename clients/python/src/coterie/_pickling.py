@@ -15,6 +15,7 @@ from typing import Any
 
 import cloudpickle
 
+from . import _arrays
 from ._attributes import reduce_marker
 
 #: The client's classes that are pickled by value, by their tokens. In a worker, its copies of them.
@@ -111,7 +112,12 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc]
         return reduce_marker(obj) or super().reducer_override(obj)
 
 
-class DurablePickler(Pickler):
+class ResultPickler(Pickler):
+    def reducer_override(self, obj: Any) -> Any:
+        return _arrays.reduce_writable(obj) if _arrays.is_array(obj) else super().reducer_override(obj)
+
+
+class DurablePickler(ResultPickler):
     """In a worker, for results that outlive the client's tokens."""
 
     def reducer_override(self, obj: Any) -> Any:

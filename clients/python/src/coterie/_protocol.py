@@ -22,6 +22,9 @@ START = f"{DIRECTORY}/start"
 LIBRARY = f"{DIRECTORY}/lib"
 SITE = f"{DIRECTORY}/site"
 VALUES = f"{DIRECTORY}/values"
+CACHE = f"{DIRECTORY}/cache"
+#: Exists only in a pod with a file system and process ids of its own.
+POD_PROGRAMS = "/run/coterie/bin"
 
 #: A worker that cannot run on its node writes this and the reason, and exits with the code that moves a shard to another node.
 UNFIT = "coterie: this node cannot run the calls: "
@@ -98,6 +101,9 @@ class Start(NamedTuple):
     script: dict[str, str] | None = None
     #: A process is replaced after this many calls.
     calls_per_process: int | None = None
+    #: The client's folder that the working directory stands for, and those that `LIBRARY` does.
+    project: str | None = None
+    libraries: Sequence[str] = ()
 
 
 class PickledCall(NamedTuple):
@@ -134,6 +140,8 @@ class Batch(NamedTuple):
     #: Numbers the forecast that the calls are quick, on which the batch was sent ahead. A worker that has met a slow call in such a
     #: batch starts no other of the same forecast. The client sends their calls again, unless they have been abandoned meanwhile.
     forecast: int | None = None
+    #: Decides the id of a process that the worker starts for this batch.
+    ticket: int | None = None
 
 
 class Kind(enum.IntEnum):
@@ -179,6 +187,16 @@ class File(NamedTuple):
     data: bytes
 
 
+class Look(NamedTuple):
+    """What a call has seen of the client's project."""
+
+    #: In the client.
+    path: str
+    #: A pattern below `path`, and its matches in the worker. Without one, the worker lacks `path` itself.
+    pattern: str = ""
+    found: Sequence[str] = ()
+
+
 class News(NamedTuple):
     """Since the worker's last reply."""
 
@@ -192,6 +210,10 @@ class News(NamedTuple):
     temporary_files: str = ""
     #: The process has run its last call.
     is_spent: bool = False
+    has_used_ticket: bool = False
+    looks: Sequence[Look] = ()
+    #: The client's paths of what calls have removed or renamed.
+    removed: Sequence[str] = ()
 
 
 class Reply(NamedTuple):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 from pathlib import Path
 
-from ._protocol import DIRECTORY, VALUES, Batch, Received
+from ._protocol import CACHE, VALUES, Batch, Received
 
 _CACHE_BYTES = 1 << 30
 #: A leaf does not report the files of a folder with this tag as discarded.
@@ -18,7 +18,7 @@ class ValueMissing(Exception):
 
 class ValueCache:
     def __init__(self) -> None:
-        self._shipped, self._directory = Path(VALUES).absolute(), Path(DIRECTORY, "cache").absolute()
+        self._shipped, self._directory = Path(VALUES).absolute(), Path(CACHE).absolute()
         self._attached: dict[str, bytes] = {}
         #: The most recently used one is last.
         self._sizes = {path.name: path.stat().st_size for path in self._directory.glob("?" * 64)}

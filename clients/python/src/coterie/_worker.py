@@ -20,7 +20,7 @@ import time
 import traceback
 from typing import BinaryIO, NoReturn
 
-from . import _variables
+from . import _pids, _variables
 from ._calls import CallRunner
 from ._imports import Imports
 from ._logs import Forwarder
@@ -133,14 +133,14 @@ def _kill_tree(root: int) -> None:
 
 
 class _Child:
-    def __init__(self, worker: _Worker) -> None:
+    def __init__(self, worker: _Worker, ticket: int | None) -> None:
         self._group = _Group()
         self._worker, self._outcomes = worker, worker.outcomes
         worker.missing.take()
         self._status: int | None = None
         self._has_timed_out = False
         (their_input, our_output), (our_input, their_output) = os.pipe(), os.pipe()
-        self._pid = os.fork()
+        self._pid = _pids.fork(ticket)
         if self._pid == 0:
             os.setpgid(0, self._group.id)
             os.close(self._group.lifeline)
@@ -273,9 +273,11 @@ class _Worker:
         elif not batch.calls or batch.forecast is not None and batch.forecast <= self._refuted:
             outcomes, news = b"", News()
         else:
+            earlier = self._child
             if self._child is None or self._child.has_ended():
-                self._child = _Child(self)
+                self._child = _Child(self, batch.ticket)
             outcomes, news = self._child.run(request, batch)
+            news = news._replace(has_used_ticket=self._child is not earlier)
             if batch.forecast is not None and any(outcome.seconds >= SLOW_SECONDS for outcome in decode_outcomes(outcomes)):
                 self._refuted = batch.forecast
         files = self._watch.take(batch.room - len(outcomes)) if self._watch else []

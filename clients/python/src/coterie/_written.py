@@ -15,13 +15,11 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from ._archive import Stamp, StrPath, Tree, stamp
-from ._protocol import DIRECTORY, File
+from ._protocol import DIRECTORY, POD_PROGRAMS, File
 
 _MIRRORED_FOLDERS = 1000
 #: The clock of file times advances at least this often.
 _TICK_SECONDS = 0.01
-#: Exists only in a pod with a file system of its own.
-_POD_PROGRAMS = "/run/coterie/bin"
 _NAMED_FILES = 3
 #: In the folder that receives files.
 _REPLACED = ".coterie-replaced"
@@ -87,7 +85,7 @@ class TemporaryFiles:
         """Takes the folders that `Watch` and `Strays` look after. With `may_be_shared`, one that is in use counts as the host's."""
         self._handled = handled
         self._known: dict[str, set[str]] = {}
-        for folder in ("/tmp", "/var/tmp") if os.path.isdir(_POD_PROGRAMS) else ():
+        for folder in ("/tmp", "/var/tmp") if os.path.isdir(POD_PROGRAMS) else ():
             with contextlib.suppress(OSError):
                 is_repeated = any(os.path.samefile(folder, other) for other in self._known)
                 if not is_repeated and (not (names := set(os.listdir(folder))) or not may_be_shared):

@@ -19,6 +19,7 @@ from typing import Any
 import joblib
 from joblib.parallel import BatchedCalls, ParallelBackendBase
 
+from ._arrays import is_shared_by_joblib
 from ._batching import TimedFuture, next_size
 from ._executor import Executor
 
@@ -89,7 +90,7 @@ class CoterieBackend(ParallelBackendBase):  # type: ignore[misc]
     def submit(self, func: BatchedCalls, callback: Callable[[Future[Any]], object] | None = None) -> Future[Any]:
         if (executor := self._pool) is None:
             raise RuntimeError("the parallel loop has ended")
-        future = executor.submit(func)
+        (future,) = executor._submit_all(func, executor._pickle_function(func, is_shared_by_joblib), [((), {})])
         self._futures.add(future)
         future.add_done_callback(functools.partial(self._observe, len(func)))
         if callback:

@@ -1,0 +1,161 @@
+"""In a worker: notes what calls look for and remove in the client's project, of which the worker may have only a part.
+
+An audit hook sees opening, listing, removing and renaming. `os.stat` raises no event, so it is wrapped, for `exists` and its relatives.
+The client compares the notes with its own files: see `_unshipped`.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import glob
+import itertools
+import os
+import sys
+import threading
+from collections.abc import Callable
+from pathlib import PurePath
+from typing import Any
+
+from ._protocol import CACHE, DIRECTORY, LIBRARY, SITE, VALUES, Look, Start
+
+#: The most paths that are noted for one batch, and the most matches of all its patterns.
+_MOST_PATHS = 1000
+_MOST_MATCHES = 10_000
+#: These list folders to find modules, or to match a pattern that has an event of its own.
+_SEARCHERS = {"_frozen_importlib_external", "importlib", "importlib_metadata", "pkgutil", "pkg_resources", "glob", "pathlib"}
+#: The `dir_fd` of an event whose path is an ordinary one.
+_NO_DESCRIPTOR = (-1, None)
+
+
+class _Stat:
+    """Unlike a function, and like the original, it does not become a method in a class."""
+
+    def __init__(self, on_missing: Callable[[Any], None]) -> None:
+        self._stat, self._on_missing = os.stat, on_missing
+        functools.update_wrapper(self, os.stat)
+
+    def __call__(self, path: Any, **options: Any) -> os.stat_result:
+        try:
+            return self._stat(path, **options)
+        except FileNotFoundError:
+            if options.get("dir_fd") is None:
+                self._on_missing(path)
+            raise
+
+    def __reduce__(self) -> tuple[object, ...]:
+        return getattr, (os, "stat")
+
+
+class Looks:
+    def __init__(self, start: Start) -> None:
+        self._start, self._root = start, os.getcwd()
+        self._folders = [folder for folder in start.folders if folder != os.sep]
+        self._missing: set[str] = set()
+        self._removed: set[str] = set()
+        self._matches: dict[tuple[str, str], list[str]] = {}
+        self._room = _MOST_MATCHES
+        self._thread = threading.local()
+
+    def install(self) -> None:
+        handlers: dict[str, Callable[..., None]] = {
+            "open": self._on_open,
+            "os.listdir": self._on_list,
+            "os.scandir": self._on_list,
+            "glob.glob/2": self._on_glob,
+            "pathlib.Path.glob": self._on_pattern,
+            "pathlib.Path.rglob": lambda folder, pattern: self._on_pattern(folder, f"**/{pattern}"),
+            "os.remove": self._on_remove,
+            "os.rmdir": self._on_remove,
+            "shutil.rmtree": self._on_remove,
+            "os.rename": lambda source, _, descriptor, __: self._on_remove(source, descriptor),
+        }
+
+        def hook(event: str, args: tuple[object, ...]) -> None:
+            if event in handlers:
+                self._handle(handlers[event], *args)
+
+        stat = _Stat(functools.partial(self._handle, self._on_missing))
+        for supported in (os.supports_dir_fd, os.supports_fd, os.supports_follow_symlinks):
+            supported.add(stat)
+        vars(os)["stat"] = stat
+        sys.addaudithook(hook)
+
+    def take(self) -> tuple[list[Look], list[str]]:
+        """The looks and removals since the last time. What a call has created afterwards is not missing."""
+        missing, self._missing = self._missing, set()
+        removed, self._removed = self._removed, set()
+        matches, self._matches = self._matches, {}
+        self._room = _MOST_MATCHES
+        looks = [Look(theirs) for path in sorted(missing - removed) if not os.path.lexists(path) for theirs in self._in_client(path)]
+        looks += [Look(theirs, pattern, found) for (path, pattern), found in matches.copy().items() for theirs in self._in_client(path)]
+        gone = [path for path in sorted(removed) if not os.path.lexists(path)]
+        return looks, [theirs for path in gone for theirs in self._in_client(path, *self._start.out[:1])]
+
+    def _handle(self, handler: Callable[..., None], *args: object) -> None:
+        """Ignores the events of the handler itself. A descriptor or a wrong argument is the business of the function that gets it."""
+        if not getattr(self._thread, "is_busy", False):
+            self._thread.is_busy = True
+            try:
+                with contextlib.suppress(Exception):
+                    handler(*args)
+            finally:
+                self._thread.is_busy = False
+
+    def _in_client(self, path: str, *outputs: str) -> list[str]:
+        """The paths that an absolute one may stand for. Hidden files, for which many libraries probe, have none."""
+
+        def is_in(folder: str) -> bool:
+            return path == folder or path.startswith(folder + os.sep)
+
+        if is_in(f"{self._root}/{DIRECTORY}"):
+            is_ours = any(is_in(f"{self._root}/{folder}") for folder in (SITE, VALUES, CACHE))
+            start, bases = f"{self._root}/{LIBRARY}", [] if is_ours else self._start.libraries
+        elif is_in(self._root):
+            start, bases = self._root, [*filter(None, [self._start.project]), *outputs]
+        elif folder := next(filter(is_in, self._folders), None):
+            start, bases = folder, [folder]
+        else:
+            return []
+        place = os.path.relpath(path, start) if bases else ""
+        is_hidden = any(part.startswith((".", "__pycache__")) and part not in (".", "..") for part in place.split(os.sep))
+        return [] if is_hidden else [os.path.normpath(os.path.join(base, place)) for base in bases]
+
+    def _note(self, paths: set[str], path: Any) -> None:
+        if len(paths) < _MOST_PATHS and self._in_client(path := os.path.abspath(os.fsdecode(path))):
+            paths.add(path)
+
+    def _on_missing(self, path: Any) -> None:
+        self._note(self._missing, path)
+
+    def _on_remove(self, path: Any, descriptor: int | None = None) -> None:
+        if descriptor in _NO_DESCRIPTOR:
+            self._note(self._removed, path)
+
+    def _on_open(self, path: Any, mode: str | None, flags: int) -> None:
+        # `os.open` has no mode, and its event does not tell whether the path is relative to a descriptor.
+        if mode and not flags & os.O_CREAT and not os.path.lexists(path):
+            self._on_missing(path)
+
+    def _on_list(self, path: Any) -> None:
+        frame = sys._getframe(1)
+        while frame.f_back and frame.f_globals is globals():
+            frame = frame.f_back
+        if frame.f_globals.get("__name__", "").partition(".")[0] not in _SEARCHERS or frame.f_code.co_name == "iterdir":
+            self._on_pattern("." if path is None else path, "*")
+
+    def _on_glob(self, pattern: Any, is_recursive: bool, folder: Any, descriptor: int | None) -> None:
+        if descriptor is None:
+            self._on_pattern(folder or ".", os.fsdecode(pattern) if is_recursive else os.fsdecode(pattern).replace("**", "*"))
+
+    def _on_pattern(self, folder: Any, pattern: Any) -> None:
+        parts = PurePath(pattern).parts
+        fixed = list(itertools.takewhile(lambda part: not glob.has_magic(part), parts))
+        path, rest = os.path.abspath(os.path.join(os.fsdecode(folder), *fixed)), "/".join(parts[len(fixed) :])
+        if not rest:
+            return None if os.path.lexists(path) else self._on_missing(path)
+        if (path, rest) not in self._matches and len(self._matches) < _MOST_PATHS and self._room > 0 and self._in_client(path):
+            found = list(itertools.islice(glob.iglob(rest, root_dir=path, recursive=True), self._room))
+            self._room -= len(found)
+            if self._room > 0:
+                self._matches[path, rest] = found

@@ -1,0 +1,104 @@
+"""Where a worker differs from one of a process pool, a call gets the same result, fails, or causes a warning."""
+
+import os
+import subprocess
+import warnings
+from pathlib import Path
+from typing import Any
+
+import joblib
+import numpy
+import pytest
+from clusters import TIMEOUT, LocalCluster, write
+
+import coterie
+import coterie.joblib
+
+
+def test_workers_have_different_process_ids(cluster: coterie.Cluster) -> None:
+    def identify(_: object = None) -> tuple[str, int]:
+        os.kill(os.getpid(), 0)
+        return os.environ["COTERIE_POD"], os.getpid()
+
+    workers: set[tuple[str, int]] = set()
+    with coterie.Executor(3, cluster=cluster) as pool:
+        while len(workers) < 3:
+            workers |= set(pool.map(identify, range(50), timeout=TIMEOUT))
+        assert pool.submit(os._exit, 1).exception(TIMEOUT)
+        while len(workers) < 4:
+            workers |= set(pool.map(identify, range(50), timeout=TIMEOUT))
+    with coterie.Executor(1, cluster=cluster) as pool:
+        workers.add(pool.submit(identify).result(TIMEOUT))
+    assert len({pid for _, pid in workers}) == 5
+
+
+def test_writes_to_shared_arrays_fail_and_copies_are_writable(cluster: coterie.Cluster, installed: dict[str, str], tmp_path: Path) -> None:
+    def fill(array: Any) -> Any:
+        array[0] = 7
+        return array[0]
+
+    mapped = numpy.memmap(tmp_path / "levels", dtype="i4", shape=6, mode="w+")
+    names: dict[str, Any] = {"MAPPED": mapped, "PRIVATE": numpy.memmap(tmp_path / "levels", dtype="i4", mode="c"), "fill": fill}
+    exec("import multiprocessing, numpy; RAW = numpy.frombuffer(multiprocessing.RawArray('d', 2)); PLAIN = numpy.zeros(2)", names)
+    refused = pytest.raises(ValueError, match="read-only .workers get .*return the values")
+    with coterie.Executor(1, cluster=cluster, env=installed) as pool, joblib.parallel_config(backend="coterie", executor=pool):
+        for name in ("MAPPED", "RAW"):
+            assert pool.submit(eval(f"lambda: {name}.sum()", names)).result(TIMEOUT) == 0
+            with refused:
+                pool.submit(eval(f"lambda: fill({name})", names)).result(TIMEOUT)
+        with refused:
+            joblib.Parallel()([joblib.delayed(fill)(numpy.asarray(mapped)[2:])])
+        assert pool.submit(eval("lambda: fill(PRIVATE) + fill(PLAIN)", names)).result(TIMEOUT) == 14
+        assert list(pool.map(fill, [mapped, names["RAW"], numpy.frombuffer(bytes(8))], timeout=TIMEOUT)) == [7] * 3
+        assert fill(pool.submit(numpy.frombuffer, bytes(8)).result(TIMEOUT)) == 7
+        assert joblib.Parallel()([joblib.delayed(fill)(names["RAW"])]) == [7]
+
+
+def test_calls_that_miss_or_remove_files_are_reported(cluster: coterie.Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def warning(code: str) -> str:
+        pool._dispatcher._warned.clear()  # An executor warns only once.
+        with warnings.catch_warnings(record=True) as caught:
+            warnings.simplefilter("always")
+            pool.submit(exec, f"import glob, os, pathlib, shutil\n{code}", {}).exception(TIMEOUT)
+        return "\n".join(str(each.message).replace(f"{tmp_path}/", "") for each in caught if "not returned" not in str(each.message))
+
+    write(tmp_path, {".gitignore": "data\n*.bin", "data/a/1.txt": "", "in/1.txt": "", "in/2.txt": "", "in/3.bin": "", "old.bin": ""})
+    subprocess.run(["git", "init", "--quiet"], cwd=tmp_path, check=True, timeout=TIMEOUT)
+    monkeypatch.chdir(tmp_path)
+    missed = {
+        "glob.glob('data/*/*.txt')": "data/a/1.txt",
+        "list(pathlib.Path('data').rglob('*.txt'))": "data/a/1.txt",
+        "list(os.walk('data'))": "data/a",
+        "list(pathlib.Path('in').iterdir())": "in/3.bin",
+        "os.path.exists('old.bin')": "old.bin",
+        "open('old.bin')": "old.bin",
+    }
+    if os.geteuid() == 0:  # Only a pod has a /tmp of its own.
+        missed[f"list(pathlib.Path('{tmp_path}/in').glob('1.*'))"] = "in/1.txt"
+    correct = [
+        "glob.glob('in/*.txt'), list(pathlib.Path().glob('i*/*.txt')), os.path.exists('nowhere'), os.path.exists('.git')",
+        "import importlib.metadata; list(importlib.metadata.distributions())",
+        "os.path.exists('old.bin') or open('old.bin', 'w').close()",
+        "os.makedirs('scratch/data'); shutil.rmtree('scratch')",
+    ]
+    with coterie.Executor(1, cluster=cluster, workdir=".") as pool:
+        for code, path in missed.items():
+            assert warning(code).startswith(f"a call has looked for {path}, which its worker does not have: ship it with files="), code
+        assert list(map(warning, correct)) == [""] * len(correct)
+        assert warning("os.rename('in/1.txt', 'done')").startswith("a call has removed or renamed in/1.txt only in its worker")
+        assert warning("shutil.rmtree('in')").startswith("a call has removed or renamed in only in its worker")
+
+
+def test_a_file_beside_a_module_is_reported_once(local: LocalCluster, tmp_path: Path) -> None:
+    write(
+        tmp_path, {"rates.json": "", "lookup.py": "import pathlib\nhas = lambda _: pathlib.Path(__file__).with_name('rates.json').exists()"}
+    )
+    script = """
+        import coterie, os, traceback, warnings, lookup
+        warnings.showwarning = lambda message, *_: print(str(message).partition(",")[0])
+
+        with coterie.Executor(1, files=["rates.json"]) as pool:
+            print(pool.submit(lambda: (traceback.format_stack(), os.listdir())[1].count("rates.json")).result())
+            print([pool.submit(lambda: __import__("lookup").has(0)).result() for _ in range(2)])
+    """
+    assert local.script(tmp_path, script).splitlines() == ["1", f"a call has looked for {tmp_path}/rates.json", "[False, False]"]
