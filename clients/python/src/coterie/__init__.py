@@ -10,6 +10,7 @@ from ._executor import Executor
 from ._job_logs import LogChunk, RunningShard
 from ._jobs import Job, ShardResult
 from ._locks import Lock
+from ._pool import Pool
 from ._queues import Queue, Reservation
 
 __version__ = "0.4.0"
@@ -24,6 +25,7 @@ __all__ = [
     "LeaseLost",
     "Lock",
     "LogChunk",
+    "Pool",
     "Queue",
     "RemoteError",
     "Reservation",

@@ -32,6 +32,8 @@ _REMEMBERED_FUNCTIONS = 1024
 class TimedFuture(Future[T]):
     #: The seconds that the call has taken on its worker, and an estimate of those for moving its own data.
     cost: float | None = None
+    #: The call's `own_size`.
+    size: int = 0
 
 
 @dataclass(eq=False, slots=True)
@@ -63,9 +65,14 @@ class Call:
         """Without the values."""
         return len(self.definitions) + len(self.function) + len(self.arguments)
 
+    @property
+    def own_size(self) -> int:
+        """Without the definitions and the values that other calls have too."""
+        own_values = total_size(value for value in self.values if not value.is_shared) if self.values else 0
+        return len(self.function) + len(self.arguments) + own_values
+
     def cost(self, seconds: float, result_size: int) -> float:
-        own_values = total_size(value for value in self.values if not value.is_shared)
-        return seconds + (len(self.function) + len(self.arguments) + own_values + result_size) / BYTES_PER_SECOND
+        return seconds + (self.own_size + result_size) / BYTES_PER_SECOND
 
 
 def next_size(size: int, calls: int, cost: float) -> int:

@@ -62,7 +62,7 @@ class _Future(TimedFuture[T]):
 def _finish_at_exit() -> None:
     has_failed = getattr(sys, "last_value", None) is not None
     for executor in list(_active):
-        executor.terminate_workers() if has_failed else executor.shutdown()
+        executor.terminate_workers() if has_failed or not executor._waits_at_exit else executor.shutdown()
 
 
 def _for_a_moment(items: Iterator[T]) -> Iterator[T]:
@@ -106,6 +106,8 @@ class Executor(concurrent.futures.Executor):
         memory: bytes that each worker reserves and may use.
         copies: nodes that must have stored each batch and its results.
     """
+
+    _waits_at_exit = True
 
     def __init__(
         self,
@@ -213,7 +215,7 @@ class Executor(concurrent.futures.Executor):
             new = self._submit_all(fn, function, itertools.islice(items, count) if count else _for_a_moment(items))
             futures.extend(new)
             if bar:
-                bar.watch(new)
+                bar.watch(list(new))
             return bool(new)
 
         def abandon() -> None:
@@ -282,9 +284,9 @@ class Executor(concurrent.futures.Executor):
 
     def _submit_all(
         self, fn: Callable[..., T], function: PackedFunction | Exception, arguments: Iterable[tuple[tuple[object, ...], dict[str, Any]]]
-    ) -> list[Future[T]]:
+    ) -> list[_Future[T]]:
         _check_process(self._process)
-        futures: list[Future[T]] = []
+        futures: list[_Future[T]] = []
         calls, key = [], _cost_key(fn)
         for item in arguments:
             future: _Future[T] = _Future()
@@ -297,6 +299,7 @@ class Executor(concurrent.futures.Executor):
                 call.values = self._packer.store.use(call.definitions, call.function, call.arguments)
                 if call.size + total_size(call.values) > MAX_CALL_BYTES:
                     raise ValueError("the pickled call exceeds 4 GiB: ship the data with files=")
+                future.size = call.own_size
                 calls.append(call)
             except Exception as error:
                 future.set_exception(error)
