@@ -5,7 +5,7 @@ from typing import Any
 
 import joblib
 import pytest
-from clusters import LocalCluster, local_cluster
+from clusters import LocalCluster, local_cluster, write
 from sklearn.datasets import load_digits
 from sklearn.model_selection import GridSearchCV
 from sklearn.svm import SVC
@@ -83,3 +83,31 @@ def test_a_failed_loop_frees_its_workers(cluster: coterie.Cluster, installed: di
         with pytest.raises(TypeError):
             parallel(joblib.delayed(time.sleep)(seconds) for seconds in ("wrong", 3600, 3600))
         assert parallel([joblib.delayed(os.getenv)("COTERIE_JOB")]) != [before]
+
+
+def test_loops_share_workers_unless_new_ones_would_differ(local: LocalCluster, installed: dict[str, str], tmp_path: Path) -> None:
+    write(tmp_path, {"shop.py": "RATE = 1"})
+    script = f"""
+        import coterie.joblib, joblib, os, shop
+
+        FACTOR, SEEN, jobs = 1, [], []
+
+        def report():
+            SEEN.append(FACTOR)
+            return os.environ["COTERIE_JOB"], SEEN, shop.RATE, os.getenv("MODE")
+
+        def loop():
+            with joblib.parallel_config(backend="coterie", cluster=cluster, env={installed}, max_workers=1):
+                ((job, *state),) = joblib.Parallel()([joblib.delayed(report)()])
+            print(job in jobs, *state)
+            jobs.append(job)
+
+        with coterie.connect() as cluster:
+            for change in ("", "", "FACTOR = 2", "shop.RATE = 5", "os.environ['MODE'] = 'fast'"):
+                exec(change)
+                loop()
+        print(jobs[-1])
+    """
+    *lines, job = local.script(tmp_path, script).splitlines()
+    assert lines == ["False [1] 1 None", "True [1] 1 None", "True [2] 1 None", "False [2] 5 None", "False [2] 5 fast"]
+    assert job not in local.run("gather", "list", "--json")

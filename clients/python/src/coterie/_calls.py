@@ -111,6 +111,7 @@ class CallRunner:
         #: The last ones, as they arrived and put together.
         self._definitions: tuple[Received, bytes] = b"", b""
         self._module_count = 0
+        self._loop: int | None = None
         self._reported: set[str] = set()
         self._failure: bytes | None = None
         self._numpy_errors = dict(start.numpy_errors)
@@ -158,6 +159,9 @@ class CallRunner:
         began = last = time.monotonic()
         room = batch.room
         self._values.receive(batch)
+        if batch.loop != self._loop and self._loop is not None:
+            _definitions.forget()
+        self._loop = batch.loop
         for call in batch.calls:
             try:
                 kind, payload = (Kind.RAISED, self._failure) if self._failure else (Kind.VALUE, self._call(*call, batch.modules))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import warnings
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -93,6 +93,7 @@ class Cluster(Submitter, Maps):
 
     def __init__(self, transport: Transport) -> None:
         self._transport = transport
+        self._before_close: set[Callable[[], None]] = set()
 
     def __repr__(self) -> str:
         return f"<coterie.Cluster {self.url}>"
@@ -110,6 +111,8 @@ class Cluster(Submitter, Maps):
 
     def close(self) -> None:
         """Closes the connections. Jobs continue."""
+        while self._before_close:
+            self._before_close.pop()()
         self._transport.close()
 
     def _submit(self, command: str, options: dict[str, Any]) -> Job:

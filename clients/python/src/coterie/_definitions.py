@@ -166,6 +166,14 @@ class _State:
 _state = _State()
 
 
+def forget() -> None:
+    """Later calls get the client's globals and classes again, whatever calls have done to them."""
+    global _state
+    _state = _State()
+    classes.clear()
+    tokens.clear()
+
+
 def namespace(token: int, basics: dict[str, Any]) -> dict[str, Any]:
     if token not in _state.namespaces:
         _state.namespaces[token] = _state.modules.get(basics.get("__name__", ""), basics)

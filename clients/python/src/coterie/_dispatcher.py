@@ -66,6 +66,7 @@ class Dispatcher:
         self._code: Code | None = None
         self._selection: Selection | None = None
         self._warned: set[str] = set()
+        self.loop = 0
         self.has_replies = self.is_shut_down = self.is_terminated = False
         self.has_finished = threading.Event()
 
@@ -166,6 +167,7 @@ class Dispatcher:
             modules=self._packages.needed,
             forecast=forecast,
             ticket=calls[0].ticket,
+            loop=self.loop,
         )
         # A job of its own takes none of the workers, and does not tell how many there are.
         lane.send(calls, encode(batch), 1 if lane.is_single or forecast is not None else BATCHES_PER_WORKER)

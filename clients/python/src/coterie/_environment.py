@@ -187,6 +187,13 @@ class Environment:
             show_notes(_variables.withheld(variables, self._given | self._start.variables.keys()), self._warned)
         return code
 
+    def would_start_like(self, other: Environment) -> bool:
+        """Whether new workers would get the same files and settings as those of `other`, which has begun."""
+        self.begin()
+        self._modules.include(other._modules.names)
+        states = [(each.fields, each._start, each._tree, each._script, each._project.stamps) for each in (self, other)]
+        return states[0] == states[1] and self._modules.snapshot() == other._modules.snapshot()
+
     def data_stamps(self) -> dict[Path, Stamp | None]:
         """The shipped files as the workers got them, without the modules, whose edits count only once they are reloaded."""
         stamps = self._project.stamps | self._modules.data_stamps()

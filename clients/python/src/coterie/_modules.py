@@ -159,6 +159,11 @@ class OwnModules:
         """Of a top-level module."""
         return name in self._places
 
+    @property
+    def names(self) -> list[str]:
+        """Of the top-level modules."""
+        return list(self._places)
+
     def include(self, names: Iterable[str]) -> bool:
         """Adds those top-level modules that are the user's and not imported yet. Returns whether there are any."""
         count = len(self._places)

@@ -142,6 +142,8 @@ class Batch(NamedTuple):
     forecast: int | None = None
     #: Decides the id of a process that the worker starts for this batch.
     ticket: int | None = None
+    #: Changes with each loop of joblib that takes over the workers. They then drop their copies of the script's globals.
+    loop: int = 0
 
 
 class Kind(enum.IntEnum):

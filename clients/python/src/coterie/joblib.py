@@ -5,7 +5,7 @@
     with joblib.parallel_config(backend="coterie"):
         search.fit(X, y)
 
-Further keywords of `parallel_config` are options of the `Executor` that each parallel loop starts. With `executor=`, all loops share one.
+Further keywords of `parallel_config` are options of the loops' `Executor`. With `executor=`, they use your own.
 """
 
 from __future__ import annotations
@@ -22,9 +22,11 @@ from joblib.parallel import BatchedCalls, ParallelBackendBase
 from ._arrays import is_shared_by_joblib
 from ._batching import TimedFuture, next_size
 from ._executor import Executor
+from ._spare import Spare
 
 #: What `n_jobs=-1` means to code that asks before any worker has started.
 _ASSUMED_WORKERS = 8
+_spare = Spare()
 
 
 class CoterieBackend(ParallelBackendBase):  # type: ignore[misc]
@@ -42,6 +44,7 @@ class CoterieBackend(ParallelBackendBase):  # type: ignore[misc]
         self._pool_options: dict[str, Any] = {}
         #: The parallel loops that use the executor.
         self._loops = 0
+        self._has_failed = False
         self._futures: set[Future[Any]] = set()
         self._lock = threading.Lock()
 
@@ -67,13 +70,15 @@ class CoterieBackend(ParallelBackendBase):  # type: ignore[misc]
             if self._pool is None:
                 options: dict[str, Any] = {"max_workers": n_jobs if n_jobs and n_jobs > 0 else None}
                 self._pool_options = options | self._options | start
-                self._pool, self._start = Executor(**self._pool_options), start
+                self._pool, self._start = _spare.executor(self._pool_options), start
+                self._has_failed = False
             elif any(value is not self._start.get(name) for name, value in start.items()):
                 raise ValueError("this loop uses workers that have started already: pass the initializer to their executor")
             self._loops += 1
         try:
             self._size = self._pool.start()
         except BaseException:
+            self._has_failed = True
             self.terminate()
             raise
         return self.effective_n_jobs(n_jobs)
@@ -101,6 +106,7 @@ class CoterieBackend(ParallelBackendBase):  # type: ignore[misc]
         return future.result()
 
     def abort_everything(self, ensure_ready: bool = True) -> None:
+        self._has_failed = True
         for future in self._futures.copy():
             future.cancel()
         with self._lock:
@@ -117,7 +123,10 @@ class CoterieBackend(ParallelBackendBase):  # type: ignore[misc]
             if self._loops or not self._owns_executor or self._pool is None:
                 return
             executor, self._pool = self._pool, None
-        executor.terminate_workers()
+        if self._has_failed or self._futures:
+            executor.terminate_workers()
+        else:
+            _spare.keep(executor, self._pool_options)
 
 
 joblib.register_parallel_backend("coterie", CoterieBackend)
