@@ -1,5 +1,6 @@
 """Workers run the code that the client has loaded."""
 
+import textwrap
 from pathlib import Path
 
 import pytest
@@ -12,6 +13,7 @@ _FILES = {
     "shop/data-files/cluster.key": "secret",
     "shop/.env": "secret",
 }
+_REMEDIES = 'repeat them in an initializer=, or make them at the top of the script and pass mp_context=get_context("spawn")'
 _START = """
         import importlib, os, pathlib, sys, warnings, coterie
         from shop import prices
@@ -83,9 +85,62 @@ def test_settings_that_cannot_be_carried_over_are_named(local: LocalCluster, tmp
     assert local.script(tmp_path, _START + script).splitlines() == [
         "('v1', 5)",
         "('v1', 1)",
-        *(f"workers do not get the value that rates.{name} has in this process: set it in an initializer=" for name in ("GUARD", "MODEL")),
         "workers get the globals that rates.configure has set, but not its other effects: call it in an initializer=",
+        f"workers import your modules afresh, and lack the changes to rates.GUARD, rates.MODEL: {_REMEDIES}",
     ]
+
+
+@pytest.mark.parametrize("first", ["coterie", "rules, house_rules"])
+def test_changes_that_do_not_arrive_are_named_once(first: str, local: LocalCluster, tmp_path: Path) -> None:
+    """Caches, and what a worker gets in other ways, are not named."""
+    model = """
+        import dataclasses, functools, os, time
+        from sys import path
+        import rules, builtin_rules
+
+        @dataclasses.dataclass
+        class Settings:
+            vat: float = 0
+            level: int = 0
+            merged: int = 0
+
+        class Model:
+            scale, memo = 1, {}
+
+            @functools.cached_property
+            def size(self):
+                return 1
+
+            def run(self, n):
+                return self.memo.setdefault(n, object) and settings.vat
+
+        settings, other, model, STARTED, HERE, CACHE = Settings(), Settings(), Model(), time.time(), os.getcwd(), {}
+
+        def load(name):
+            if name not in CACHE:
+                CACHE[name] = Settings()
+            return CACHE[name]
+
+        def prepare():
+            setattr(settings, "level", 2)
+    """
+    rules = "RULES, BUILTIN = [], []\ndef rule(f):\n    if f not in RULES:\n        RULES.append(f)\n    return f"
+    files = {"rules.py": rules, "house_rules.py": "import rules\n@rules.rule\ndef negative(): pass", "unused.py": "class A: pass"}
+    write(tmp_path, files | {"model.py": textwrap.dedent(model), "builtin_rules.py": "import rules\nrules.BUILTIN.append(abs)"})
+    script = f"""
+        import {first}
+        import coterie, house_rules, sys, warnings
+        from model import Model, load, model, other, prepare, settings
+        from unused import A
+
+        warnings.showwarning = lambda message, *_: print(message)
+        settings.vat = Model.scale = A.size = settings.level = other.merged = 3
+        model.run(1), model.size, load("a"), sys.path.append("elsewhere")
+        with coterie.Executor(2, initializer=prepare) as pool:
+            list(pool.map(lambda n: (Model().run(n), other.merged), range(2, 50)))
+    """
+    names = "model.Model.scale, model.settings.vat, rules.RULES"
+    assert local.script(tmp_path, script) == f"workers import your modules afresh, and lack the changes to {names}: {_REMEDIES}\n"
 
 
 def test_autoreload(local: LocalCluster, tmp_path: Path) -> None:

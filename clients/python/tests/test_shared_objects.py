@@ -131,8 +131,8 @@ def test_subclasses_and_registered_functions_are_warned_about(local: LocalCluste
             pool.submit(lambda: (shop.report(), Base.__subclasses__())).result()
     """
     assert local.script(tmp_path, script).splitlines() == [
-        "workers do not get the value that shop.TABLE has in this process",
         "calls use __subclasses__(), but workers know Plugin only if the calls refer to them",
+        "workers import your modules afresh, and lack the changes to shop.TABLE",
     ]
 
 

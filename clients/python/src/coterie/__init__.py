@@ -4,6 +4,7 @@ with coterie.Executor() as pool:
     results = list(pool.map(score, rows))
 """
 
+from . import _observed
 from ._cluster import Cluster, connect
 from ._errors import CoterieError, JobFailed, JobWarning, LeaseLost, RemoteError, VersionWarning, WorkerCrashed
 from ._executor import Executor
@@ -35,3 +36,6 @@ __all__ = [
     "WorkerCrashed",
     "connect",
 ]
+
+if __name__ == "coterie":  # A worker loads this file under another name.
+    _observed.start()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import importlib
 import os
@@ -14,6 +15,7 @@ from importlib.machinery import PathFinder
 from typing import Any
 
 from . import _arrays, _definitions, _inherited, _main_module, _spawn
+from ._arrivals import Arrivals
 from ._imports import Imports, Originals
 from ._looks import Looks
 from ._pickling import DurablePickler, ResultPickler, dumps, load_parts
@@ -123,6 +125,7 @@ class CallRunner:
             self._looks.install()
         root = os.getcwd()
         settings, initializer = os.path.abspath(SETTINGS), os.path.abspath(INITIALIZER)
+        self._arrivals = Arrivals(start.changes, os.path.exists(initializer))
         try:
             if start.here:
                 sys.meta_path.insert(sys.meta_path.index(PathFinder), Originals(start.originals))
@@ -147,7 +150,9 @@ class CallRunner:
         _definitions.install(self._definitions[1] if definitions else b"")
         parts = load_parts(self._values.join(function, arguments), 2)
         _inherited.set_numpy_errors(self._numpy_errors, modules)
-        value = _run(parts)
+        # `Executor.start` sends `int`, before the calls that may bring changed objects along.
+        with contextlib.nullcontext() if parts[0] is int else self._arrivals:
+            value = _run(parts)
         del parts
         try:
             return dumps(value, self._pickler)
@@ -184,6 +189,7 @@ class CallRunner:
     def news(self) -> News:
         looks, removed = self._looks.take()
         news = News(notes=_definitions.notes.copy(), is_spent=not self._calls_left, looks=looks, removed=removed)
+        news = news._replace(lost=self._arrivals.take_lost())
         _definitions.notes.clear()
         if len(sys.modules) == self._module_count:
             return news

@@ -192,7 +192,8 @@ class Environment:
         self.begin()
         self._modules.include(other._modules.names)
         states = [(each.fields, each._start, each._tree, each._script, each._project.stamps) for each in (self, other)]
-        return states[0] == states[1] and self._modules.snapshot() == other._modules.snapshot()
+        ours, theirs = self._modules.snapshot(), other._modules.snapshot()
+        return states[0] == states[1] and ours == theirs and ours.changes == theirs.changes
 
     def data_stamps(self) -> dict[Path, Stamp | None]:
         """The shipped files as the workers got them, without the modules, whose edits count only once they are reloaded."""
@@ -248,7 +249,7 @@ class Environment:
             if target and is_shipped and tree.get(target) in (None, path.resolve()):
                 tree[target] = content
         libraries = {path.parent for path in own} | ({self._script.file[0].parent} if self._script and self._script.file else set())
-        start = start._replace(libraries=sorted(map(str, libraries)))
+        start = start._replace(libraries=sorted(map(str, libraries)), changes=code.changes)
         if self._script:
             start = start._replace(script=self._add_script(self._script, tree))
         tree[START] = Content(encode(start))

@@ -18,6 +18,7 @@ from pathlib import Path
 from ._archive import Content, Stamp, is_key, stamp
 from ._errors import JobWarning, VersionWarning, log
 from ._outcomes import show_notes
+from ._protocol import Change
 from ._settings import find_settings
 from ._sources import Loaded, is_current, loaded_code
 
@@ -37,6 +38,8 @@ class Code:
     files: dict[str, tuple[Path, Content]] = field(default_factory=dict)
     #: The attributes of modules that the program had set when the snapshot was taken.
     settings: bytes = b""
+    #: Its other changes to them. These are only for a warning, so they need no new workers.
+    changes: list[Change] = field(default_factory=list, compare=False)
 
     def sources(self) -> dict[str, bytes]:
         """By the name of the module."""
@@ -49,7 +52,7 @@ class Code:
         roots = [root for paths in places.values() for root in paths]
         # The bytecode of a single file is beside it.
         files = {place: file for place, file in self.files.items() if place.endswith(".pyc") or any(map(file[0].is_relative_to, roots))}
-        return Code(places, files, self.settings)
+        return Code(places, files, self.settings, [change for change in self.changes if change.module.partition(".")[0] in places])
 
 
 def _is_private(directory: Path) -> bool:
@@ -213,11 +216,11 @@ class OwnModules:
         notes: list[str] = []
         if files != self._code.files or outdated or self._imports is None:
             sources = {name: loaded.source.data for name, loaded in self._loaded.items() if self._sends_settings}
-            settings, notes = find_settings(sources, self._has_initializer)
+            settings, changes, notes = find_settings(sources)
             if (files, settings) != (self._code.files, self._code.settings):
-                self._code = Code(dict(self._places), files, settings)
+                self._code = Code(dict(self._places), files, settings, changes)
         self._imports = imports
-        show_notes(notes, self._warned)
+        show_notes([] if self._has_initializer else notes, self._warned)
         for name in self._without_data & sys.modules.keys():
             self._without_data.remove(name)
             limit = f"more than {DATA_BYTES >> 20} MiB or {_DATA_FILES:,} files of data"

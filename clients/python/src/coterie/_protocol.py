@@ -77,6 +77,17 @@ class Manifest(NamedTuple):
     remedy: str = ""
 
 
+class Change(NamedTuple):
+    """A global of one of the user's modules, or an attribute of it, that has changed in the client since the import."""
+
+    module: str
+    path: tuple[str, ...]
+    #: The field of its `Mark` that is compared, and the values of that.
+    field: str
+    now: bytes
+    at_import: bytes | None
+
+
 class Start(NamedTuple):
     """What all workers of a job are told."""
 
@@ -104,6 +115,7 @@ class Start(NamedTuple):
     #: The client's folder that the working directory stands for, and those that `LIBRARY` does.
     project: str | None = None
     libraries: Sequence[str] = ()
+    changes: Sequence[Change] = ()
 
 
 class PickledCall(NamedTuple):
@@ -216,6 +228,8 @@ class News(NamedTuple):
     looks: Sequence[Look] = ()
     #: The client's paths of what calls have removed or renamed.
     removed: Sequence[str] = ()
+    #: The names of the `Start.changes` that have not arrived.
+    lost: Sequence[str] = ()
 
 
 class Reply(NamedTuple):

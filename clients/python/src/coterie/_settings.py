@@ -9,25 +9,24 @@ import ast
 import contextlib
 import functools
 import inspect
-import itertools
 import linecache
 import marshal
 import os
 import pickle
 import sys
 import warnings
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping
-from types import FunctionType, ModuleType
+from types import ModuleType
 from typing import Any, NamedTuple
 
-from ._attributes import CONTAINERS, is_plain
+from . import _observed
+from ._attributes import is_plain
 from ._pickling import dumps
-from ._protocol import Setting
+from ._protocol import Change, Setting
 
 _MUTATORS = {"add", "append", "clear", "discard", "extend", "insert", "pop", "popitem", "remove", "setdefault", "sort", "update"}
-_MISSING = object()
-_SEARCHED_ITEMS = 10_000
+_MISSING, _LAZY = object(), object()
 #: The largest value that is sent because a function has stored it.
 _STORED_BYTES = 32 << 20
 _REPORTERS = {"print", "debug", "info", "warn", "warning", "error", "exception", "close"}
@@ -168,20 +167,18 @@ def _stored(names: dict[str, Any], path: _Path) -> object:
 
 
 def _written_by(writer: _Writer, names: dict[str, Any], defaults: dict[str, object]) -> Iterator[tuple[_Path, object, bool, bool]]:
-    """Yields the values for workers, whether to set each in place, and whether it is known to be new. `_MISSING` is one that they lack."""
+    """Yields the values for workers, whether to set each in place, and whether it is known to be new. They compute a `_LAZY` one."""
     folder = os.fsencode(os.path.dirname(names.get("__file__") or ""))
     for path, is_in_place in writer.writes.items():
         value, default = _stored(names, path), defaults.get(path[0], _MISSING) if len(path) == 1 else _MISSING
-        if value is _MISSING or not _differs(value, default) or is_in_place and type(value) not in (dict, list, set):
-            continue
-        if writer.is_lazy and (type(value) is bool or writer.returns and (is_in_place or not writer.has_parameters)):
+        if value is _MISSING or not _differs(value, default):
             continue
         data, is_new = _plain(value), default is not _MISSING
-        if data is None and (is_in_place or writer.is_lazy):
-            continue  # A registry, or a connection.
-        if data is None or writer.is_lazy or len(data) > _STORED_BYTES:
-            if is_new:
-                yield path, _MISSING, is_in_place, is_new
+        if writer.is_lazy:
+            if data is None or type(value) is bool or writer.returns and (is_in_place or not writer.has_parameters):
+                yield path, _LAZY, is_in_place, is_new
+        elif data is None or len(data) > _STORED_BYTES or is_in_place and type(value) not in (dict, list, set):
+            continue
         elif is_new or folder not in data:  # An import finds the worker's own paths.
             yield path, value, is_in_place, is_new
 
@@ -201,49 +198,29 @@ def _written_by_main(modules: Mapping[str, bytes]) -> Iterator[tuple[str, _Path,
                     yield module, tuple(rest[start:]), functools.reduce(getattr, rest[start:], sys.modules[module]), is_in_place
 
 
-def _is_registry_of_main(value: Any) -> bool:
-    """Whether a decorator or a base class has put a function or class of the script into this container."""
-
-    def items(holder: Any) -> list[Any]:
-        if type(holder) not in CONTAINERS:
-            return []
-        return list(itertools.islice(holder.values() if isinstance(holder, dict) else holder, _SEARCHED_ITEMS))
-
-    found = items(value)
-    found += itertools.islice((inner for item in found.copy() for inner in items(item)), _SEARCHED_ITEMS)
-    return any(issubclass(type(item), type | FunctionType) and item.__module__ == "__main__" for item in found)
-
-
-def _registries(module: str, names: dict[str, Any]) -> Iterator[tuple[str, _Path]]:
-    """Among the globals of a module, and the attributes of its classes and of their instances."""
-    for name, value in names.copy().items():
-        if name.startswith("__"):
-            continue
-        if _is_registry_of_main(value):
-            yield module, (name,)
-        is_class = issubclass(type(value), type)
-        if (value if is_class else type(value)).__module__ == module and (is_class or is_plain(type(value))):
-            yield from (
-                (module, (name, inner)) for inner, part in vars(value).copy().items() if _is_registry_of_main(part) and inner[:2] != "__"
-            )
-
-
 def without_arguments(settings: bytes) -> bytes:
     return pickle.dumps([setting for setting in pickle.loads(settings) if setting.module != "sys"])
 
 
-def find_settings(modules: Mapping[str, bytes], has_initializer: bool) -> tuple[bytes, list[str]]:
-    """Takes the source of each module. Returns the pickled settings, and warnings about what workers will lack."""
+class Settings(NamedTuple):
+    pickled: bytes
+    #: What has changed, and is not among them.
+    changes: list[Change]
+    #: Warnings about functions whose globals arrive, but not their other effects.
+    notes: list[str]
+
+
+def find_settings(modules: Mapping[str, bytes]) -> Settings:
+    """Takes the source of each module."""
     found: dict[tuple[str, _Path], tuple[object, bool]] = {("sys", ("argv",)): (sys.argv, False)}
-    lost: set[tuple[str, _Path]] = set()
+    lazy: defaultdict[str, set[_Path]] = defaultdict(set)
     notes: set[str] = set()
     for module, source in modules.items():
         names, (fixed, defaults, writers) = getattr(sys.modules.get(module), "__dict__", {}), _defaults(source)
-        lost.update(_registries(module, names))
         for writer in writers:
             for path, value, is_in_place, is_new in _written_by(writer, names, defaults):
-                if value is _MISSING:
-                    lost.add((module, path))
+                if value is _LAZY:
+                    lazy[module].add(path)
                     continue
                 found[module, path] = value, is_in_place
                 if is_new and writer.has_effects and not writer.returns:
@@ -256,12 +233,12 @@ def find_settings(modules: Mapping[str, bytes], has_initializer: bool) -> tuple[
             if not is_in_place or _plain(value):  # Other modules fill a registry when they are imported.
                 found[module, (name,)] = value, is_in_place
     found |= {(module, path): (value, is_in_place) for module, path, value, is_in_place in _written_by_main(modules)}
-    settings, unpicklable = [], set()
+    settings = []
     for (module, path), (value, is_in_place) in found.items():
-        try:
+        with contextlib.suppress(Exception):  # It is then among the changes.
             settings.append(Setting(module, path, dumps(value), is_in_place))
-        except Exception:
-            unpicklable.add((module, path))
-    for module, path in (lost - found.keys()) | unpicklable:
-        notes.add(f"workers do not get the value that {'.'.join((module, *path))} has in this process: set it in an initializer=")
-    return pickle.dumps(settings), [] if has_initializer else sorted(notes)
+    changes: list[Change] = []
+    for module, source in sorted(modules.items()):
+        sent = {setting.path for setting in settings if setting.module == module}
+        changes += _observed.changes(module, _defaults(source)[1], sent, lazy[module])
+    return Settings(pickle.dumps(settings), changes, sorted(notes))

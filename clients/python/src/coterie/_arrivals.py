@@ -1,0 +1,49 @@
+"""In a worker: checks which of the client's changes to the user's modules have arrived, by whatever means."""
+
+from __future__ import annotations
+
+import contextlib
+import sys
+from collections.abc import Iterator, Sequence
+
+from ._marks import marks_of_global
+from ._protocol import Change
+
+
+def _mark(change: Change) -> bytes | None:
+    names, name = getattr(sys.modules.get(change.module), "__dict__", {}), change.path[0]
+    with contextlib.suppress(Exception):
+        return getattr(marks_of_global(change.module, name, names[name]).get(change.path), change.field, None)
+    return None
+
+
+class Arrivals:
+    """Each change is checked once, around the first call that has its module."""
+
+    def __init__(self, changes: Sequence[Change], has_initializer: bool) -> None:
+        self._has_initializer = has_initializer
+        self._pending: dict[str, list[Change]] = {}
+        for change in changes:
+            self._pending.setdefault(change.module, []).append(change)
+        self._before: dict[Change, bytes | None] = {}
+        self._lost: list[str] = []
+
+    def __enter__(self) -> None:
+        if self._pending:
+            self._before = {change: _mark(change) for module in self._imported() for change in self._pending[module]}
+
+    def __exit__(self, *_: object) -> None:
+        for module in list(self._imported()) if self._pending else ():
+            for change in self._pending.pop(module):
+                after = _mark(change)
+                # What calls change themselves is a cache or a counter, and what the initializer has set is meant.
+                is_kept_up = self._before.get(change, after) != after or self._has_initializer and after not in (change.at_import, None)
+                if after != change.now and not is_kept_up:
+                    self._lost.append(".".join((module, *change.path)))
+
+    def take_lost(self) -> list[str]:
+        lost, self._lost = self._lost, []
+        return lost
+
+    def _imported(self) -> Iterator[str]:
+        return (module for module in self._pending if module in sys.modules)
