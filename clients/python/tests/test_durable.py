@@ -1,6 +1,8 @@
 """Maps that outlive their client."""
 
+import collections
 import os
+import pickle
 import time
 from pathlib import Path
 
@@ -9,6 +11,7 @@ from clusters import TIMEOUT, LocalCluster, local_cluster, until
 from test_packages import install
 
 import coterie
+from coterie import _protocol
 
 
 def test_a_new_process_collects_after_the_loss_of_the_client_and_a_node(tmp_path: Path) -> None:
@@ -86,3 +89,14 @@ def test_no_items_and_other_jobs(cluster: coterie.Cluster) -> None:
     assert cluster.map(abs, [], max_workers=1).values(TIMEOUT) == []
     with pytest.raises(ValueError, match="was not started by Cluster.map"):
         cluster.submit("true").values(TIMEOUT)
+
+
+def test_stored_replies_suit_clients_of_both_releases(monkeypatch: pytest.MonkeyPatch) -> None:
+    news = _protocol.News(notes=["note"], looks=[_protocol.Look("/data")], lost=["shop.RATE"])
+    reply = _protocol.Reply(b"", b"", b"", b"", news, [], "worker", "batch", ())
+    stored = _protocol.encode_stored(reply)
+    assert _protocol.decode_stored(stored) == reply
+    assert _protocol.decode_stored(pickle.dumps(reply._replace(news=_protocol.News()))).news == _protocol.News()
+    monkeypatch.setattr(_protocol, "News", collections.namedtuple("News", "versions distributions notes temporary_files"))
+    monkeypatch.delattr(_protocol, "Look")
+    assert pickle.loads(stored).news.notes == ["note"]

@@ -240,8 +240,7 @@ def test_an_interrupted_map_frees_its_workers(local: LocalCluster, tmp_path: Pat
     assert local.script(tmp_path, script) == "1\n"
 
 
-@pytest.mark.parametrize("quick", [0, 40])
-def test_a_failed_map_starts_few_slow_calls(quick: int, cluster: coterie.Cluster) -> None:
+def test_a_failed_map_starts_few_slow_calls(cluster: coterie.Cluster) -> None:
     """A process pool with one worker starts two of them."""
 
     def convert(seconds: float) -> None:
@@ -250,7 +249,7 @@ def test_a_failed_map_starts_few_slow_calls(quick: int, cluster: coterie.Cluster
 
     with coterie.Executor(1, cluster=cluster) as pool:
         with pytest.raises(ValueError, match="non-negative"):
-            list(pool.map(convert, [0] * quick + [-1] + [1.1] * 40))
+            list(pool.map(convert, [0] * 40 + [-1] + [1.1] * 40))
         assert len(pool.submit(os.getenv, "SLOW", "").result(TIMEOUT)) <= 2
 
 

@@ -26,18 +26,20 @@ def test_grid_search_survives_the_loss_of_the_clients_node(installed: dict[str, 
 
     expected = search()
     with local_cluster() as local, local.connect() as cluster:
-        retrieve, urls = coterie.joblib.CoterieBackend.retrieve_result_callback, []
+        retrieve = coterie.joblib.CoterieBackend.retrieve_result_callback
+        urls: list[str] = []
 
-        def kill_after_three_fits(backend: Any, future: Any) -> object:
-            urls.append(cluster.url)
-            if len(urls) == 3:
+        def kill_after_the_first_batch(backend: Any, future: Any) -> object:
+            is_first = not urls
+            urls.extend(cluster.url for _ in future.result())
+            if is_first:
                 local.kill_node(cluster.url)
             return retrieve(backend, future)
 
-        monkeypatch.setattr(coterie.joblib.CoterieBackend, "retrieve_result_callback", kill_after_three_fits)
+        monkeypatch.setattr(coterie.joblib.CoterieBackend, "retrieve_result_callback", kill_after_the_first_batch)
         with joblib.parallel_config(backend="coterie", cluster=cluster, env=installed):
             found = search()
-        assert len(urls) == 27 and urls[-1] != urls[2]
+        assert len(urls) == 27 and urls[-1] != urls[0]
         with coterie.Executor(1, cluster=cluster, env=installed) as pool, joblib.parallel_config(backend="coterie", executor=pool):
             with pytest.raises(ZeroDivisionError):
                 joblib.Parallel()([joblib.delayed(divmod)(1, 0)])

@@ -13,7 +13,7 @@ _FILES = {
     "shop/data-files/cluster.key": "secret",
     "shop/.env": "secret",
 }
-_REMEDIES = 'repeat them in an initializer=, or make them at the top of the script and pass mp_context=get_context("spawn")'
+_REMEDIES = "if calls need them, repeat them in an initializer=, or make them at the top of the script and pass a spawn mp_context="
 _START = """
         import importlib, os, pathlib, sys, warnings, coterie
         from shop import prices

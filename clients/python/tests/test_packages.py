@@ -185,6 +185,7 @@ def test_a_second_run_neither_packs_nor_uploads_packages(local: LocalCluster, tm
         print(sum(size for _, size in sent), sum(path == "/v1/gathers" for path, _ in sent))  # Run {}
     """
     first, second = (list(map(int, local.script(tmp_path, script.format(run)).split())) for run in (1, 2))
-    assert first[:2] == [1, 1] and second[:2] == [1, 0] and second[2] <= first[2] / 20 and second[3] == 1
+    client = sum(path.stat().st_size for path in Path(coterie.__file__).parent.glob("*.py"))  # Every job ships it.
+    assert first[:2] == [1, 1] and second[:2] == [1, 0] and second[2] - client <= first[2] / 40 and second[3] == 1
     write(tmp_path, {"site-packages/big/__init__.py": "RATE = 22"})
     assert local.script(tmp_path, script).startswith("22 1\n")

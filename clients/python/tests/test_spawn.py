@@ -30,6 +30,9 @@ _SCRIPT = """
     class Order:
         total: object
 
+        def report(self):
+            return report(self)
+
     def report(order):
         with LOCK:
             SEEN.append(order.total)
@@ -43,7 +46,8 @@ _SCRIPT = """
         MODE = config.RATE = "set under the guard"
         for Pool in coterie.Executor, concurrent.futures.ProcessPoolExecutor:
             with Pool(1, multiprocessing.get_context("spawn"), load, ["first"], max_tasks_per_child=2) as pool:
-                results = list(pool.map(report, map(Order, range(3))))
+                # One at a time, because the standard pool can hang if calls wait while a process is replaced.
+                results = [pool.submit(Order(total).report).result() for total in range(3)]
                 print(results, type(results[0]) is Order, type(pool.submit(lambda: 1).exception()))
 """
 

@@ -39,11 +39,11 @@ class Arrivals:
                 # What calls change themselves is a cache or a counter, and what the initializer has set is meant.
                 is_kept_up = self._before.get(change, after) != after or self._has_initializer and after not in (change.at_import, None)
                 if after != change.now and not is_kept_up:
-                    self._lost.append(".".join((module, *change.path)))
+                    self._lost.append(change.name)
 
     def take_lost(self) -> list[str]:
         lost, self._lost = self._lost, []
-        return lost
+        return list(dict.fromkeys(lost))
 
     def _imported(self) -> Iterator[str]:
         return (module for module in self._pending if module in sys.modules)

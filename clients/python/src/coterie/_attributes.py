@@ -7,6 +7,7 @@ import enum
 import functools
 import importlib
 import logging
+import os
 import sys
 import weakref
 from collections import Counter, OrderedDict, defaultdict, deque
@@ -118,6 +119,13 @@ class _Index:
 
 index = _Index()
 _unimportable: set[str] = set()
+#: The missing files that have failed imports which calls can do without. They need no warning.
+dispensable: set[str] = set()
+
+
+def note_failed_import(error: BaseException) -> None:
+    if isinstance(error, FileNotFoundError) and isinstance(error.filename, str | os.PathLike):
+        dispensable.add(os.path.abspath(error.filename))
 
 
 def import_module(name: str) -> ModuleType | None:
@@ -125,7 +133,8 @@ def import_module(name: str) -> ModuleType | None:
     if name not in _unimportable:
         try:
             return importlib.import_module(name)
-        except (Exception, SystemExit):
+        except (Exception, SystemExit) as error:
+            note_failed_import(error)
             _unimportable.add(name)
     return None
 

@@ -16,6 +16,7 @@ from typing import Any
 
 from . import _arrays, _definitions, _inherited, _main_module, _spawn
 from ._arrivals import Arrivals
+from ._attributes import note_failed_import
 from ._imports import Imports, Originals
 from ._looks import Looks
 from ._pickling import DurablePickler, ResultPickler, dumps, load_parts
@@ -83,7 +84,8 @@ def _run(parts: list[Any]) -> object:
 def _apply(setting: Setting) -> None:
     try:
         module = importlib.import_module(setting.module)
-    except Exception:
+    except Exception as error:
+        note_failed_import(error)
         return  # A call that needs the module fails in the same way.
     try:
         value, holder = pickle.loads(setting.value), functools.reduce(getattr, setting.path[:-1], module)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import pickle
 import tempfile
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
@@ -20,7 +19,7 @@ from ._nodes import LeftOut
 from ._options import WorkerOptions
 from ._packing import PackedFunction
 from ._printing import Printer
-from ._protocol import FRAME, STREAM_BYTES, VALUES, Batch, Reply, decode_outcomes, encode
+from ._protocol import FRAME, STREAM_BYTES, VALUES, Batch, decode_outcomes, decode_stored, encode
 from ._shipping import opening_with
 from ._transport import Transport
 from ._values import Part, Value, total_size
@@ -152,7 +151,7 @@ def values(job: Job, timeout: float | None, out: StrPath | None, default: object
     printer = Printer()
     for result in _results(job):
         if result.ok:
-            reply: Reply = pickle.loads(result.output)
+            reply = decode_stored(result.output)
             (outcome,) = decode_outcomes(reply.outcomes)
             found[result.shard] = _outcomes.load(outcome.payload, result.node)
             _outcomes.show(reply, result.node, printer, warned)

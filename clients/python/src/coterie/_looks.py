@@ -11,12 +11,13 @@ import functools
 import glob
 import itertools
 import os
+import pathlib
 import sys
 import threading
 from collections.abc import Callable
-from pathlib import PurePath
 from typing import Any
 
+from ._attributes import dispensable
 from ._protocol import CACHE, DIRECTORY, LIBRARY, SITE, VALUES, Look, Start
 
 #: The most paths that are noted for one batch, and the most matches of all its patterns.
@@ -79,11 +80,14 @@ class Looks:
         for supported in (os.supports_dir_fd, os.supports_fd, os.supports_follow_symlinks):
             supported.add(stat)
         vars(os)["stat"] = stat
+        if accessor := getattr(pathlib, "_NormalAccessor", None):  # In Python 3.10, it has its own reference.
+            accessor.stat = stat
         sys.addaudithook(hook)
 
     def take(self) -> tuple[list[Look], list[str]]:
         """The looks and removals since the last time. What a call has created afterwards is not missing."""
-        missing, self._missing = self._missing, set()
+        missing, self._missing = self._missing - dispensable, set()
+        dispensable.clear()
         removed, self._removed = self._removed, set()
         matches, self._matches = self._matches, {}
         self._room = _MOST_MATCHES
@@ -149,7 +153,7 @@ class Looks:
             self._on_pattern(folder or ".", os.fsdecode(pattern) if is_recursive else os.fsdecode(pattern).replace("**", "*"))
 
     def _on_pattern(self, folder: Any, pattern: Any) -> None:
-        parts = PurePath(pattern).parts
+        parts = pathlib.PurePath(pattern).parts
         fixed = list(itertools.takewhile(lambda part: not glob.has_magic(part), parts))
         path, rest = os.path.abspath(os.path.join(os.fsdecode(folder), *fixed)), "/".join(parts[len(fixed) :])
         if not rest:

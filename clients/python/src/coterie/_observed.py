@@ -83,4 +83,5 @@ def changes(module: str, literals: Mapping[str, object], sent: Container[Path], 
         # A registry may have been filled before it was first seen, and its functions are no cache.
         if (has_changed or current.code and (current != old or known is not spec)) and not _belongs_elsewhere(module, names.get(path[0])):
             field = "state" if has_changed else "code"
-            yield Change(module, path, field, getattr(current, field), getattr(old, field, None))
+            name = ".".join((module, *(path if path[0] in old_names and path[:1] not in before else path[:1])))
+            yield Change(module, path, name, field, getattr(current, field), getattr(old, field, None))

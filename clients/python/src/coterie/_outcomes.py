@@ -23,6 +23,7 @@ _FRAME_WITHOUT_SOURCE = re.compile(r'^  File "(?P<file>.+\.py|<ipython.*>)", lin
 _FILES, _TEMPORARY_FILES = "discarded files", "temporary files"
 _MISSED, _KEPT = "missed files", "removed files"
 _NAMED_CHANGES = 5
+_REMEDIES = "if calls need them, repeat them in an initializer=, or make them at the top of the script and pass a spawn mp_context="
 
 
 def show(reply: Reply, node: str, printer: Printer, warned: set[str]) -> None:
@@ -41,8 +42,7 @@ def show(reply: Reply, node: str, printer: Printer, warned: set[str]) -> None:
     if lost := [name for name in reply.news.lost if f"{name} is lost" not in warned]:
         warned.update(f"{name} is lost" for name in lost)
         names = ", ".join(lost[:_NAMED_CHANGES] + ["…"] * (len(lost) > _NAMED_CHANGES))
-        remedy = 'repeat them in an initializer=, or make them at the top of the script and pass mp_context=get_context("spawn")'
-        warnings.warn(f"workers import your modules afresh, and lack the changes to {names}: {remedy}", JobWarning, stacklevel=1)
+        warnings.warn(f"workers import your modules afresh, and lack the changes to {names}: {_REMEDIES}", JobWarning, stacklevel=1)
     show_notes(reply.news.notes, warned)
     _check_versions(reply.news, node, warned)
 

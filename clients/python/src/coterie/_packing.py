@@ -7,6 +7,7 @@ definitions, which a worker keeps: see `_definitions`.
 from __future__ import annotations
 
 import copy
+import copyreg
 import operator
 import pickle
 import random
@@ -242,6 +243,8 @@ class _CallPickler(_PartPickler):
     """Refers to definitions, and lists them in `needs`."""
 
     def __init__(self, packer: Packer, earlier: _CallPickler | None = None, sharing: Sharing = None) -> None:
+        if packer.by_name:
+            self.dispatch_table: Any = copyreg.dispatch_table
         super().__init__(packer, earlier)
         self._sharing: Sharing = earlier._sharing if earlier else sharing
         self.needs: dict[_Need, object] = {}

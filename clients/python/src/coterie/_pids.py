@@ -58,11 +58,11 @@ def _advance(ticket: int) -> None:
 
 
 def fork(ticket: int | None) -> int:
-    """Like `os.fork`. The batches of a durable map have no ticket, so the number of the leaf stands in."""
+    """Like `os.fork`. The batches of a durable map have no ticket, so the leaf's number, which ends its host name, stands in."""
     if not os.path.isdir(POD_PROGRAMS):
         return os.fork()
     if ticket is None:
-        leaf = os.environ.get("COTERIE_POD", "").rpartition("-")[2]
+        leaf = os.uname().nodename.rpartition("-")[2]
         ticket = _FIRST + (int(leaf) if leaf.isdigit() else 0)
     for _ in range(_ATTEMPTS):
         _advance(ticket)

@@ -7,12 +7,13 @@ from __future__ import annotations
 
 import contextlib
 import enum
+import io
 import os
 import pickle
 import struct
 from collections.abc import Iterator, Sequence
 from importlib.machinery import EXTENSION_SUFFIXES
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, cast
 
 #: Where the client's own files are in a leaf's working directory.
 DIRECTORY = ".coterie"
@@ -82,6 +83,8 @@ class Change(NamedTuple):
 
     module: str
     path: tuple[str, ...]
+    #: For the warning. An object that is new as a whole is named without its attributes.
+    name: str
     #: The field of its `Mark` that is compared, and the values of that.
     field: str
     now: bytes
@@ -233,7 +236,7 @@ class News(NamedTuple):
 
 
 class Reply(NamedTuple):
-    """Durable jobs store these, so a new field goes last and has a default."""
+    """Durable jobs store these, and other releases read them: see `encode_stored`."""
 
     #: The encoded outcomes of the first calls of the batch. The others have not started.
     outcomes: bytes
@@ -251,6 +254,29 @@ class Reply(NamedTuple):
 
 def encode(message: Batch | Needs | News | PickledCall | Raised | Reply | Start) -> bytes:
     return pickle.dumps(message, pickle.HIGHEST_PROTOCOL)
+
+
+class _FirstNews:
+    """Unpickles as `News` with only the fields that every reader of a durable job knows."""
+
+    def __init__(self, news: News) -> None:
+        self._fields = news.versions, news.distributions, news.notes, news.temporary_files
+
+    def __reduce__(self) -> tuple[object, ...]:
+        return News, self._fields
+
+
+def encode_stored(reply: Reply) -> bytes:
+    """For a durable job. The other news follows as a second pickle, which a client of 0.3.0 does not read."""
+    later = {"looks": reply.news.looks, "removed": reply.news.removed, "lost": reply.news.lost}
+    return encode(reply._replace(news=cast(News, _FirstNews(reply.news)))) + pickle.dumps(later, pickle.HIGHEST_PROTOCOL)
+
+
+def decode_stored(data: bytes) -> Reply:
+    file = io.BytesIO(data)
+    reply: Reply = pickle.load(file)
+    later = pickle.load(file) if file.tell() < len(data) else {}
+    return reply._replace(news=reply.news._replace(**{name: later[name] for name in later.keys() & News._fields}))
 
 
 def decode_outcomes(data: bytes) -> Iterator[Outcome]:

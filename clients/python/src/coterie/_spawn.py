@@ -12,6 +12,9 @@ from pathlib import Path
 
 from ._archive import Content
 
+#: In a worker, while it imports the script.
+_is_importing = False
+
 
 def is_spawning(context: BaseContext | None) -> bool:
     return context is not None and context.get_start_method() != "fork"
@@ -36,11 +39,12 @@ class Script:
 
 def import_script(script: Mapping[str, str], root: str) -> None:
     """In a worker. Takes `Start.script`, and the folder of the job's files."""
+    global _is_importing
     from multiprocessing import spawn
 
     # With this mark, multiprocessing refuses to start processes for a script without a guard.
     marks = vars(multiprocessing.current_process())
-    marks["_inheriting"] = True
+    marks["_inheriting"] = _is_importing = True
     try:
         spawn.prepare({"name": f"SpawnProcess-{os.getpid()}"})
         if "module" in script:
@@ -49,8 +53,9 @@ def import_script(script: Mapping[str, str], root: str) -> None:
             spawn.import_main_path(os.path.join(root, script["path"]))
     finally:
         del marks["_inheriting"]
+        _is_importing = False
 
 
 def check_guard() -> None:
-    if getattr(multiprocessing.current_process(), "_inheriting", False):
+    if _is_importing:
         raise RuntimeError('each worker imports the script, which creates an executor: do that under if __name__ == "__main__":')

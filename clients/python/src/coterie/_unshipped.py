@@ -7,7 +7,9 @@ import glob
 import os
 import sys
 from collections.abc import Iterable, Iterator
+from pathlib import Path
 
+from ._archive import is_key
 from ._protocol import Look
 
 
@@ -23,13 +25,16 @@ def _is_data(path: str) -> bool:
     parts = path.split(os.sep)
     if {"__pycache__", "site-packages"}.intersection(parts) or os.path.exists(os.path.join(path, "pyvenv.cfg")):
         return False
-    streams: list[int | str] = [1, 2]
+    with contextlib.suppress(OSError):
+        if os.path.isfile(path) and is_key(Path(path)):  # It is left out on purpose, with a warning of its own.
+            return False
+    own_files: list[int | str] = [1, 2]
     if path.endswith(".py"):
         files = (getattr(module, "__dict__", {}).get("__file__") for module in sys.modules.copy().values())
-        streams += [file for file in files if isinstance(file, str) and os.path.basename(file) == parts[-1]]
-    for stream in streams:
+        own_files += [file for file in files if isinstance(file, str) and os.path.basename(file) == parts[-1]]
+    for own in own_files:
         with contextlib.suppress(OSError):
-            if os.path.samestat(os.stat(path), os.stat(stream)):
+            if os.path.samestat(os.stat(path), os.stat(own)):
                 return False
     return True
 

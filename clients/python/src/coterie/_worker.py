@@ -44,6 +44,7 @@ from ._protocol import (
     Start,
     decode_outcomes,
     encode,
+    encode_stored,
 )
 from ._written import Strays, TemporaryFiles, Watch
 
@@ -316,7 +317,7 @@ def main() -> None:
     # Not sys.stdin and sys.stdout, whose buffers the child inherits.
     requests, replies = open(0, "rb", closefd=False), open(1, "wb", closefd=False)
     while request := _read_frame(requests):
-        _write_frame(replies, encode(worker.answer(request)))
+        _write_frame(replies, (encode_stored if start.is_durable else encode)(worker.answer(request)))
 
 
 if __name__ == "__main__":
