@@ -275,11 +275,13 @@ class _Worker:
             outcomes, news = b"", News()
         else:
             earlier = self._child
+            began = time.monotonic()
             if self._child is None or self._child.has_ended():
                 self._child = _Child(self, batch.ticket)
             outcomes, news = self._child.run(request, batch)
             news = news._replace(has_used_ticket=self._child is not earlier)
-            if batch.forecast is not None and any(outcome.seconds >= SLOW_SECONDS for outcome in decode_outcomes(outcomes)):
+            timed = decode_outcomes(outcomes) if time.monotonic() - began >= SLOW_SECONDS else ()
+            if batch.forecast is not None and any(outcome.seconds >= SLOW_SECONDS for outcome in timed):
                 self._refuted = batch.forecast
         files = self._watch.take(batch.room - len(outcomes)) if self._watch else []
         if files is None:
