@@ -1,50 +1,52 @@
-// Whole jobs in virtual time: leaves that are slow, fail, die and come back, by a seed.
+// Whole jobs in virtual time, on the real machines of root and leaf: programs that are slow or fail, and leaves that die, by a seed.
 import Model
 import ScatterCore
+import ScatterJobs
 import Testing
 
-/// Leaves around one machine. Every step checks what must always hold.
-private struct World {
-    struct Running {
-        var grant: ShardGrant
-        var ends: MonotonicTime
-        var outcome: AttemptOutcome
+/// Every step checks what must always hold.
+private final class World {
+    final class Leaf {
+        let id: LeafID
+        let isCurrent: Bool
+        var machine = LeafMachine(
+            LeafSettings(pod: "p", node: "n", rootSilence: .seconds(10), storedResultBytes: 100...200))
+        var inbox: [(at: MonotonicTime, message: GatherMessage)] = []
+        var orders: [LeafTaskID: ShardOrder] = [:]
+        var outcomes: [LeafTaskID: AttemptOutcome] = [:]
+        var running: (task: LeafTaskID, ends: MonotonicTime, outcome: AttemptOutcome)?
+        var wakeAt: MonotonicTime?
+        var asks = 0
+
+        init(_ id: LeafID, isCurrent: Bool) { (self.id, self.isCurrent) = (id, isCurrent) }
+
+        var next: MonotonicTime? { [inbox.first?.at, running?.ends, wakeAt].compactMap { $0 }.min() }
+        var holdsUnstarted: Bool { orders.keys.contains { $0 != running?.task && outcomes[$0] == nil } }
     }
 
-    /// A leaf that holds shards ahead.
-    struct Queue {
-        var grants: [ShardGrant] = []
-        var asked = 0
-        var isHoldingBack = false
-        /// When a recall arrives.
-        var recalledAt: MonotonicTime?
-    }
-
+    let job = ScatterJob(id: "j", spec: ScatterGatherSpec(name: "j", leaf: "true", sharder: .arguments))
     var generator: SeededGenerator
     var machine: GatherMachine
     var now = MonotonicTime.zero
-    var running: [Running] = []
-    var leaves: [LeafID] = []
+    var leaves: [Leaf] = []
     var nextLeaf: UInt64 = 1
     /// Attempts that may still be accepted.
-    var open: Set<AttemptID> = []
+    var open: [AttemptID: LeafID] = [:]
     var accepted: [Int: AttemptID] = [:]
-    var delivered: [Int] = []
     var settled: Set<Int> = []
     var finished: GatherState?
     var given = 0
     var trace: [UInt64] = []
     let faults: Double
-    /// How many shards a leaf holds. With 0, the leaves are of an earlier release; otherwise every fifth is.
-    let window: Int
-    var queues: [LeafID: Queue] = [:]
+    /// Without this, the leaves are of an earlier release; otherwise every fifth is.
+    let sendsAhead: Bool
     var starts: [Int: Int] = [:]
     var returned = 0
     /// For how long a shard has waited behind another while a leaf was idle: at present, and at most.
     var (waste, longestWaste) = (TimeSpan.zero, TimeSpan.zero)
 
     init(
-        seed: UInt64, shards: Int, leaves count: Int, faults: Double, window: Int = 0,
+        seed: UInt64, shards: Int, leaves count: Int, faults: Double, sendsAhead: Bool = false,
         _ change: (inout GatherOptions) -> Void = { _ in }
     ) {
         generator = SeededGenerator(seed: seed)
@@ -52,182 +54,188 @@ private struct World {
         options.hedge = .automatic
         change(&options)
         machine = GatherMachine(options: options, now: .zero)
-        (self.faults, self.window) = (faults, window)
-        machine.open(now: now)
+        (self.faults, self.sendsAhead) = (faults, sendsAhead)
         for _ in 0..<count { addLeaf() }
-        for _ in 0..<shards {
-            machine.addShard()
-            machine.open(now: now)
-            carryOut()
-        }
+        for _ in 0..<shards { machine.addShard() }
+        machine.open(now: now)
         machine.endInput(now: now)
         carryOut()
     }
 
-    mutating func addLeaf() {
-        let leaf = LeafID(nextLeaf)
+    func addLeaf() {
+        let leaf = Leaf(LeafID(nextLeaf), isCurrent: sendsAhead && nextLeaf % 5 != 0)
         nextLeaf += 1
         leaves.append(leaf)
-        if window > 0, leaf.number % 5 != 0 { queues[leaf] = Queue() }
-        resume(leaf)
+        leaf.machine.connected(through: nil)
+        send(.durable(epoch: 1), to: leaf.id)
+    }
+
+    func send(_ message: GatherMessage, to id: LeafID) {
+        guard let leaf = leaves.first(where: { $0.id == id }) else { return }
+        let delay = TimeSpan.milliseconds(message == .recall ? .random(in: 0...10, using: &generator) : 0)
+        leaf.inbox.append((max(now + delay, leaf.inbox.last?.at ?? now), message))
+    }
+
+    func carryOut(_ leaf: Leaf) {
+        while let effect = leaf.machine.nextEffect() {
+            switch effect {
+            case .send(let message): received(message, from: leaf)
+            case .readJob: leaf.machine.jobRead(job)
+            case .setUp: leaf.machine.didSetUp(job)
+            case .create(let task, let order, _): leaf.orders[task] = order
+            case .run(let task): start(task, at: leaf)
+            case .sendPiece(let task, _): leaf.machine.bodySent(task, leaf.outcomes[task] ?? .cancelled, AttemptFacts())
+            case .drop(let task, _):
+                leaf.orders[task] = nil
+                if leaf.running?.task == task { leaf.running = (task, now, .cancelled) }
+            case .advance:
+                let isIdle = leaf.running == nil
+                leaf.machine.advance(
+                    LeafConditions(window: 1, hasRoom: isIdle, isIdle: isIdle, isCongested: false, lastHeard: now),
+                    now: now)
+            case .awaitEndOfTurn: leaf.machine.turnEnded()
+            case .wake(let time): leaf.wakeAt = time
+            case .flush, .linger, .exit: break
+            default: Issue.record("\(effect)")
+            }
+        }
+        leaf.machine.checkInvariants()
+    }
+
+    func start(_ task: LeafTaskID, at leaf: Leaf) {
+        #expect(leaf.running == nil, "a leaf runs one shard at a time")
+        starts[leaf.orders[task]?.shard ?? -1, default: 0] += 1
+        if faults == 0, machine.options.hedge == .off { #expect(leaf.orders[task]?.number == 1) }
+        let slow = generator.chance(0.02)
+        let span = TimeSpan.milliseconds(Int64.random(in: 1...(slow ? 4_000 : 20), using: &generator))
+        let failures: [AttemptOutcome] = [.exited(1), .exited(75), .signalled(9), .timedOut, .exited(65)]
+        let failure = generator.chance(faults) ? failures.randomElement(using: &generator) : nil
+        leaf.running = (task, now + span, failure ?? .exited(0))
+    }
+
+    func received(_ message: GatherMessage, from leaf: Leaf) {
+        switch message {
+        case .leafHello: break
+        case .ask:
+            leaf.asks += 1
+            machine.ask(leaf.id, node: "n\(leaf.id.number % 3)", reportsStarts: leaf.isCurrent, now: now)
+        case .finished(let attempt, let outcome, _): machine.ended(attempt, outcome, bytes: 3, now: now)
+        case .started(let attempt) where leaf.isCurrent: machine.started(attempt, now: now)
+        case .leaving where leaf.isCurrent: machine.leaving(leaf.id, now: now)
+        case .returned(let attempts) where leaf.isCurrent:
+            returned += attempts.count
+            leaf.asks = 0
+            machine.returned(attempts, by: leaf.id, now: now)
+        default: Issue.record("\(message)")
+        }
         carryOut()
     }
 
-    func isBusy(_ leaf: LeafID) -> Bool { running.contains { $0.grant.leaf == leaf } }
-
-    /// The leaf has nothing running any more, or has got or returned shards.
-    mutating func resume(_ leaf: LeafID) {
-        guard leaves.contains(leaf), machine.state == .running else { return }
-        guard var queue = queues[leaf] else { return machine.ask(leaf, node: "n\(leaf.number % 3)", now: now) }
-        if !isBusy(leaf) {
-            queue.isHoldingBack = false
-            if !queue.grants.isEmpty {
-                let grant = queue.grants.removeFirst()
-                machine.started(grant.attempt, now: now)
-                start(grant)
-            }
-        }
-        while !queue.isHoldingBack, queue.grants.count + queue.asked + (isBusy(leaf) ? 1 : 0) < window {
-            queue.asked += 1
-            machine.ask(leaf, node: "n\(leaf.number % 3)", reportsStarts: true, now: now)
-        }
-        queues[leaf] = queue
-    }
-
-    mutating func start(_ grant: ShardGrant) {
-        #expect(!isBusy(grant.leaf), "a leaf runs what it asked for, no more")
-        starts[grant.shard, default: 0] += 1
-        if window > 0, faults == 0, machine.options.hedge == .off { #expect(grant.number == 1) }
-        let slow = generator.chance(0.02)
-        let span = TimeSpan.milliseconds(Int64.random(in: 1...(slow ? 4_000 : 20), using: &generator))
-        var outcome = AttemptOutcome.exited(0)
-        if generator.chance(faults) {
-            outcome =
-                [.exited(1), .exited(75), .signalled(9), .timedOut, .exited(65)].randomElement(using: &generator)
-                ?? .exited(1)
-        }
-        running.append(Running(grant: grant, ends: now + span, outcome: outcome))
-    }
-
-    mutating func answerRecall(at leaf: LeafID) {
-        let attempts = queues[leaf]?.grants.map(\.attempt) ?? []
-        returned += attempts.count
-        queues[leaf] = Queue(isHoldingBack: true)
-        machine.returned(attempts, by: leaf, now: now)
-        resume(leaf)
-    }
-
-    mutating func carryOut() {
-        // What is carried out may ask for more.
-        while carryOutSome() {
-            for leaf in leaves where queues[leaf] != nil { resume(leaf) }
-        }
-        machine.checkInvariants()
-        let progress = machine.progress(now: now)
-        #expect(progress.isConsistent)
-        #expect(progress.running == Set(running.map(\.grant.shard)).subtracting(settled).count || finished != nil)
-    }
-
-    private mutating func carryOutSome() -> Bool {
-        let effects = machine.takeEffects()
-        for effect in effects {
+    func carryOut() {
+        for effect in machine.takeEffects() {
             #expect(finished == nil, "nothing follows the end")
             switch effect {
             case .give(let grant):
                 given += 1
-                #expect(leaves.contains(grant.leaf))
-                #expect(open.insert(grant.attempt).inserted)
-                #expect(grant.isQueued == (queues[grant.leaf] != nil && !grant.isHedge))
-                queues[grant.leaf]?.asked -= 1
-                #expect(queues[grant.leaf]?.asked ?? 0 >= 0, "a leaf gets what it asked for, no more")
-                if grant.isQueued { queues[grant.leaf]?.grants.append(grant) } else { start(grant) }
+                let leaf = leaves.first { $0.id == grant.leaf }
+                leaf?.asks -= 1
+                #expect(leaf?.asks ?? -1 >= 0, "a leaf gets what it asked for, no more")
+                #expect(open.updateValue(grant.leaf, forKey: grant.attempt) == nil)
+                #expect(grant.isQueued == (leaf?.isCurrent == true && !grant.isHedge))
+                let order = ShardOrder(
+                    attempt: grant.attempt, shard: grant.shard, total: nil, number: grant.number, time: nil,
+                    inputBytes: 0)
+                for message in [.shard(order), GatherMessage.shardInputEnd(grant.attempt)] {
+                    send(message, to: grant.leaf)
+                }
             case .recall(let leaf):
-                #expect(queues[leaf] != nil, "an older leaf does not know the message")
-                let delay = TimeSpan.milliseconds(Int64.random(in: 0...10, using: &generator))
-                if queues[leaf]?.recalledAt == nil { queues[leaf]?.recalledAt = now + delay }
-            case .cancel(let leaf, let attempt, _):
-                // The leaf is free at once, unless it is gone.
-                running.removeAll { $0.grant.attempt == attempt }
-                queues[leaf]?.grants.removeAll { $0.attempt == attempt }
-                if queues[leaf] == nil { resume(leaf) }
+                #expect(leaves.first { $0.id == leaf }?.isCurrent == true, "an older leaf does not know the message")
+                send(.recall, to: leaf)
+            case .cancel(let leaf, let attempt, _): send(.cancel(attempt, grace: .zero), to: leaf)
             case .accept(let shard, let attempt):
-                #expect(open.remove(attempt) != nil, "a result is accepted once, and only if it was not discarded")
+                let holder = open.removeValue(forKey: attempt)
+                #expect(holder != nil, "a result is accepted once, and only if it was not discarded")
                 #expect(accepted.updateValue(attempt, forKey: shard) == nil, "one result a shard")
-            case .discard(let attempt):
-                #expect(open.remove(attempt) != nil)
+                if let holder { send(.release([attempt]), to: holder) }
+            case .discard(let attempt): #expect(open.removeValue(forKey: attempt) != nil)
             case .settled(let shard, let state):
                 #expect(settled.insert(shard).inserted)
                 #expect((state == .done) == (accepted[shard] != nil))
-                if state == .done { delivered = (delivered + [shard]).sorted() }
             case .gaveUp(let failure, _): #expect(failure.shard.map(settled.contains) == false)
             case .finished(let state): finished = state
             }
         }
-        return !effects.isEmpty
+    }
+
+    func replaceLeaf() {
+        let leaf = leaves[Int.random(in: 0..<leaves.count, using: &generator)]
+        if generator.chance(0.5) { leaf.machine.stop(code: 143) }
+        carryOut(leaf)
+        leaves.removeAll { $0 === leaf }
+        machine.lost(leaf.id, now: now)
+        carryOut()
+        addLeaf()
     }
 
     /// The next thing that happens.
-    mutating func step() {
-        let next = (running.map(\.ends) + queues.values.compactMap(\.recalledAt)).min()
-        let tick = machine.nextDeadline
-        let death = generator.chance(faults / 4)
-        if death, leaves.count > 0 {
-            let leaf = leaves.remove(at: Int.random(in: 0..<leaves.count, using: &generator))
-            running.removeAll { $0.grant.leaf == leaf }
-            if queues.removeValue(forKey: leaf) != nil, generator.chance(0.5) { machine.leaving(leaf, now: now) }
-            machine.lost(leaf, now: now)
-            carryOut()
-            addLeaf()
-            return
+    func step() -> Bool {
+        let times = leaves.map(\.next)
+        guard let time = (times + [machine.nextDeadline]).compactMap({ $0 }).min() else { return false }
+        if time > now {
+            let isWasting = leaves.contains { $0.running == nil } && leaves.contains(where: \.holdsUnstarted)
+            waste = isWasting ? waste + (time - now) : .zero
+            longestWaste = max(longestWaste, waste)
+            now = time
+            trace.append(now.nanoseconds)
+            machine.checkInvariants()
+            #expect(machine.progress(now: now).isConsistent)
         }
-        guard let time = [next, tick].compactMap({ $0 }).min() else {
-            Issue.record("the job stands still")
-            return
-        }
-        let isWasting = !leaves.allSatisfy(isBusy) && queues.values.contains { !$0.grants.isEmpty }
-        waste = isWasting ? waste + max(time - now, .zero) : .zero
-        longestWaste = max(longestWaste, waste)
-        now = max(now, time)
-        trace.append(now.nanoseconds)
-        if let at = running.firstIndex(where: { $0.ends <= now }) {
-            let ended = running.remove(at: at)
-            machine.ended(ended.grant.attempt, ended.outcome, bytes: 3, now: now)
-            carryOut()
-            resume(ended.grant.leaf)
-        } else if let leaf = leaves.first(where: { queues[$0]?.recalledAt ?? .distantFuture <= now }) {
-            answerRecall(at: leaf)
-        } else {
+        guard let leaf = times.firstIndex(of: time).map({ leaves[$0] }) else {
             machine.tick(now: now)
+            carryOut()
+            return true
         }
-        carryOut()
+        if let running = leaf.running, running.ends <= now {
+            leaf.running = nil
+            leaf.outcomes[running.task] = running.outcome
+            leaf.machine.ran(running.task, running.outcome, bytes: 3, now: now)
+            carryOut(leaf)
+            if generator.chance(faults / 4) { replaceLeaf() }
+            return true
+        }
+        while let first = leaf.inbox.first, first.at <= now {
+            leaf.machine.received(leaf.inbox.removeFirst().message, isCurrent: leaf.isCurrent, now: now)
+        }
+        if let wakeAt = leaf.wakeAt, wakeAt <= now {
+            leaf.wakeAt = nil
+            leaf.machine.woke()
+        }
+        carryOut(leaf)
+        return true
     }
 
-    mutating func run() {
+    func run() {
         var steps = 0
-        while finished == nil && steps < 20_000 {
-            steps += 1
-            step()
-        }
-        #expect(finished != nil)
+        while finished == nil, steps < 20_000, step() { steps += 1 }
+        machine.checkInvariants()
+        #expect(finished != nil, "the job stands still")
     }
 }
 
 @Suite struct GatherWorldTests {
-    @Test(arguments: 0..<84) func eachShardIsDeliveredOnceAndInOrder(seed: UInt64) {
+    @Test(arguments: 0..<84) func eachShardIsSettledOnce(seed: UInt64) {
         var generator = SeededGenerator(seed: seed)
         let shards = Int.random(in: 0...200, using: &generator)
         let leaves = Int.random(in: 1...12, using: &generator)
-        let window = seed < 60 ? 0 : Int.random(in: 1...8, using: &generator)
-        var world = World(seed: seed, shards: shards, leaves: leaves, faults: seed % 3 == 0 ? 0 : 0.1, window: window) {
+        let faults = seed % 3 == 0 ? 0 : 0.1
+        let world = World(seed: seed, shards: shards, leaves: leaves, faults: faults, sendsAhead: seed >= 30) {
             if seed % 4 == 1 { $0.hedge = .after(.milliseconds(30)) }
             if seed % 4 == 2 { $0.shardTimeout = .milliseconds(500) }
         }
         world.run()
         let progress = world.machine.progress(now: world.now)
         #expect(world.settled.count == shards)
-        #expect(world.delivered == world.delivered.sorted())
-        #expect(world.delivered.count == progress.successful)
-        #expect(Set(world.delivered) == Set(world.accepted.keys))
+        #expect(world.accepted.count == progress.successful)
         #expect(world.open.isEmpty, "no attempt is left without a verdict")
         #expect(progress.running == 0 && progress.pending == 0)
         #expect(progress.bytesOut == UInt64(3 * progress.successful))
@@ -238,7 +246,7 @@ private struct World {
     @Test func shardsThatAreTakenBackRunOnceAndNeverWaitBehindASlowOne() {
         var returned = 0
         for seed in 0..<12 as Range<UInt64> {
-            var world = World(seed: seed, shards: 100, leaves: 2 + Int(seed % 9), faults: 0, window: 6) {
+            let world = World(seed: seed, shards: 100, leaves: 2 + Int(seed % 9), faults: 0, sendsAhead: true) {
                 $0.hedge = .off
             }
             world.run()
@@ -251,8 +259,8 @@ private struct World {
     }
 
     @Test func equalSeedsGiveEqualTraces() {
-        var first = World(seed: 7, shards: 100, leaves: 8, faults: 0.1, window: 4)
-        var second = World(seed: 7, shards: 100, leaves: 8, faults: 0.1, window: 4)
+        let first = World(seed: 7, shards: 100, leaves: 8, faults: 0.1, sendsAhead: true)
+        let second = World(seed: 7, shards: 100, leaves: 8, faults: 0.1, sendsAhead: true)
         first.run()
         second.run()
         #expect(first.trace == second.trace)
@@ -263,7 +271,7 @@ private struct World {
         func time(_ hedge: ScatterGatherSpec.Hedge) -> Int64 {
             var total: Int64 = 0
             for seed in 0..<20 as Range<UInt64> {
-                var world = World(seed: seed, shards: 64, leaves: 16, faults: 0) { $0.hedge = hedge }
+                let world = World(seed: seed, shards: 64, leaves: 16, faults: 0) { $0.hedge = hedge }
                 world.run()
                 total += (world.now - .zero).milliseconds
             }

@@ -1,9 +1,5 @@
-// A leaf of a scatter job. It asks the root for shards, has a ``ShardRunner`` run them, and sends the results. In a
-// replicated job it keeps each result until the root has committed it, and keeps working while there is no root: the next
-// one adopts both. In a job of an older client, a lost connection ends what runs.
-//
-// The leaf asks ahead (``Lookahead``). It returns the shards that have not reached the program when the root recalls them,
-// when the running one is slow or fails, and when it leaves.
+// A leaf of a scatter job. ``LeafMachine`` makes the decisions, and this class carries them out: it talks to the root and the node,
+// keeps the bytes of inputs and results, and has a ``ShardRunner`` run the shards.
 import EventLoop
 import Model
 import PatternKit
@@ -12,56 +8,24 @@ import ScatterCore
 import ScatterJobs
 
 public final class GatherLeaf: SuppliedContainer {
-    /// The leaf asks for no more shards while so much of its results is not committed.
-    static let heldLimit = (bytes: 16 << 20, results: 16_384)
-    /// After this long without a word from the root, the leaf asks the cluster whether there is a newer one.
-    static let doubt = TimeSpan.milliseconds(700)
-    /// After waiting this long for a slot, the leaf gives up even its first shard to an idle one.
-    static let slotPatience = TimeSpan.milliseconds(100)
-    /// If its running shard is younger, the leaf answers a recall with only half of the others.
-    static let quickShard = TimeSpan.milliseconds(20)
-
     public var onExit: ((Int32) -> Void)?
 
     private let loop: EventLoop
     private let options: GatherLeafOptions
     private let transport: any GatherTransport
     private let report: Report
+    private var machine: LeafMachine
     private var channel: GatherChannel?
-    private var node: NodeID?
     private var workspace: Workspace?
     private var runner: (any ShardRunner)?
     private var slot: SlotHolder?
     /// The replicated job, once a root has said that there is one.
     private var handle: JobHandle?
-    private var prepared: (key: UInt64, run: Int)?
-    private var isPreparing = false
-    private var epoch = 0
-    /// The root has welcomed us, and the working directory is ready.
-    private var isReady = false
-    private var tasks: [AttemptID: ShardTask] = [:]
-    private var waiting = LeafBacklog<ShardTask>()
-    /// With the runner, oldest first.
-    private var launched = FIFO<ShardTask>()
-    private var lookahead = Lookahead(isStream: false)
-    private let overrun: LoopTimer
-    /// Until the running shard ends, the leaf holds no other.
-    private var isHoldingBack = false
-    /// The leaf has returned its shards for lack of a slot. It asks again when it has one, and keeps that for the answer.
-    private var (awaitsSlot, reservesSlot) = (false, false)
-    private var isLeaving = false
-    /// A shard has come, or failed, since the leaf last looked for shards to return.
-    private var (hasNewShards, hasFailed) = (false, false)
-    private var isAdvanceScheduled = false
-    private var outbox = FIFO<ShardTask>()
-    /// Tasks that have not ended, and shards that were asked for.
-    private var (active, asked) = (0, 0)
-    private var heldBytes = 0
-    /// Results on their way to the content store.
-    private var storing = 0
     private var job = ScatterJob.absent
+    private var tasks: [LeafTaskID: ShardTask] = [:]
+    private let alarm: LoopTimer
+    private let beat: LoopTimer
     private var outage = Outage()
-    private var isStopped = false
     private let isDisconnected = LoopCondition()
 
     public init(
@@ -69,434 +33,274 @@ public final class GatherLeaf: SuppliedContainer {
         report: @escaping Report = reportToStandardError
     ) {
         (self.loop, self.options, self.transport, self.report) = (loop, options, transport, report)
-        overrun = LoopTimer(loop: loop)
+        machine = LeafMachine(
+            LeafSettings(
+                pod: options.name, node: options.node, rootSilence: options.rootSilence,
+                storedResultBytes: ResultBuffer.memoryLimit + 1...ResultWriter.resultLimit))
+        alarm = LoopTimer(loop: loop)
+        beat = LoopTimer(loop: loop)
     }
 
     public func start() throws(CoterieError) {
         workspace = try Workspace(scratch: options.scratch)
         loop.spawn { [self] in await connect() }
-        loop.spawn { [self] in await watchRoot() }
+        beat.start(every: LeafMachine.beatInterval) { [weak self] in
+            guard let self else { return }
+            machine.beat(conditions, now: loop.now)
+            carryOut()
+        }
+    }
+
+    public func stop(_ done: @escaping () -> Void) {
+        change { $0.stop(code: 143) }
+        done()
+    }
+
+    // MARK: - What the machine decides
+
+    private var conditions: LeafConditions {
+        LeafConditions(
+            window: runner?.window ?? 1, hasRoom: runner?.hasRoom ?? false, isIdle: runner?.isIdle ?? true,
+            isCongested: channel?.isCongested ?? false, lastHeard: channel?.lastHeard ?? .zero)
+    }
+
+    private func change(_ input: (inout LeafMachine) -> Void) {
+        input(&machine)
+        carryOut()
+    }
+
+    private func carryOut() { while let effect = machine.nextEffect() { carryOut(effect) } }
+
+    private func carryOut(_ effect: LeafEffect) {
+        switch effect {
+        case .send(let message): channel?.send(message)
+        case .flush: channel?.flush()
+        case .linger(let isLingering): channel?.isLingering = isLingering
+        case .disconnect(let why): channel?.fail(why)
+        case .answer(let question):
+            channel?.send(.inspection(.answer(Inspection.Answer(to: question, about: runner?.running, now: loop.now))))
+        case .readJob: readJob()
+        case .setUp(let job): setUp(job)
+        case .readEpoch:
+            loop.spawn { [self] in
+                let epoch: Int? = try? await handle?.outline().epoch
+                change { $0.epochRead(epoch) }
+            }
+        case .addFile(let path, let isExecutable, let bytes, let isLast):
+            do { try workspace?.add(path, isExecutable: isExecutable, bytes, isLast: isLast) } catch {
+                channel?.fail(error.message)
+            }
+        case .furnish: do { try furnish() } catch { channel?.fail(error.message) }
+        case .dialSlots:
+            slot = SlotHolder(loop: loop, transport: transport) { [weak self, loop] event in
+                self?.change { $0.slots(event, now: loop.now) }
+            }
+        case .slot(let request): slot?.send(request)
+        case .create(let id, let order, let keepsFailure):
+            tasks[id] = ShardTask(id, order, keepsFailure: keepsFailure, scratch: options.scratch, now: loop.now)
+        case .appendInput(let id, let bytes): if let task = tasks[id] { append(bytes, to: task) }
+        case .fetchInput(let id, let parts): if let task = tasks[id] { fetch(parts, for: task) }
+        case .run(let id): if let task = tasks[id] { runner?.run(task) }
+        case .interrupt(let id): tasks[id]?.isInterrupted = true
+        case .storeResult(let id, let epoch): if let task = tasks[id] { storeResult(of: task, epoch: epoch) }
+        case .sendPiece(let id, let isReplicated):
+            if let task = tasks[id] { sendPiece(of: task, forOlderRoot: !isReplicated) }
+        case .adopt(let id, let attempt):
+            tasks[id]?.attempt = attempt
+            tasks[id]?.sent = 0
+        case .drop(let id, let grace):
+            guard let task = tasks.removeValue(forKey: id) else { return }
+            task.isDropped = true
+            runner?.cancel(task, grace: grace)
+        case .advance: machine.advance(conditions, now: loop.now)
+        case .awaitEndOfTurn: loop.beforeWaiting { [self] in change { $0.turnEnded() } }
+        case .wake(let time): alarm.start(at: time) { [weak self] in self?.change { $0.woke() } }
+        case .exit(let code): exit(code)
+        }
     }
 
     // MARK: - The connection
 
     private func connect() async {
-        while !isStopped {
+        while !machine.isStopped {
             do {
                 let stream = try await transport.dial("\(options.root)/leaf", timeout: .seconds(2))
-                guard !isStopped else { return stream.close() }
+                guard !machine.isStopped else { return stream.close() }
                 let channel = GatherChannel(
                     stream, loop: loop, onMessage: { [weak self] in self?.received($0) },
                     onClosed: { [weak self] in self?.lost($0) })
-                channel.onDrain = { [weak self] in self?.advance() }
+                channel.onDrain = { [weak self] in self?.change { $0.drained() } }
                 channel.batchesWrites = true
-                (self.channel, node) = (channel, stream.node)
-                channel.send(.leafHello(name: String(options.name.prefix(100)), node: String(options.node.prefix(100))))
+                self.channel = channel
+                change { $0.connected(through: stream.node) }
                 while self.channel != nil { await isDisconnected.wait() }
             } catch {
-                if !isStopped, outage.add(error) {
+                if !machine.isStopped, outage.add(error) {
                     report("leaf: cannot reach \(options.root): \(error.message); trying again")
                 }
                 let document = try? await transport.gather(options.gather)
                 if document?["state"]?.stringValue.flatMap({ GatherState(rawValue: $0) })?.isTerminal == true {
-                    return end(0)
+                    return change { $0.stop(code: 0) }
                 }
             }
             await loop.sleep(.milliseconds(20))
         }
     }
 
-    private func watchRoot() async {
-        var isAsking = false
-        while !isStopped {
-            await loop.sleep(.milliseconds(200))
-            guard let channel else { continue }
-            let queued = handle != nil && runner?.isIdle == true ? waiting.first : nil
-            channel.send(queued.map { .queued($0.attempt) } ?? .alive)
-            if channel.silence > options.rootSilence {
-                channel.fail("it has said nothing for \(options.rootSilence)")
-            } else if channel.silence > GatherLeaf.doubt, !isAsking, let handle {
-                isAsking = true
-                loop.spawn { [self] in
-                    if let job = try? await handle.outline(), job.epoch > epoch {
-                        channel.fail("the job has a newer root")
-                    }
-                    isAsking = false
-                }
-            }
-        }
+    private func received(_ message: GatherMessage) {
+        machine.received(message, isCurrent: channel?.peerIsCurrent == true, now: loop.now)
+        carryOut()
     }
 
     private func lost(_ why: String) {
-        (channel, isReady, asked) = (nil, false, 0)
-        outbox = FIFO()
-        for task in tasks.values {
-            (task.isAdopted, task.sent) = (false, 0)
-            if handle == nil || !task.isLaunched { drop(task) }
-        }
-        if !isStopped { report("leaf: the connection to \(options.root) is lost: \(why)") }
+        channel = nil
+        if machine.peer != nil { outage.end() }
+        if !machine.isStopped { report("leaf: the connection to \(options.root) is lost: \(why)") }
+        change { $0.disconnected() }
         isDisconnected.signal()
-    }
-
-    private func received(_ message: GatherMessage) {
-        do throws(CoterieError) {
-            switch message {
-            case .durable(let epoch):
-                outage.end()
-                self.epoch = epoch
-                if let node, channel?.peerIsCurrent == true { channel?.send(.onNode(node)) }
-                if !isPreparing { loop.spawn { [self] in await prepare() } }
-                isPreparing = true
-            case .leafWelcome: outage.end()
-            case .file(let path, let executable, let bytes, let isLast):
-                try workspace?.add(path, isExecutable: executable, bytes, isLast: isLast)
-            case .filesEnd: try prepareForLegacyJob()
-            case .shard(let order):
-                (asked, active) = (max(0, asked - 1), active + 1)
-                (hasNewShards, lookahead.inputBytes) = (true, order.inputBytes)
-                tasks[order.attempt] = ShardTask(order, scratch: options.scratch, now: loop.now)
-                tasks[order.attempt]?.keepsFailure = handle != nil && channel?.peerIsCurrent == true
-            case .shardInput(let attempt, let bytes):
-                guard let task = tasks[attempt], task.result == nil else { return }
-                do { try task.input.append(bytes) } catch { ended(task, .init(.notStarted(error.message))) }
-            case .inspection(.question(let question)):
-                channel?.send(
-                    .inspection(.answer(Inspection.Answer(to: question, about: runner?.running, now: loop.now))))
-            case .inspection(.interrupt(let shard)):
-                for task in tasks.values where task.order.shard == shard { task.isInterrupted = true }
-            case .storedInput(let attempt, let parts): tasks[attempt]?.storedInput += parts
-            case .shardInputEnd(let attempt):
-                guard let task = tasks[attempt], task.result == nil else { return }
-                if !task.storedInput.isEmpty, let handle {
-                    return fetchInput(ShardTransfer(handle: handle, task: task))
-                }
-                enqueue(task)
-            case .adopted(let old, let new):
-                guard let task = tasks.removeValue(forKey: old) else {
-                    channel?.send(.finished(new, .cancelled, AttemptFacts()))
-                    return
-                }
-                (task.attempt, task.isAdopted, tasks[new]) = (new, true, task)
-                if task.result != nil, !task.isStoring { outbox.append(task) }
-            case .cancel(let attempt, let grace): if let task = tasks[attempt] { drop(task, grace: grace) }
-            case .release(let attempts): for attempt in attempts { if let task = tasks[attempt] { drop(task) } }
-            case .recall: recalled()
-            case .stop: end(0)
-            case .alive: break
-            default: channel?.fail("it sent a message that is not for a leaf")
-            }
-        } catch { channel?.fail(error.message) }
-        advanceSoon()
     }
 
     // MARK: - Getting ready
 
-    private func prepareForLegacyJob() throws(CoterieError) {
+    private func furnish() throws(CoterieError) {
         guard let workspace, let spec = options.spec else {
             throw CoterieError(.badInput, "this job is not replicated, so --leaf is needed")
         }
-        if runner == nil {
-            for file in try options.files.map({ path throws(CoterieError) in try mountedFiles(below: path) }) ?? [] {
-                try workspace.add(file)
-            }
-            try workspace.furnish()
-            use(CommandRunner(loop: loop, spec: spec, options: options, workspace: workspace))
+        for file in try options.files.map({ path throws(CoterieError) in try mountedFiles(below: path) }) ?? [] {
+            try workspace.add(file)
         }
-        isReady = true
+        try workspace.furnish()
+        use(CommandRunner(loop: loop, spec: spec, options: options, workspace: workspace))
+        machine.didFurnish()
     }
 
-    private func prepare() async {
-        defer { isPreparing = false }
-        let handle =
+    /// Does one step of the preparation.
+    private func prepare(_ step: @escaping (JobHandle) async throws(CoterieError) -> Void) {
+        let handle: JobHandle =
             self.handle
             ?? JobHandle(loop: loop, id: options.gather, backend: transport.backend(for: options.gather), patience: nil)
         self.handle = handle
-        do throws(CoterieError) {
-            var job = try await handle.outline()
-            job.spec.limitThreads()
-            if prepared.map({ $0 != (job.key, job.run) }) ?? true { try await setUp(job, handle) }
-        } catch {
-            if !isStopped { channel?.send(.giveUp("a leaf cannot start: \(error)", standardError: "")) }
-            return
+        loop.spawn { [self] in
+            do throws(CoterieError) { try await step(handle) } catch {
+                change { $0.preparationFailed("a leaf cannot start: \(error)", standardError: "") }
+            }
         }
-        guard !isStopped, let channel, prepared != nil else { return }
-        for task in tasks.values.sorted(by: { $0.order.shard < $1.order.shard }) {
-            channel.send(.offer(task.attempt, shard: task.order.shard, number: task.order.number))
-        }
-        isReady = true
-        advance()
     }
 
-    /// A retry may have other commands and files, so nothing of an earlier run is kept.
-    private func setUp(_ job: ScatterJob, _ handle: JobHandle) async throws(CoterieError) {
-        for task in tasks.values { drop(task) }
-        runner?.stop()
-        (runner, prepared) = (nil, nil)
-        self.workspace = nil
-        slot?.close()
-        slot =
-            job.spec.sharesSlots ? SlotHolder(loop: loop, transport: transport) { [weak self] in self?.advance() } : nil
-        let workspace: Workspace
-        switch try await WorkspacePreparation(job: job, handle: handle, options: options, report: report).run() {
-        case .ready(let ready): (workspace, self.workspace) = (ready, ready)
-        case .setupFailed(let why, let standardError):
-            channel?.send(.giveUp(why, standardError: standardError))
-            return
+    private func readJob() {
+        prepare { [self] handle throws(CoterieError) in
+            var job: ScatterJob = try await handle.outline()
+            job.spec.limitThreads()
+            change { $0.jobRead(job) }
         }
+    }
+
+    private func setUp(_ job: ScatterJob) {
+        runner?.stop()
+        runner = nil
+        workspace = nil
+        slot?.close()
+        slot = nil
+        prepare { [self] handle throws(CoterieError) in
+            switch try await WorkspacePreparation(job: job, handle: handle, options: options, report: report).run() {
+            case .ready(let workspace): await startProgram(of: job, in: workspace)
+            case .setupFailed(let why, let standardError):
+                change { $0.preparationFailed(why, standardError: standardError) }
+            }
+        }
+    }
+
+    private func startProgram(of job: ScatterJob, in workspace: Workspace) async {
         var job: ScatterJob = job
         job.spec.environment.merge(workspace.variables) { own, _ in own }
         if job.spec.streamLeaf { await loop.blocking { workspace.watchAll() } }
-        guard !isStopped else { return }
-        (prepared, self.job) = ((job.key, job.run), job)
+        guard !machine.isStopped else { return }
+        self.workspace = workspace
+        self.job = job
         use(
             job.spec.streamLeaf
                 ? StreamRunner(loop: loop, spec: job.spec, options: options, workspace: workspace)
                 : CommandRunner(loop: loop, spec: job.spec, options: options, workspace: workspace))
+        change { $0.didSetUp(job) }
     }
 
     private func use(_ runner: any ShardRunner) {
-        (self.runner, launched, lookahead) = (runner, FIFO(), Lookahead(isStream: job.spec.streamLeaf))
-        // The program of a job's only leaf sees the shards in order.
-        waiting.spreads = job.spec.streamLeaf && (job.spec.sharesSlots || job.spec.parallel > 1)
+        self.runner = runner
         runner.onEnd = { [weak self] task, result in
-            self?.landed(task, succeeded: result.outcome == .exited(0))
-            self?.ended(task, result)
-            self?.advanceSoon()
+            guard let self else { return }
+            task.result = result
+            machine.ran(task.id, result.outcome, bytes: result.facts.bodyBytes, now: loop.now)
+            carryOut()
+            task.input = ResultBuffer(directory: options.scratch)
         }
         runner.onGiveUp = { [weak self] why, standardError in
-            self?.channel?.send(.giveUp(why, standardError: standardError))
+            self?.change { $0.gaveUp(why, standardError: standardError) }
         }
     }
 
-    // MARK: - Shards
+    // MARK: - Inputs and results
 
-    private func fetchInput(_ transfer: ShardTransfer) {
+    private func append(_ bytes: [UInt8], to task: ShardTask) {
+        do { try task.input.append(bytes) } catch {
+            task.result = ShardTask.Result(.notStarted(error.message))
+            task.input = ResultBuffer(directory: options.scratch)
+            machine.inputNotKept(task.id)
+        }
+    }
+
+    private func fetch(_ parts: [BlobPart], for task: ShardTask) {
+        guard let handle else { return }
         loop.spawn { [self] in
-            let task = transfer.task
-            do throws(CoterieError) {
-                try await transfer.fetchInput()
-                enqueue(task)
-                advance()
-            } catch {
-                task.input = ResultBuffer(directory: options.scratch)
-                if !task.isDropped { channel?.send(.inputWanted(task.attempt, shard: task.order.shard)) }
-            }
+            let isWhole: Bool = (try? await ShardTransfer(handle: handle, task: task).fetchInput(parts)) != nil
+            if !isWhole { task.input = ResultBuffer(directory: options.scratch) }
+            change { $0.inputFetched(task.id, isWhole: isWhole, now: loop.now) }
         }
     }
 
-    private func store(_ result: ShardTask.Result, _ transfer: ShardTransfer) {
-        let (task, spec) = (transfer.task, job.spec)
+    private func storeResult(of task: ShardTask, epoch: Int) {
+        guard let handle, let result = task.result else { return }
         let headerBytes = UInt64(job.header.first?.size ?? 0)
         let beginning: [UInt8] = (try? task.input.read(at: headerBytes, limit: ShardResult.labelBytes)) ?? []
         let label = ShardResult.label(
-            of: task.order.shard, in: spec, grid: try? Grid(spec.grid), beginning: beginning[...])
+            of: task.order.shard, in: job.spec, grid: try? Grid(job.spec.grid), beginning: beginning[...])
         let head = ShardResult(
             shard: task.order.shard, state: .done, node: options.node.isEmpty ? options.name : options.node,
             attempts: task.order.number, label: label, facts: result.facts)
-        (task.isStoring, storing) = (true, storing + 1)
-        loop.spawn { [self, epoch] in
-            task.storedOutput = await transfer.store(result, head: head, epoch: epoch)
-            (task.isStoring, storing) = (false, storing - 1)
-            if task.isAdopted { outbox.append(task) }
-            advance()
+        loop.spawn { [self] in
+            task.storedOutput = await ShardTransfer(handle: handle, task: task).store(result, head: head, epoch: epoch)
+            change { $0.resultStored(task.id) }
         }
     }
 
-    private func ended(_ task: ShardTask, _ result: ShardTask.Result) {
-        guard !task.isDropped, task.result == nil else { return }
-        task.result = result
-        (active, heldBytes) = (active - 1, heldBytes + result.facts.bodyBytes)
-        if let handle, result.outcome == .exited(0),
-            (ResultBuffer.memoryLimit + 1...ResultWriter.resultLimit).contains(result.facts.bodyBytes)
-        {
-            store(result, ShardTransfer(handle: handle, task: task))
-        } else if task.isAdopted {
-            outbox.append(task)
-        }
-        task.input = ResultBuffer(directory: options.scratch)
-    }
-
-    private func drop(_ task: ShardTask, grace: TimeSpan = .zero) {
-        (task.isDropped, tasks[task.attempt]) = (true, nil)
-        if let result = task.result { return heldBytes -= result.facts.bodyBytes }
-        active -= 1
-        runner?.cancel(task, grace: grace)
-    }
-
-    private func advanceSoon() {
-        guard !isAdvanceScheduled else { return }
-        isAdvanceScheduled = true
-        loop.beforeWaiting { [self] in
-            isAdvanceScheduled = false
-            advance()
-        }
-    }
-
-    /// Sends results, starts shards and asks for more, as far as each is possible.
-    private func advance() {
-        if slot?.isDismissed == true { leave() }
-        guard let runner, !isStopped else { return }
-        while let channel, !channel.isCongested, let task = outbox.first {
-            if task.isDropped || sendPiece(of: task, channel) { outbox.popFirst() }
-            // If the next shard kills this leaf, the same shard must not be blamed again.
-            if task.order.number > 1 { channel.flush() }
-        }
-        returnShardsIfDue()
-        if isLeaving, tasks.isEmpty { return end(0) }
-        let window: Int = sendsAhead ? lookahead.window(of: runner.window) : runner.window
-        if runner.isIdle {
-            slot?.release(unlessFresh: reservesSlot || !waiting.isEmpty && (runner.window > 1 || window > 2))
-        }
-        if awaitsSlot, slot?.acquire() ?? true { (awaitsSlot, reservesSlot) = (false, true) }
-        ask(upTo: window)
-        launch(on: runner, isQuick: window > 4)
-        if sendsAhead, !isHoldingBack, hasWorkAtHand, window > 1, !overrun.isActive {
-            overrun.start(at: lookahead.overrunsAt) { [weak self] in self?.advanceSoon() }
-        }
-    }
-
-    /// Asks in batches, when half of the window is free.
-    private func ask(upTo window: Int) {
-        let isHoldingMuch = heldBytes > GatherLeaf.heldLimit.bytes || tasks.count > GatherLeaf.heldLimit.results
-        guard isReady, !isHoldingMuch, !isHoldingBack, !awaitsSlot, !isLeaving, outbox.count + storing < window,
-            active + asked <= window / 2
-        else { return }
-        while active + asked < window {
-            asked += 1
-            channel?.send(.ask)
-        }
-        channel?.isLingering = false
-    }
-
-    /// - Parameter isQuick: the messages of several shards may share a write.
-    private func launch(on runner: any ShardRunner, isQuick: Bool) {
-        // A root that does not hear from us gives our shards to others.
-        let isInTouch = channel.map { $0.silence < GatherLeaf.doubt } ?? false
-        announce()
-        while let task = waiting.first,
-            task.isDropped
-                || isInTouch && launched.count < waiting.depth && runner.hasRoom && slot?.acquire() ?? true
-        {
-            waiting.removeFirst()
-            guard !task.isDropped else { continue }
-            (task.isLaunched, reservesSlot) = (true, false)
-            launched.append(task)
-            if launched.count == 1 {
-                lookahead.progressedAt = loop.now
-                announce()
-                if !isQuick || task.order.number > 1 { channel?.flush() }
-            }
-            runner.run(task)
-        }
-        channel?.isLingering = isQuick && !waiting.isEmpty && !launched.isEmpty
-    }
-
-    private func announce() {
-        guard sendsAhead, let task = launched.first, !task.isAnnounced, task.isAdopted else { return }
-        task.isAnnounced = true
-        channel?.send(.started(task.attempt))
-    }
-
-    /// Returns true when the whole result has been sent.
-    private func sendPiece(of task: ShardTask, _ channel: GatherChannel) -> Bool {
-        guard var result = task.result else { return true }
+    private func sendPiece(of task: ShardTask, forOlderRoot: Bool) {
+        guard var result = task.result else { preconditionFailure("only a task that has ended is in the outbox") }
         for start in stride(from: 0, to: task.storedOutput.count, by: GatherLimits.blobCount) {
-            channel.send(.storedOutput(task.attempt, Array(task.storedOutput[start...].prefix(GatherLimits.blobCount))))
+            let blobs: [Blob] = Array(task.storedOutput[start...].prefix(GatherLimits.blobCount))
+            channel?.send(.storedOutput(task.attempt, blobs))
         }
         do throws(CoterieError) {
-            let isLegacy = handle == nil
-            let bytes = task.storedOutput.isEmpty ? try result.read(at: task.sent, forOlderRoot: isLegacy) : []
+            let bytes = task.storedOutput.isEmpty ? try result.read(at: task.sent, forOlderRoot: forOlderRoot) : []
             task.sent += bytes.count
-            if !bytes.isEmpty {
-                channel.send(.output(task.attempt, bytes))
-                return false
-            }
+            if !bytes.isEmpty { return channel?.send(.output(task.attempt, bytes)) ?? () }
         } catch { result = ShardTask.Result(.notStarted(error.message)) }
-        channel.send(
-            handle == nil ? .ended(task.attempt, result.outcome) : .finished(task.attempt, result.outcome, result.facts)
-        )
-        if handle == nil || result.outcome != .exited(0) { drop(task) }
-        return true
-    }
-
-    // MARK: - Shards that wait
-
-    /// An older root takes every shard that it gives out for running, and takes none back.
-    private var sendsAhead: Bool { handle != nil && channel?.peerIsCurrent == true }
-    private var hasWorkAtHand: Bool { !launched.isEmpty || !waiting.isEmpty }
-
-    private func enqueue(_ task: ShardTask) {
-        if !hasWorkAtHand { lookahead.progressedAt = loop.now }
-        waiting.append(task)
-    }
-
-    private func landed(_ task: ShardTask, succeeded: Bool) {
-        task.hasEnded = true
-        while launched.first?.hasEnded == true { launched.popFirst() }
-        lookahead.ended(succeeded: succeeded, now: loop.now)
-        (isHoldingBack, hasFailed) = (false, hasFailed || !succeeded)
-    }
-
-    private func recalled() {
-        let lacksSlot: Bool =
-            slot != nil && launched.isEmpty && !waiting.isEmpty
-            && loop.now - lookahead.progressedAt > GatherLeaf.slotPatience
-        let isQuick: Bool = !launched.isEmpty && loop.now - lookahead.progressedAt < GatherLeaf.quickShard
-        let half: Int = isQuick && !isHoldingBack ? max(0, active - launched.count) / 2 : 0
-        (isHoldingBack, awaitsSlot) = (half == 0, awaitsSlot || lacksSlot)
-        returnShards(keeping: launched.isEmpty && !lacksSlot ? 1 : half, mustAnswer: true)
-    }
-
-    private func returnShardsIfDue() {
-        let overruns: Bool = sendsAhead && !isHoldingBack && hasWorkAtHand && loop.now >= lookahead.overrunsAt
-        isHoldingBack = (isHoldingBack || overruns) && (active > 0 || !launched.isEmpty)
-        if isLeaving || hasFailed && sendsAhead {
-            returnShards(keeping: 0)
-        } else if overruns || isHoldingBack && hasNewShards {
-            returnShards(keeping: launched.isEmpty ? 1 : 0)
-        }
-        (hasNewShards, hasFailed) = (false, false)
-    }
-
-    private func returnShards(keeping count: Int, mustAnswer: Bool = false) {
-        var unstarted: [ShardTask] = tasks.values.filter { !$0.isLaunched && $0.result == nil }
-            .sorted { $0.attempt < $1.attempt }
-        unstarted.removeFirst(min(count, unstarted.count))
-        for task in unstarted { drop(task) }
-        waiting.removeAll(where: \.isDropped)
-        guard sendsAhead, mustAnswer || !unstarted.isEmpty else { return }
-        asked = 0
-        channel?.send(.returned(unstarted.map(\.attempt)))
-        channel?.flush()
-    }
-
-    /// Starts no more shards, and exits once the results so far are committed. That costs no shard an attempt.
-    func leave() {
-        if !isLeaving { advanceSoon() }
-        isLeaving = true
+        machine.bodySent(task.id, result.outcome, result.facts)
     }
 
     // MARK: - The end
 
-    public func stop(_ done: @escaping () -> Void) {
-        end(143)
-        done()
-    }
-
-    private func end(_ code: Int32) {
-        guard !isStopped else { return }
-        isStopped = true
+    private func exit(_ code: Int32) {
         runner?.stop()
         slot?.close()
-        overrun.close()
-        if sendsAhead { channel?.send(.leaving) }
+        alarm.close()
+        beat.close()
         channel?.close()
         handle?.close()
-        (channel, runner, workspace, tasks) = (nil, nil, nil, [:])
+        channel = nil
+        runner = nil
+        workspace = nil
+        tasks = [:]
         isDisconnected.signal()
         transport.close()
-        let exit = onExit
-        onExit = nil
-        exit?(code)
+        onExit.take()?(code)
     }
 }

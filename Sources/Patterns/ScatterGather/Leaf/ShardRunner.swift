@@ -40,36 +40,28 @@ final class ShardTask {
         }
     }
 
+    let id: LeafTaskID
     let order: ShardOrder
     /// When the order's time is over.
     let deadline: MonotonicTime?
     /// Changes when another root adopts the task.
     var attempt: AttemptID
-    /// The present connection's root knows the task.
-    var isAdopted = true
     var input: ResultBuffer
-    /// Input that is still to be fetched.
-    var storedInput: [BlobPart] = []
-    /// The runner has got the task, so it cannot be returned.
-    var isLaunched = false
-    /// The root has been told that the program works on it.
-    var isAnnounced = false
-    /// The runner is done with it.
-    var hasEnded = false
     var result: Result?
     /// The blobs of the result, if the leaf has stored it.
     var storedOutput: [Blob] = []
     /// How much of the result's body has been sent.
     var sent = 0
-    var isStoring = false
     /// Nobody wants the result any more.
     var isDropped = false
     /// A user has cancelled the shard, so its time is over.
     var isInterrupted = false
     /// The root stores the output and the files of a failed attempt.
-    var keepsFailure = false
+    let keepsFailure: Bool
 
-    init(_ order: ShardOrder, scratch: String, now: MonotonicTime) {
+    init(_ id: LeafTaskID, _ order: ShardOrder, keepsFailure: Bool, scratch: String, now: MonotonicTime) {
+        self.id = id
+        self.keepsFailure = keepsFailure
         (self.order, attempt, deadline) = (order, order.attempt, order.time.map { now + $0 })
         input = ResultBuffer(directory: scratch)
     }

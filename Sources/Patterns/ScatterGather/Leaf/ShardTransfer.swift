@@ -15,9 +15,8 @@ struct ShardTransfer {
     let task: ShardTask
 
     /// Appends the stored input to the task's input. Returns early if the task is dropped.
-    func fetchInput() async throws(CoterieError) {
-        var parts: ArraySlice<BlobPart> = task.storedInput[...]
-        task.storedInput = []
+    func fetchInput(_ stored: [BlobPart]) async throws(CoterieError) {
+        var parts: ArraySlice<BlobPart> = stored[...]
         var fetches = FIFO<LoopFuture<ArraySlice<UInt8>>>()
         while !task.isDropped {
             while fetches.count < ShardTransfer.blobsInFlight, let part = parts.popFirst() {

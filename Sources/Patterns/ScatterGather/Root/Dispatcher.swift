@@ -198,7 +198,7 @@ final class Dispatcher {
         presumeStart(at: leaf)
         let oldest = machine.oldestAttempts(startedBy: loop.now).first { $0.leaf == leaf.id }
         // In a job that is not replicated, the leaf stops its shard when it loses the connection.
-        guard legacy == nil, let oldest, leaf.mayRun(oldest.id) else { return lost(leaf.id) }
+        guard leaf.peer.isReplicated, let oldest, leaf.mayRun(oldest.id) else { return lost(leaf.id) }
         leaves[leaf.id] = nil
         silent.add(leaf.id, RunningShard(shard: oldest.shard, pod: leaf.pod, node: leaf.node))
         change { $0.fellSilent(leaf.id, now: $1) }
@@ -206,8 +206,7 @@ final class Dispatcher {
 
     func ask(_ leaf: LeafLink) {
         silent.returned(pod: leaf.pod)
-        let reportsStarts: Bool = leaf.isCurrent && legacy == nil
-        change { $0.ask(leaf.id, node: leaf.node, store: leaf.store, reportsStarts: reportsStarts, now: $1) }
+        change { $0.ask(leaf.id, node: leaf.node, store: leaf.store, reportsStarts: leaf.peer.sendsAhead, now: $1) }
     }
 
     func adopt(shard: Int, number: Int, at leaf: LeafLink) -> AttemptID? {
@@ -286,7 +285,7 @@ final class Dispatcher {
                 var presumed = ShardActivity(
                     shard: shard, attempt: head?.attempts ?? 1, node: head?.node ?? silent[leaf]?.node ?? "")
                 presumed.label = head?.label ?? ""
-                return Inspector.Holder(link: leaves[leaf]?.isCurrent == true ? leaves[leaf] : nil, presumed: presumed)
+                return Inspector.Holder(link: inspectable(leaf), presumed: presumed)
             }
             inspector.ask(question, for: link, of: holders)
         case .answer(let answer):
@@ -294,14 +293,18 @@ final class Dispatcher {
                 attempts.values.first { $0.head.shard == shard }?.head.label ?? ""
             }
         case .cancel(let shards, let onlyWaiting):
-            for (shard, leaf) in onlyWaiting ? [] : machine.places(of: shards) where leaves[leaf]?.isCurrent == true {
-                leaves[leaf]?.send(.interrupt(shard: shard))
+            for (shard, leaf) in onlyWaiting ? [] : machine.places(of: shards) {
+                inspectable(leaf)?.send(.interrupt(shard: shard))
             }
             var answer = Inspection.Answer()
             (answer.spared, answer.isLast) = (change { $0.cancel(shards, onlyWaiting: onlyWaiting, now: $1) }, true)
             link.send(.answer(answer))
         case .interrupt: break
         }
+    }
+
+    private func inspectable(_ leaf: LeafID) -> LeafLink? {
+        leaves[leaf].flatMap { $0.peer.knowsInspection ? $0 : nil }
     }
 
     // MARK: - What the machine decides

@@ -15,8 +15,8 @@ final class LeafLink {
     private(set) var node = ""
     private(set) var pod = ""
     private(set) var store: NodeID?
-    /// The leaf knows the messages of this release.
-    private(set) var isCurrent = false
+    /// Set by the leaf's hello.
+    private(set) var peer: PeerProtocol = .oldest
     private weak var dispatcher: Dispatcher?
     private let loop: EventLoop
     private var channel: GatherChannel?
@@ -52,7 +52,7 @@ final class LeafLink {
         case .leafHello(let name, let node):
             // A leaf without a node name counts as a node of its own, named after its pod.
             (saidHello, pod, self.node) = (true, name, node.isEmpty ? name : node)
-            isCurrent = channel?.peerIsCurrent == true
+            peer = PeerProtocol(isReplicated: dispatcher.legacy == nil, isCurrent: channel?.peerIsCurrent == true)
             if isStopped { channel?.send(.stop) } else { welcome() }
         case .onNode(let node): store = node
         case .ask: dispatcher.ask(self)
@@ -143,7 +143,7 @@ final class LeafLink {
             time: grant.deadline.map { max($0 - loop.now, .milliseconds(1)) },
             inputBytes: range.count + UInt64(header.count))
         channel?.send(.shard(order))
-        let byReference: Bool = dispatcher.legacy == nil && range.count >= InputReader.largeShardBytes
+        let byReference: Bool = peer.isReplicated && range.count >= InputReader.largeShardBytes
         try await send(range, of: attempt, byReference: byReference, dispatcher)
     }
 
@@ -198,7 +198,7 @@ final class LeafLink {
     func recall() { channel?.send(.recall) }
 
     func release(_ attempts: [AttemptID]) {
-        guard dispatcher?.legacy == nil else { return }
+        guard peer.isReplicated else { return }
         for start in stride(from: 0, to: attempts.count, by: 10_000) {
             channel?.send(.release(Array(attempts[start...].prefix(10_000))))
         }
@@ -213,7 +213,7 @@ final class LeafLink {
 
     /// Whether the leaf's oldest attempt may have begun.
     func mayRun(_ attempt: AttemptID) -> Bool {
-        (isCurrent ? queued == nil : attempt != queued) && !unsent.contains(attempt)
+        (peer.sendsAhead ? queued == nil : attempt != queued) && !unsent.contains(attempt)
     }
 
     /// Tells the leaf to stop, because no work is left.

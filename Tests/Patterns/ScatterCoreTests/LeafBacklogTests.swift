@@ -1,6 +1,6 @@
 import Testing
 
-@testable import ScatterGather
+@testable import ScatterCore
 
 @Suite struct LeafBacklogTests {
     @Test(arguments: [1, 31, 63, 64, 100, 1_024]) func theProgramNeverHasTwoNeighbours(count: Int) {

@@ -1,0 +1,132 @@
+// What a leaf does next. It asks ahead (``Lookahead``), and returns the shards that have not reached the program when the root
+// recalls them, when the running one is slow or fails, and when it leaves.
+import Model
+
+extension LeafMachine {
+    /// The leaf asks for no more shards while so much of its results is not committed.
+    static let heldLimit: (bytes: Int, results: Int) = (16 << 20, 16_384)
+    /// After waiting this long for a slot, the leaf gives up even its first shard to an idle one.
+    static let slotPatience: TimeSpan = .milliseconds(100)
+    /// If its running shard is younger, the leaf answers a recall with only half of the others.
+    static let quickShard: TimeSpan = .milliseconds(20)
+    /// With a larger window, shards are so quick that the leaf keeps its slot between them.
+    private static let slowWindow: Int = 2
+    /// With a larger window, the messages of several shards may share a write.
+    private static let unbatchedWindow: Int = 4
+
+    var hasWorkAtHand: Bool { !launched.isEmpty || !waiting.isEmpty }
+
+    /// Sends results, asks for shards and starts them, as far as each is possible. A piece of a result or a start changes
+    /// the conditions, so another ``LeafEffect/advance`` follows each.
+    public mutating func advance(_ conditions: LeafConditions, now: MonotonicTime) {
+        guard program != .none, !isStopped else { return }
+        if !conditions.isCongested, sendPiece() { return isAdvanceDue = true }
+        returnShardsIfDue(now: now)
+        if intake == .leaving, tasks.isEmpty { return stop(code: 0) }
+
+        let window: Int = sendsAhead ? lookahead.window(of: conditions.window) : conditions.window
+        slot.sayReady(&effects)
+        if conditions.isIdle {
+            let hasQuickShard: Bool = !waiting.isEmpty && (conditions.window > 1 || window > LeafMachine.slowWindow)
+            slot.release(unlessFresh: slotWait == .reserving || hasQuickShard, now: now)
+        }
+        if slotWait == .awaiting, slot.acquire(now: now, &effects) { slotWait = .reserving }
+        ask(upTo: window)
+
+        let isQuick: Bool = window > LeafMachine.unbatchedWindow
+        announce()
+        if launch(conditions, isQuick: isQuick, now: now) { return isAdvanceDue = true }
+        if isConnected { effects.append(.linger(isQuick && !waiting.isEmpty && !launched.isEmpty)) }
+        if slot.settle(&effects) { isAdvanceDue = true }
+        if sendsAhead, intake == .open, hasWorkAtHand, window > 1, !awaitsWake {
+            awaitsWake = true
+            effects.append(.wake(at: lookahead.overrunsAt))
+        }
+    }
+
+    private mutating func sendPiece() -> Bool {
+        guard let peer else { return false }
+        while let id = outbox.first, tasks[id] == nil { outbox.popFirst() }
+        guard let id = outbox.first else { return false }
+        effects.append(.sendPiece(id, isReplicated: peer.isReplicated))
+        return true
+    }
+
+    /// Asks in batches, when half of the window is free.
+    private mutating func ask(upTo window: Int) {
+        let isHoldingMuch: Bool = heldBytes > LeafMachine.heldLimit.bytes || tasks.count > LeafMachine.heldLimit.results
+        guard case .ready = phase, intake == .open, slotWait != .awaiting, !isHoldingMuch,
+            outbox.count + storing < window, active + asked <= window / 2
+        else { return }
+        while active + asked < window {
+            asked += 1
+            send(.ask)
+        }
+        effects.append(.linger(false))
+    }
+
+    /// Starts the next shard, if it may.
+    private mutating func launch(_ conditions: LeafConditions, isQuick: Bool, now: MonotonicTime) -> Bool {
+        while let id = waiting.first, tasks[id] == nil { waiting.removeFirst() }
+        // A root that does not hear from the leaf gives its shards to others.
+        let isInTouch: Bool = isConnected && now - conditions.lastHeard < LeafMachine.doubt
+        guard let id = waiting.first, isInTouch, launched.count < waiting.depth, conditions.hasRoom,
+            slot.acquire(now: now, &effects)
+        else { return false }
+        waiting.removeFirst()
+        tasks[id]?.stage = .launched
+        launched.append(id)
+        slotWait = .none
+        if launched.count == 1 {
+            lookahead.progressedAt = now
+            announce()
+            if !isQuick || (tasks[id]?.number ?? 1) > 1 { effects.append(.flush) }
+        }
+        effects.append(.run(id))
+        return true
+    }
+
+    /// Tells the root which shard the program works on.
+    private mutating func announce() {
+        guard sendsAhead, let id = launched.first, let task = tasks[id], task.standing == .given else { return }
+        tasks[id]?.standing = .started
+        send(.started(task.attempt))
+    }
+
+    // MARK: - Returning shards
+
+    mutating func recalled(now: MonotonicTime) {
+        let stalled: TimeSpan = now - lookahead.progressedAt
+        let lacksSlot: Bool =
+            slot.state != .unneeded && launched.isEmpty && !waiting.isEmpty && stalled > LeafMachine.slotPatience
+        let isQuick: Bool = !launched.isEmpty && stalled < LeafMachine.quickShard
+        let half: Int = isQuick && intake == .open ? max(0, active - launched.count) / 2 : 0
+        if half == 0, intake == .open { intake = .holdingBack }
+        if lacksSlot { slotWait = .awaiting }
+        returnShards(keeping: launched.isEmpty && !lacksSlot ? 1 : half, mustAnswer: true)
+    }
+
+    private mutating func returnShardsIfDue(now: MonotonicTime) {
+        let overruns: Bool = sendsAhead && intake == .open && hasWorkAtHand && now >= lookahead.overrunsAt
+        if overruns { intake = .holdingBack }
+        if intake == .holdingBack, active == 0, launched.isEmpty { intake = .open }
+        if intake == .leaving || hasFailed && sendsAhead {
+            returnShards(keeping: 0)
+        } else if overruns || intake == .holdingBack && hasNewShards {
+            returnShards(keeping: launched.isEmpty ? 1 : 0)
+        }
+        hasNewShards = false
+        hasFailed = false
+    }
+
+    private mutating func returnShards(keeping count: Int, mustAnswer: Bool = false) {
+        let surplus: ArraySlice<LeafTaskID> = tasks(where: \.stage.isUnstarted).dropFirst(count)
+        let attempts: [AttemptID] = surplus.compactMap { tasks[$0]?.attempt }
+        for id in surplus { drop(id) }
+        forgetDroppedInBacklog()
+        guard sendsAhead, mustAnswer || !attempts.isEmpty else { return }
+        asked = 0
+        send(.returned(attempts))
+        effects.append(.flush)
+    }
+}

@@ -1,0 +1,89 @@
+// From a root's welcome to the first request for a shard: the leaf sets up the job's program, and offers what it still has from
+// earlier connections.
+import Model
+import ScatterJobs
+
+extension LeafMachine {
+    mutating func welcomed(by peer: PeerProtocol, epoch: Int?) {
+        guard case .greeting(let node) = phase else { return }
+        phase = .welcomed(peer)
+        guard peer.isReplicated else { return }
+        self.epoch = epoch
+        if let node, peer.sendsAhead { send(.onNode(node)) }
+        prepare()
+    }
+
+    /// Each root may belong to another run of the job, so the record is read after its welcome.
+    private mutating func prepare() {
+        guard preparation == .none, case .welcomed(let peer) = phase, peer.isReplicated else { return }
+        preparation = .pending
+        effects.append(.readJob)
+    }
+
+    public mutating func jobRead(_ job: ScatterJob) {
+        guard !isStopped else { return }
+        guard program != .replicated(key: job.key, run: job.run) else { return endPreparation() }
+        // A retry may have other commands and files, so nothing of an earlier run is kept.
+        for id in tasks(where: { _ in true }) { drop(id) }
+        forgetDroppedInBacklog()
+        launched = FIFO()
+        endedEarly = []
+        program = .none
+        slot = LeafSlot(isNeeded: job.spec.sharesSlots)
+        effects.append(.setUp(job))
+        if job.spec.sharesSlots { effects.append(.dialSlots) }
+    }
+
+    public mutating func didSetUp(_ job: ScatterJob) {
+        guard !isStopped else { return }
+        program = .replicated(key: job.key, run: job.run)
+        lookahead = Lookahead(isStream: job.spec.streamLeaf)
+        // The program of a job's only leaf sees the shards in order.
+        waiting.spreads = job.spec.streamLeaf && (job.spec.sharesSlots || job.spec.parallel > 1)
+        endPreparation()
+    }
+
+    public mutating func preparationFailed(_ why: String, standardError: String) {
+        let isForThisRoot: Bool = preparation == .pending
+        preparation = .none
+        if isForThisRoot { gaveUp(why, standardError: standardError) } else { prepare() }
+    }
+
+    /// No shard of this job can succeed.
+    public mutating func gaveUp(_ why: String, standardError: String) {
+        if isConnected { send(.giveUp(why, standardError: standardError)) }
+    }
+
+    public mutating func didFurnish() {
+        program = .unreplicated
+        becomeReady()
+    }
+
+    private mutating func endPreparation() {
+        let isForThisRoot: Bool = preparation == .pending
+        preparation = .none
+        if isForThisRoot { becomeReady() } else { prepare() }
+    }
+
+    mutating func becomeReady() {
+        guard case .welcomed(let peer) = phase else { return }
+        phase = .ready(peer)
+        for task in tasks.values.sorted(by: { ($0.shard, $0.attempt) < ($1.shard, $1.attempt) }) {
+            send(.offer(task.attempt, shard: task.shard, number: task.number))
+        }
+        isAdvanceDue = true
+    }
+
+    mutating func adopted(_ old: AttemptID, as new: AttemptID) {
+        guard let id = taskOfAttempt.removeValue(forKey: old) else {
+            return send(.finished(new, .cancelled, AttemptFacts()))
+        }
+        if let other = taskOfAttempt[new] { drop(other) }
+        taskOfAttempt[new] = id
+        tasks[id]?.attempt = new
+        // An adopted attempt counts as started.
+        tasks[id]?.standing = .started
+        effects.append(.adopt(id, as: new))
+        if tasks[id]?.stage == .ended { outbox.append(id) }
+    }
+}

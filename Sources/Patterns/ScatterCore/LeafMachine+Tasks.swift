@@ -1,0 +1,126 @@
+// The way of one shard through a leaf. The root may end it at any stage, and does so at the latest when the result is committed.
+//
+//     receiving ──▶ waiting ──▶ launched ──▶ ended
+//         ▲ └─▶ fetching ─▲         └─▶ storing ─▲
+//         └────────┘
+import Model
+import ScatterJobs
+
+extension LeafMachine {
+    mutating func admit(_ order: ShardOrder) {
+        if let other = taskOfAttempt[order.attempt] { drop(other) }
+        let id: LeafTaskID = LeafTaskID(number: nextTask)
+        nextTask += 1
+        tasks[id] = Task(attempt: order.attempt, shard: order.shard, number: order.number)
+        taskOfAttempt[order.attempt] = id
+        // The shard may answer a request that the leaf has taken back since.
+        asked = max(0, asked - 1)
+        active += 1
+        hasNewShards = true
+        lookahead.inputBytes = order.inputBytes
+        effects.append(.create(id, order, keepsFailure: peer?.keepsFailures ?? false))
+    }
+
+    func task(receiving attempt: AttemptID) -> LeafTaskID? {
+        taskOfAttempt[attempt].flatMap { tasks[$0]?.stage == .receiving ? $0 : nil }
+    }
+
+    /// In the order of their attempts.
+    func tasks(where isIncluded: (Task) -> Bool) -> [LeafTaskID] {
+        tasks.compactMap { isIncluded($0.value) ? (id: $0.key, attempt: $0.value.attempt) : nil }
+            .sorted { $0.attempt < $1.attempt }.map(\.id)
+    }
+
+    // MARK: - Input
+
+    mutating func inputEnded(_ id: LeafTaskID, now: MonotonicTime) {
+        guard let parts = tasks[id]?.storedInput, !parts.isEmpty, peer?.isReplicated == true else {
+            return enqueue(id, now: now)
+        }
+        tasks[id]?.stage = .fetching
+        tasks[id]?.storedInput = []
+        effects.append(.fetchInput(id, parts))
+    }
+
+    /// - Parameter isWhole: otherwise the driver has discarded the task's input, and the root must send all of it.
+    public mutating func inputFetched(_ id: LeafTaskID, isWhole: Bool, now: MonotonicTime) {
+        guard !isStopped, let task = tasks[id], task.stage == .fetching else { return }
+        if isWhole {
+            enqueue(id, now: now)
+            isAdvanceDue = true
+        } else {
+            tasks[id]?.stage = .receiving
+            send(.inputWanted(task.attempt, shard: task.shard))
+        }
+    }
+
+    /// The driver has no room for the task's input, and has made that the task's result.
+    public mutating func inputNotKept(_ id: LeafTaskID) {
+        guard tasks[id]?.stage == .receiving else { return }
+        active -= 1
+        end(id)
+    }
+
+    private mutating func enqueue(_ id: LeafTaskID, now: MonotonicTime) {
+        if !hasWorkAtHand { lookahead.progressedAt = now }
+        tasks[id]?.stage = .waiting
+        waiting.append(id)
+    }
+
+    // MARK: - Results
+
+    /// The program is done with a task.
+    /// - Parameter bytes: the size of the result's body.
+    public mutating func ran(_ id: LeafTaskID, _ outcome: AttemptOutcome, bytes: Int, now: MonotonicTime) {
+        guard !isStopped else { return }
+        let succeeded: Bool = outcome == .exited(0)
+        if launched.first == id { launched.popFirst() } else { endedEarly.insert(id) }
+        while !endedEarly.isEmpty, let first = launched.first, endedEarly.remove(first) != nil { launched.popFirst() }
+        lookahead.ended(succeeded: succeeded, now: now)
+        if intake == .holdingBack { intake = .open }
+        if !succeeded { hasFailed = true }
+        advanceSoon()
+
+        guard tasks[id]?.stage == .launched else { return }
+        tasks[id]?.resultBytes = bytes
+        active -= 1
+        heldBytes += bytes
+        guard let epoch, succeeded, settings.storedResultBytes.contains(bytes) else { return end(id) }
+        tasks[id]?.stage = .storing
+        storing += 1
+        effects.append(.storeResult(id, epoch: epoch))
+    }
+
+    public mutating func resultStored(_ id: LeafTaskID) {
+        storing -= 1
+        if tasks[id]?.stage == .storing { end(id) }
+        isAdvanceDue = true
+    }
+
+    private mutating func end(_ id: LeafTaskID) {
+        guard let index = tasks.index(forKey: id) else { return }
+        tasks.values[index].stage = .ended
+        if tasks.values[index].standing != .unknown { outbox.append(id) }
+    }
+
+    /// The whole body of the first result in the outbox has been sent.
+    public mutating func bodySent(_ id: LeafTaskID, _ outcome: AttemptOutcome, _ facts: AttemptFacts) {
+        guard outbox.first == id, let peer, let task = tasks[id] else { return }
+        outbox.popFirst()
+        send(peer.isReplicated ? .finished(task.attempt, outcome, facts) : .ended(task.attempt, outcome))
+        // If the next shard kills this leaf, the same shard must not be blamed again.
+        if task.number > 1 { effects.append(.flush) }
+        if !peer.isReplicated || outcome != .exited(0) { drop(id) }
+    }
+
+    /// Nobody wants the task's result any more.
+    mutating func drop(_ id: LeafTaskID, grace: TimeSpan = .zero) {
+        guard let task = tasks.removeValue(forKey: id) else { return }
+        taskOfAttempt[task.attempt] = nil
+        heldBytes -= task.resultBytes
+        if task.stage.isUnstarted || task.stage == .launched { active -= 1 }
+        effects.append(.drop(id, grace: grace))
+    }
+
+    mutating func forgetDroppedInBacklog() { waiting.removeAll { [tasks] in tasks[$0] == nil } }
+}
