@@ -99,7 +99,7 @@ final class SimulatedPods {
         }
         runs[key] = run
         onStep?(key, .starts)
-        // The root of a scatter job ends when its program does: see ``SimulatedRoot``.
+        // The pods of a scatter job end when their programs do: see ``SimulatedRoot`` and ``SimulatedLeaf``.
         if case .gather = record.owner { return }
         if record.spec.restartPolicy == .never { onStep?(key, .ends) }
     }

@@ -36,6 +36,7 @@ extension World {
         figures.losses += 1
         crash(i, powered: chance(0.5))
         hosts[i].isLost = true
+        if settings.scatterJobs { scatter.stores[i].wipe() }
     }
 
     /// Nodes that have not died for good.

@@ -46,6 +46,16 @@ extension World {
         public var committedShards = 0
         public var adoptedShards = 0
         public var retriedGathers = 0
+        /// Recalls that roots sent, and shards that leaves returned.
+        public var recalls: Int = 0
+        public var returnedShards: Int = 0
+        /// Requests for a slot that had to wait, and leaves that were dismissed for their room.
+        public var slotWaits: Int = 0
+        public var dismissedLeaves: Int = 0
+        /// Leaves that kept their shard after they had fallen silent.
+        public var silentLeaves: Int = 0
+        /// Writes that waited because a node's budget was used up.
+        public var refusedWrites: Int = 0
         /// Claims that deposed a root, and commits of deposed roots that were refused.
         public var replacedRoots = 0
         public var fencedCommits = 0
@@ -103,6 +113,12 @@ extension World {
             a.committedShards += b.committedShards
             a.adoptedShards += b.adoptedShards
             a.retriedGathers += b.retriedGathers
+            a.recalls += b.recalls
+            a.returnedShards += b.returnedShards
+            a.slotWaits += b.slotWaits
+            a.dismissedLeaves += b.dismissedLeaves
+            a.silentLeaves += b.silentLeaves
+            a.refusedWrites += b.refusedWrites
             a.replacedRoots += b.replacedRoots
             a.fencedCommits += b.fencedCommits
             a.lostStores += b.lostStores

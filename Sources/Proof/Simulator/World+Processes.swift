@@ -31,6 +31,11 @@ extension World {
         if settings.quickGossip { options.membership = .quick }
         options.highestLevel = host.level
         options.queueMemory = settings.queueMemory
+        if settings.scatterJobs {
+            let cpuMilli: UInt64 = UInt64(settings.cores) * 1_000
+            options.capacity = ResourceAmounts(memoryBytes: ScatterScene.memoryBytes, cpuMilli: cpuMilli)
+            options.silentNodeGrace = SimulatedDispatcher.silentGrace
+        }
         options.raft.run = RunID(rawValue: host.id.high &+ UInt64(life) &+ (host.isCopy ? 1 << 32 : 0))
         options.snapshotEntries = settings.snapshotEntries
         options.deadVoterGrace = settings.deadVoterGrace

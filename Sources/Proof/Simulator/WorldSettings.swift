@@ -89,6 +89,11 @@ public struct WorldSettings: Sendable, CustomStringConvertible {
     public var fastDisks = 0
     /// All clients submit scatter jobs.
     public var scatterJobs = false
+    /// What each node has for scatter jobs: slots, and bytes for their data.
+    public var cores: Int = 1
+    public var storageBudget: Int = 0
+    /// Nothing fails, not even a shard.
+    public var isHealthy: Bool = false
     /// Slow down the disks of outgoing voters now and then.
     public var slowOutgoing = false
     /// Fraction of jobs with bodies of up to 3 KB, which take several sectors of the log.
@@ -190,6 +195,7 @@ public struct WorldSettings: Sendable, CustomStringConvertible {
             clockDrift > 0 ? "drift \(clockDrift)" : nil, clockJumps ? "jumps" : nil, suspensions ? "suspensions" : nil,
             gossipLies ? "lies" : nil, damage == .none ? nil : "damage \(damage)",
             upgrade.map { "upgrade \($0.from) to \($0.to)" }, copies > 0 ? "copies" : nil,
+            isHealthy ? "none" : nil, losses > 0 ? "dead voters" : nil, syncTime > .zero ? "slow disks" : nil,
             reflections > 0 ? "reflections" : nil, queueMemory.map { "queues of \($0) bytes" },
         ].compactMap { $0 }
         return """

@@ -21,7 +21,7 @@ public enum WorldTheme: String, Sendable, CaseIterable {
     case slowDisks = "slow-disks"
     /// Wall clocks that step in both directions, while leaders change.
     case clockSteps = "clock-steps"
-    /// Scatter jobs, whose roots are replaced and whose data is lost and repaired: see `Scatter/World+Scatter.swift`.
+    /// Scatter jobs, whose roots and leaves are replaced and whose data is lost and repaired: see `Scatter/World+Scatter.swift`.
     case scatter
 }
 
@@ -78,12 +78,42 @@ extension WorldSettings {
         (chaos, faultPause) = (.seconds(12), .seconds(4))
     }
 
-    /// All faults of the ordinary seeds. A quarter of the worlds also have an upgrade, and another quarter damaged disks.
+    /// Any sixteen seeds in a row have every kind of fault, most of them on top of the ordinary ones, and two healthy worlds.
     private mutating func submitScatterJobs(_ seed: UInt64) {
-        (nodes, expect, founders) = (min(max(nodes, 3), 5), 3, 3)
-        if seed % 4 == 3 { upgradeNodes(seed) }
-        if seed % 4 == 1 { (crashes, damage) = (true, .withinBudget) }
-        (scatterJobs, clients, patience) = (true, 2, .seconds(90))
+        (nodes, expect, founders) = (min(max(nodes, 3), 4), 3, 3)
+        switch seed % 16 {
+        case 1, 5, 9, 13:
+            crashes = true
+            damage = seed % 16 == 9 ? .beyondBudget : .withinBudget
+            fences = seed % 16 == 13 ? 2 : 0
+        case 3, 7, 11, 15: upgradeNodes(seed)
+        case 2, 10:
+            self = .quiet(seed: seed)
+            chaos = .seconds(6)
+            isHealthy = true
+        case 4:
+            wallClockSteps = true
+            reflections = 0.5
+        case 6:
+            nodes = 4
+            losses = 1
+            deadVoterGrace = .seconds(1)
+            diskFaults = false
+            orders = false
+            quickGossip = true
+        case 8: copyNodes()
+        case 12:
+            self = WorldSettings(seed: seed, theme: .slowDisks)
+            chaos = .seconds(6)
+        case 14: pauseLeadersOnly()
+        default: break
+        }
+        scatterJobs = true
+        clients = 3
+        patience = max(patience, .seconds(90))
+        var generator: SeededGenerator = SeededGenerator(seed: seed)
+        cores = Int.random(in: 1...2, using: &generator)
+        storageBudget = Int.random(in: 2_000...3_000, using: &generator)
     }
 
     private mutating func upgradeNodes(_ seed: UInt64) {

@@ -17,6 +17,8 @@ struct ScatterLedger {
         /// The epoch of the last claim, and whether a retry has fenced that root.
         var epoch = 0
         var hasRoot = false
+        /// The number of retries.
+        var run: Int = 0
         /// The committed result of every shard that succeeded.
         var results: [Int: (epoch: Int, value: UInt64?)] = [:]
         /// The shards whose results a reader has got, and those of them that an acknowledgement has followed.
@@ -30,7 +32,15 @@ struct ScatterLedger {
         var hasReleasedResults = false
     }
 
+    /// The shard, and the run of its job, for which a leaf's program has given a value.
+    private struct Origin: Equatable {
+        var key: UInt64
+        var run: Int
+        var shard: Int
+    }
+
     private var jobs: [String: Job] = [:]
+    private var origins: [UInt64: Origin] = [:]
 
     // MARK: - The log
 
@@ -59,6 +69,7 @@ struct ScatterLedger {
                     guard jobs[id]?.results.updateValue((commit.epoch, value), forKey: shard) == nil else {
                         throw Violation("gather \(id): shard \(shard) has two results")
                     }
+                    try checkOrigin(of: value, for: shard, of: id)
                     figures.committedShards += 1
                 }
             }
@@ -69,6 +80,7 @@ struct ScatterLedger {
                 throw Violation("gather \(id): a retry is accepted that cannot give the whole result")
             }
             jobs[id]?.hasRoot = false
+            jobs[id]?.run += 1
             figures.retriedGathers += 1
         case (.reclaim(let request), .done):
             for (id, job) in jobs where level < 3 || request.streams.contains(job.key) {
@@ -85,6 +97,16 @@ struct ScatterLedger {
 
     private func checkIsNewest(_ epoch: Int, of id: String) throws {
         if !isNewest(epoch, of: id) { throw Violation("gather \(id): the deposed root of epoch \(epoch) commits") }
+    }
+
+    /// A retry may have another command, so nothing that ran for a root which it has fenced may count.
+    private func checkOrigin(of value: UInt64?, for shard: Int, of id: String) throws {
+        guard let job = jobs[id] else { return }
+        guard let origin = value.flatMap({ origins[$0] }), origin.key == job.key, origin.shard == shard else {
+            throw Violation("gather \(id): no leaf has given the committed result of shard \(shard)")
+        }
+        guard origin.run != job.run else { return }
+        throw Violation("gather \(id): run \(job.run) commits what shard \(shard) gave in run \(origin.run)")
     }
 
     /// Checks the records after an entry of the log.
@@ -118,7 +140,12 @@ struct ScatterLedger {
         machine.checkInvariants()
     }
 
-    // MARK: - Roots and readers
+    // MARK: - Leaves, roots and readers
+
+    /// - Parameter job: what the leaf's program was set up for.
+    mutating func produced(_ value: UInt64, for shard: Int, of job: ScatterJob) {
+        origins[value] = Origin(key: job.key, run: job.run, shard: shard)
+    }
 
     /// A root starts or adopts an attempt. A deposed root cannot know what its successors have committed.
     func started(_ shard: Int, of id: String, epoch: Int) throws {

@@ -1,5 +1,5 @@
-// The content stores of nodes. Replaces `ContentDisk`, `ContentCopies` and `ContentKeeper` around the real ``ContentPlan``.
-// A file is synced when it is written, so it survives crashes and power cuts.
+// The content stores of nodes. Replaces `ContentDisk`, `ContentCopies` and `ContentKeeper` around the real ``ContentPlan``,
+// ``StorageShares`` and ``RoomPlan``. A file is synced when it is written, so it survives crashes and power cuts.
 import Model
 import NodeCore
 import Protocol
@@ -10,16 +10,34 @@ final class SimulatedContent {
     /// A node's copies are replaced when it has been down for this long.
     static let grace = TimeSpan.milliseconds(700)
 
-    /// When each file was written, by the key of its job and its name.
-    private(set) var files: [UInt64: [String: MonotonicTime]] = [:]
+    /// Every budget leaves this much to a credential that has nothing.
+    static let smallBytes: Int = 100
+    /// A write that has not been repeated for this long no longer waits for room.
+    static let refusalLifetime: TimeSpan = .milliseconds(500)
+
+    /// By the key of their job and their name.
+    private(set) var files: [UInt64: [String: (size: Int, writtenAt: MonotonicTime)]] = [:]
+    /// The latest write of each job that found too few nodes with room, this one being full.
+    var refused: [UInt64: (write: RoomPlan.RefusedWrite, at: MonotonicTime)] = [:]
     /// What the keeper remembers in this life of the process.
     var life = 0
     var known: Set<UInt64> = []
     var lastAlive: [NodeID: MonotonicTime] = [:]
 
     func has(_ blob: Blob, of key: UInt64) -> Bool { files[key]?[blob.digest.digits] != nil }
-    func write(_ blob: Blob, of key: UInt64, now: MonotonicTime) { files[key, default: [:]][blob.digest.digits] = now }
     func wipe() { files = [:] }
+
+    func write(_ blob: Blob, of key: UInt64, now: MonotonicTime) {
+        files[key, default: [:]][blob.digest.digits] = (blob.size, now)
+    }
+
+    func bytes(where isCounted: (_ key: UInt64) -> Bool) -> Int {
+        files.reduce(0) { $0 + (isCounted($1.key) ? $1.value.values.reduce(0) { $0 + $1.size } : 0) }
+    }
+
+    func waitingWrites(now: MonotonicTime) -> [RoomPlan.RefusedWrite] {
+        refused.values.filter { now - $0.at < SimulatedContent.refusalLifetime }.map(\.write).sorted { $0.key < $1.key }
+    }
 
     func remove(_ names: [String], of key: UInt64) {
         for name in names { files[key]?[name] = nil }
@@ -33,24 +51,59 @@ extension World {
 
     /// Node `i`, and then in random order the nodes that it knows as alive and that answer.
     private func contentPeers(of i: Int) -> [Int] {
-        guard isWorking(i), let view = hosts[i].core?.contentView else { return [] }
+        guard isWorking(i), !hosts[i].isCopy, let view = hosts[i].core?.contentView else { return [] }
         let alive = Set(view.peers.filter(\.isAlive).map(\.id))
-        return [i] + hosts.indices.filter { alive.contains(hosts[$0].id) && canTalk(i, $0) }.shuffled(using: &generator)
+        let others: [Int] = hosts.indices.filter { alive.contains(hosts[$0].id) && !hosts[$0].isCopy && canTalk(i, $0) }
+        return [i] + others.shuffled(using: &generator)
     }
 
+    /// The bytes that must leave a node before a write fits into its budget. Faults leave blobs behind that no job names, and
+    /// that stay until their job ends. So after faults the operator lifts the budget.
+    private func shortage(of size: Int, as contentClass: ContentClass, for key: UInt64, at i: Int) throws -> Int {
+        guard settings.isHealthy || !stragglersAreIn, let owner = scatter.ownerOfJob[key] else { return 0 }
+        let own: Int = scatter.stores[i].bytes { scatter.ownerOfJob[$0] == owner }
+        let all: Int = scatter.stores[i].bytes { _ in true }
+        let shortages: [StorageShares.Shortage] = StorageShares(budget: settings.storageBudget, owner: owner)
+            .shortages(of: size, percent: contentClass.percent, own: own, all: all)
+        let isLockedOut: Bool = own == 0 && size <= SimulatedContent.smallBytes
+        guard shortages.isEmpty ? all + size <= settings.storageBudget : !isLockedOut else {
+            throw Violation(
+                "node \(i) exceeds its budget, or leaves \(owner) no room: \(own) of \(all) bytes are its own")
+        }
+        return shortages.map(\.bytes).max() ?? 0
+    }
+
+    /// Whether a write waits for room, which clients can make by reading their results.
+    var isShortOfRoom: Bool { scatter.stores.contains { !$0.waitingWrites(now: now).isEmpty } }
+
     /// Stores a new blob on two nodes through node `i`. Nil if there are too few.
-    func store(_ values: [Int: UInt64], size: Int, of key: UInt64, through i: Int) -> Blob? {
+    func store(_ values: [Int: UInt64], size: Int, as contentClass: ContentClass, of job: ScatterJob, through i: Int)
+        throws -> Blob?
+    {
         let digest = ContentDigest(digits: String(repeating: hexadecimal(generator.next()), count: 4)) ?? .absent
         var blob = Blob(digest: digest, size: size, holders: [])
-        guard let holders = copy(blob, of: key, from: i, count: 2, besides: []) else { return nil }
+        guard let holders = try copy(blob, as: contentClass, of: job.key, from: i, count: 2, besides: []) else {
+            return nil
+        }
         blob.holders = holders
         scatter.values[digest] = values
         return blob
     }
 
-    private func copy(_ blob: Blob, of key: UInt64, from i: Int, count: Int, besides holders: [NodeID]) -> [NodeID]? {
-        let targets = contentPeers(of: i).filter { !holders.contains(hosts[$0].id) }.prefix(count)
-        guard targets.count == count else { return nil }
+    private func copy(
+        _ blob: Blob, as contentClass: ContentClass, of key: UInt64, from i: Int, count: Int, besides holders: [NodeID]
+    ) throws -> [NodeID]? {
+        let peers: [(node: Int, shortage: Int)] = try contentPeers(of: i).filter { !holders.contains(hosts[$0].id) }
+            .map { ($0, try shortage(of: blob.size, as: contentClass, for: key, at: $0)) }
+        let targets: [Int] = peers.filter { $0.shortage == 0 }.prefix(count).map(\.node)
+        guard targets.count == count else {
+            for (node, shortage) in peers where shortage > 0 {
+                let write: RoomPlan.RefusedWrite = .init(key: key, shortage: shortage, isNext: contentClass == .next)
+                scatter.stores[node].refused[key] = (write, now)
+                figures.refusedWrites += 1
+            }
+            return nil
+        }
         for target in targets { scatter.stores[target].write(blob, of: key, now: now) }
         return targets.map { hosts[$0].id }
     }
@@ -81,7 +134,7 @@ extension World {
     /// One turn of a node's keeper.
     func keepContent(of i: Int) throws {
         let (host, store) = (hosts[i], scatter.stores[i])
-        guard isWorking(i), !host.isFlushScheduled, let view = host.core?.contentView else { return }
+        guard isWorking(i), !host.isCopy, !host.isFlushScheduled, let view = host.core?.contentView else { return }
         if store.life != host.life { (store.life, store.known, store.lastAlive) = (host.life, [], [:]) }
         for peer in view.peers where peer.isAlive || store.lastAlive[peer.id] == nil { store.lastAlive[peer.id] = now }
         guard view.isCurrent else { return }
@@ -89,7 +142,9 @@ extension World {
         let living = view.peers.map(\.id).filter { now - (store.lastAlive[$0] ?? now) < SimulatedContent.grace }
         // The agent waits ten minutes before it calls a file old, which is longer than all faults of a world.
         let stored = store.files.mapValues { files in
-            files.mapValues { ContentPlan.Stored(size: 1, isOld: stragglersAreIn && now - $0 >= World.stragglers) }
+            files.mapValues {
+                ContentPlan.Stored(size: $0.size, isOld: stragglersAreIn && now - $0.writtenAt >= World.stragglers)
+            }
         }
         let plan = ContentPlan(
             node: host.id, jobs: view.jobs, stored: stored, known: store.known, living: Set(living + [host.id]),
@@ -97,26 +152,31 @@ extension World {
         store.known = Set(view.jobs.jobs.map(\.key))
         for (key, names) in plan.removals { try remove(names, of: key, at: i) }
         for (id, blob) in plan.fetches {
-            guard let key = view.jobs[id]?.key, canFetch(blob, of: key, through: i) else { continue }
+            guard let key = view.jobs[id]?.key, canFetch(blob, of: key, through: i),
+                try shortage(of: blob.size, as: .next, for: key, at: i) == 0
+            else { continue }
             store.write(blob, of: key, now: now)
             figures.restoredCopies += 1
         }
         for job in view.jobs.jobs {
-            let moved = plan.repairs.filter { $0.job == job.id }.compactMap { repair in
-                copy(repair.blob, of: job.key, from: i, count: repair.missing, besides: repair.holders)
+            let moved = try plan.repairs.filter { $0.job == job.id }.compactMap { repair in
+                try copy(repair.blob, as: .next, of: job.key, from: i, count: repair.missing, besides: repair.holders)
                     .map { repair.repaired(adding: $0) }
             }
             figures.movedCopies += moved.count
             if !moved.isEmpty { tell(i, ScatterJobCommand(job.id, key: job.key, .relocate(moved))) }
         }
         var wish = ScatterJobCommand.Reclaim(node: host.id, bytes: 1 + Int(generator.next() % 500), owner: nil)
-        if view.level >= 3, chance(0.2) {
+        let waiting: [RoomPlan.RefusedWrite] = store.waitingWrites(now: now)
+        if !waiting.isEmpty {
+            if view.level >= 3 { wish.streams = RoomPlan(node: host.id, jobs: view.jobs, refused: waiting).streams }
+        } else if view.level >= 3, chance(0.2) {
             let refused: [RoomPlan.RefusedWrite] = view.jobs.jobs.filter { _ in chance(0.5) }.map {
                 RoomPlan.RefusedWrite(key: $0.key, shortage: 1, isNext: true)
             }
             wish.streams = RoomPlan(node: host.id, jobs: view.jobs, refused: refused).streams
         }
-        if chance(0.3), view.jobs.canReclaim(wish, level: view.level) {
+        if !waiting.isEmpty || chance(0.3), view.jobs.canReclaim(wish, level: view.level) {
             tell(i, ScatterJobCommand("", key: 0, .reclaim(wish)))
         }
     }

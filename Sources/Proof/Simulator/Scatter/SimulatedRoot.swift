@@ -1,146 +1,80 @@
-// The root of a scatter job, with its leaves. Replaces `GatherRoot`, `Dispatcher` and `ResultWriter` around the real
-// ``GatherMachine``. It runs where the leader has placed the root pod and talks to that node only. Its process may outlive
-// the pod, and it hardly watches the job, so a deposed root keeps committing until it is refused.
+// The root of a scatter job. Replaces `GatherRoot` and `ResultWriter`. It runs where the leader has placed the root pod and
+// talks to that node only. Its process may outlive the pod, and it hardly watches the job, so a deposed root keeps committing
+// until it is refused.
 import Model
+import Protocol
 import ScatterCore
 import ScatterJobs
 
 final class SimulatedRoot {
-    struct Attempt {
-        var grant: ShardGrant
-        var leaf: PodPlace
-        var value: UInt64
-        var endsAt: MonotonicTime?
-    }
+    /// The most results in one blob, and the room that each takes there.
+    static let batchResults: Int = 8
+    static let resultBytes: Int = 24
+    static let statusInterval: TimeSpan = .milliseconds(500)
 
     let place: PodPlace
     let client: SimulatedClient
+    /// False for a root of an earlier release.
+    let isCurrent: Bool
     var job: ScatterJob
     /// Zero before the claim.
     var epoch = 0
-    var machine: GatherMachine?
+    var dispatcher: SimulatedDispatcher?
     var followAt = MonotonicTime.zero
-    var leaves: [(id: LeafID, place: PodPlace)] = []
-    var nextLeaf: UInt64 = 1
-    var attempts: [Attempt] = []
-    /// Results that are not stored yet.
-    var batch = ResultBatch()
-    var values: [Int: UInt64] = [:]
+    /// When the cluster last confirmed the epoch, by the machine's clock.
+    var confirmedAt: MonotonicTime = .zero
     /// The commit that is sent until it is answered, and the number of batches before it.
     var commit: ScatterJobCommand.Commit?
     var position = 0
+    /// The shards that are settled in the record.
+    var committed: ShardSet = ShardSet()
+    var told: (status: RootStatus, at: MonotonicTime) = (RootStatus(), .zero)
     /// When the process ends, once its pod is gone.
     var diesAt: MonotonicTime?
     /// The job has ended, or has a newer root.
     var isOver = false
 
-    init(_ job: ScatterJob, at place: PodPlace, client: SimulatedClient) {
+    init(_ job: ScatterJob, at place: PodPlace, client: SimulatedClient, isCurrent: Bool) {
         (self.job, self.place, self.client) = (job, place, client)
+        self.isCurrent = isCurrent
     }
 }
 
 extension World {
-    func runRoots() throws {
-        var pods: [(place: PodPlace, name: String)] = []
-        for host in hosts {
-            for (key, name) in host.pods?.running ?? [] {
-                pods.append((PodPlace(host: host.index, life: host.life, key: key), name))
-            }
-        }
+    func time(at root: SimulatedRoot) -> MonotonicTime { hosts[root.place.host].localTime(now) }
+
+    func runRoots(in pods: [(place: PodPlace, name: String)]) throws {
         for (place, name) in pods {
-            guard let id = ScatterPods.job(ofRoot: name), scatter.startedRoots.insert(place).inserted else { continue }
+            guard let id = ScatterPods.job(ofRoot: name), scatter.startedPods.insert(place).inserted else { continue }
             let client = SimulatedClient(index: clients.count, role: .root, generator: generator.fork())
             client.home = place.host
             clients.append(client)
             schedule(after: .milliseconds(100), .clientClock(client.index))
             note(42, UInt64(place.host), text: "root of \(id) starts on \(place.host) as client \(client.index)")
-            scatter.roots.append(SimulatedRoot(ScatterJob(id: id, spec: .absent), at: place, client: client))
+            scatter.roots.append(
+                SimulatedRoot(ScatterJob(id: id, spec: .absent), at: place, client: client, isCurrent: chance(0.95)))
         }
         for root in scatter.roots {
             let host = hosts[root.place.host]
             guard host.pausedUntil <= now else { continue }
             let hasPod = pods.contains { $0.place == root.place }
             if !hasPod, root.diesAt == nil { root.diesAt = now + (chance(0.7) ? random(0..<2_000_000) : .zero) }
-            let isKilled = !isPeaceful && chance(0.003)
+            let isKilled = !isCalm && chance(0.003)
             if root.isOver || isKilled || !host.isPowered || root.diesAt.map({ $0 <= now }) ?? false {
                 if hasPod { host.pods?.take(root.place.key, root.isOver ? .ends : .gone) }
                 note(43, UInt64(root.client.index), text: "root \(root.epoch) of \(root.job.id) ends")
+                for link in root.dispatcher?.links ?? [] { close(link, of: root) }
                 kill(root.client)
                 continue
             }
-            try dispatch(root, to: pods.filter { $0.name.hasPrefix("gather-\(root.job.id)-leaf-") }.map(\.place))
-            if root.client.active == 0 { speak(root) }
+            try dispatch(root)
+            if root.client.active == 0 { try speak(root) }
         }
         scatter.roots.removeAll { $0.client.isDone }
     }
 
-    // MARK: - Leaves
-
-    private func dispatch(_ root: SimulatedRoot, to places: [PodPlace]) throws {
-        guard var machine = root.machine.take() else { return }
-        defer { root.machine = machine }
-        let reachable = places.filter { canTalk(root.place.host, $0.host) }
-        for leaf in root.leaves where !reachable.contains(leaf.place) { machine.lost(leaf.id, now: now) }
-        root.leaves.removeAll { !reachable.contains($0.place) }
-        for place in reachable where !root.leaves.contains(where: { $0.place == place }) {
-            let (id, node) = (LeafID(root.nextLeaf), hosts[place.host].name)
-            root.nextLeaf += 1
-            root.leaves.append((id, place))
-            for (shard, value) in scatter.keptResults[place, default: [:]].sorted(by: { $0.key < $1.key }) {
-                guard let grant = machine.adopt(shard: shard, number: 1, at: id, node: node, now: now) else { continue }
-                try begin(grant, of: root, value: value)
-                figures.adoptedShards += 1
-            }
-            machine.ask(id, node: node, now: now)
-        }
-        for (i, attempt) in root.attempts.enumerated() where attempt.endsAt.map({ $0 <= now }) ?? false {
-            root.attempts[i].endsAt = nil
-            // Exit code 65 is final, and 1 is tried again.
-            let code: Int32 = isPeaceful || chance(0.95) ? 0 : chance(0.4) ? 65 : 1
-            if code == 0 { scatter.keptResults[attempt.leaf, default: [:]][attempt.grant.shard] = attempt.value }
-            machine.ended(attempt.grant.attempt, .exited(code), bytes: 8, now: now)
-            askAgain(after: attempt, of: root, &machine)
-        }
-        machine.tick(now: now)
-        while case let effects = machine.takeEffects(), !effects.isEmpty {
-            for effect in effects { try carryOut(effect, of: root, &machine) }
-        }
-        machine.checkInvariants()
-    }
-
-    private func askAgain(after attempt: SimulatedRoot.Attempt, of root: SimulatedRoot, _ machine: inout GatherMachine)
-    {
-        guard root.leaves.contains(where: { $0.id == attempt.grant.leaf }) else { return }
-        machine.ask(attempt.grant.leaf, node: hosts[attempt.leaf.host].name, now: now)
-    }
-
-    private func begin(_ grant: ShardGrant, of root: SimulatedRoot, value: UInt64) throws {
-        try scatter.ledger.started(grant.shard, of: root.job.id, epoch: root.epoch)
-        guard let leaf = root.leaves.first(where: { $0.id == grant.leaf })?.place else { return }
-        let endsAt = now + (chance(0.05) ? random(100_000..<400_000) : random(0..<60_000))
-        root.attempts.append(SimulatedRoot.Attempt(grant: grant, leaf: leaf, value: value, endsAt: endsAt))
-    }
-
-    private func carryOut(_ effect: GatherEffect, of root: SimulatedRoot, _ machine: inout GatherMachine) throws {
-        func take(_ id: AttemptID) -> SimulatedRoot.Attempt? {
-            root.attempts.firstIndex { $0.grant.attempt == id }.map { root.attempts.remove(at: $0) }
-        }
-        switch effect {
-        case .give(let grant): try begin(grant, of: root, value: generator.next())
-        case .accept(let shard, let id):
-            root.values[shard] = take(id)?.value
-            root.batch.done.insert(shard..<shard + 1)
-        case .discard(let id):
-            if let attempt = take(id), attempt.endsAt != nil { askAgain(after: attempt, of: root, &machine) }
-        case .gaveUp(let failure, _): if let shard = failure.shard { root.batch.failed.insert(shard..<shard + 1) }
-        case .cancel, .recall, .settled, .finished: break
-        }
-    }
-
-    // MARK: - The record
-
     /// Sends the root's next request.
-    private func speak(_ root: SimulatedRoot) {
+    private func speak(_ root: SimulatedRoot) throws {
         guard root.job.key != 0 else { return refresh(root) }
         guard root.epoch > 0 else {
             return ask(root.client, about: root.job, .claim) { result in
@@ -148,27 +82,15 @@ extension World {
                 if result?.error != nil { root.isOver = true }
             }
         }
-        guard let machine = root.machine else { return refresh(root) }
-        if root.commit == nil, root.batch != .absent,
-            let blob = store(root.values, size: 13 + 8 * root.values.count, of: root.job.key, through: root.place.host)
-        {
-            var commit = ScatterJobCommand.Commit()
-            root.batch.blobs = [blob]
-            (commit.epoch, commit.position, commit.batches) = (root.epoch, root.position, [root.batch])
-            commit.status.running = machine.progress(now: now).running
-            (root.commit, root.batch, root.values) = (commit, .absent, [:])
-        }
+        guard let dispatcher = root.dispatcher else { return refresh(root) }
+        // New input must not wait until no result is left to commit.
+        if now >= root.followAt, !root.job.inputEnded { return refresh(root) }
+        if root.commit == nil { root.commit = try nextCommit(of: root, dispatcher) }
         if let commit = root.commit {
-            ask(root.client, about: root.job, .commit(commit)) { [scatter] result in
-                guard let result else { return }
-                guard result.error == nil else { return root.isOver = true }
-                (root.commit, root.position) = (nil, root.position + 1)
-                for shard in commit.batches.flatMap(\.done.ranges).joined() {
-                    for leaf in root.leaves { scatter.keptResults[leaf.place]?[shard] = nil }
-                }
-            }
-        } else if machine.state.isTerminal, root.batch == .absent {
-            ask(root.client, about: root.job, .finish(epoch: root.epoch, JobEnd(machine.state))) {
+            send(commit, of: root, dispatcher)
+        } else if dispatcher.machine.state.isTerminal, dispatcher.results.isEmpty {
+            for link in dispatcher.links { write(.stop, to: link.outgoing) }
+            ask(root.client, about: root.job, .finish(epoch: root.epoch, JobEnd(dispatcher.machine.state))) {
                 if $0 != nil { root.isOver = true }
             }
         } else if now >= root.followAt {
@@ -176,22 +98,64 @@ extension World {
         }
     }
 
+    /// Stores the results with the lowest shards. Nil if there is nothing to tell the cluster.
+    private func nextCommit(of root: SimulatedRoot, _ dispatcher: SimulatedDispatcher) throws
+        -> ScatterJobCommand.Commit?
+    {
+        var commit: ScatterJobCommand.Commit = ScatterJobCommand.Commit()
+        commit.epoch = root.epoch
+        commit.position = root.position
+        let shards: [Int] = Array(dispatcher.results.keys.sorted().prefix(SimulatedRoot.batchResults))
+        var values: [Int: UInt64] = [:]
+        for shard in shards { values[shard] = dispatcher.results[shard]?.value }
+        let size: Int = ResultBlob.prefixBytes + SimulatedRoot.resultBytes * values.count
+        if let lowest = shards.first, case let isNext = lowest <= root.committed.firstMissing,
+            let blob = try store(
+                values, size: size, as: isNext ? .next : .result, of: root.job, through: root.place.host)
+        {
+            var batch: ResultBatch = ResultBatch()
+            batch.blobs = [blob]
+            batch.done = ShardSet(shards.filter { values[$0] != nil })
+            batch.failed = ShardSet(shards.filter { values[$0] == nil })
+            commit.batches = [batch]
+        }
+        guard !commit.batches.isEmpty || now - root.told.at >= SimulatedRoot.statusInterval else { return nil }
+        commit.status = dispatcher.status(now: time(at: root))
+        defer { root.told = (commit.status, now) }
+        return commit.batches.isEmpty && commit.status == root.told.status ? nil : commit
+    }
+
+    private func send(_ commit: ScatterJobCommand.Commit, of root: SimulatedRoot, _ dispatcher: SimulatedDispatcher) {
+        ask(root.client, about: root.job, .commit(commit)) { [weak self, sentAt = time(at: root)] result in
+            guard let self, let result else { return }
+            guard result.error == nil else { return root.isOver = true }
+            root.commit = nil
+            root.position += commit.batches.count
+            root.confirmedAt = sentAt
+            for shards in commit.batches.flatMap({ [$0.done, $0.failed] }) {
+                root.committed.formUnion(shards)
+                for shard in shards.ranges.joined() {
+                    guard let holder = dispatcher.results.removeValue(forKey: shard)?.holder,
+                        let link = dispatcher.link(holder.leaf)
+                    else { continue }
+                    write(.release([holder.attempt]), to: link.outgoing)
+                }
+            }
+        }
+    }
+
     private func refresh(_ root: SimulatedRoot) {
         root.followAt = now + (root.job.inputEnded ? .seconds(1) : .milliseconds(100))
-        follow(root.client, root.job) { [weak self] job in
+        follow(root.client, root.job) { [weak self, sentAt = time(at: root)] job in
             guard let self, let job else { return root.isOver = true }
             root.job = job
             guard root.epoch > 0 else { return }
-            if root.machine == nil {
-                (root.machine, root.position) = (
-                    GatherMachine(claiming: job, elapsed: .zero, now: now), job.results.count
-                )
-                root.machine?.open(now: now)
-            } else if job.epoch != root.epoch || job.state.isTerminal {
-                root.isOver = true
-            } else {
-                root.machine?.follow(job, now: now)
-            }
+            guard job.epoch == root.epoch, !job.state.isTerminal else { return root.isOver = true }
+            root.confirmedAt = sentAt
+            if let dispatcher = root.dispatcher { return dispatcher.machine.follow(job, now: time(at: root)) }
+            root.dispatcher = SimulatedDispatcher(claiming: job, now: time(at: root))
+            root.position = job.results.count
+            for shards in [job.done, job.failed, job.timedOut] { root.committed.formUnion(shards) }
         }
     }
 }

@@ -6,6 +6,9 @@ import ScatterJobs
 import Scheduling
 
 final class Submission {
+    /// The shards of this command take a few milliseconds, so leaves hold many ahead.
+    static let quickCommand: String = "quick"
+
     enum Stage { case creating, feeding, reading, deleting }
 
     /// Stands for one `gather attach` or `gather result`. A retry comes from elsewhere, so a reader may outlive its run.
@@ -32,18 +35,24 @@ final class Submission {
     /// The whole result was acknowledged, which ``job`` does not show yet.
     var isStale = false
 
-    init(id: String, using generator: inout SeededGenerator) {
+    init(id: String, owner: String, using generator: inout SeededGenerator) {
         shards = 10 + Int(generator.next() % 50)
         isDetached = generator.chance(0.25)
         let spec = ScatterGatherSpec(
-            name: id, leaf: "random", sharder: generator.chance(0.5) ? .index(shards) : .lines(1),
+            name: id, leaf: generator.chance(0.4) ? Submission.quickCommand : "slow",
+            sharder: generator.chance(0.5) ? .index(shards) : .lines(1),
             parallel: 2 + Int(generator.next() % 2), retries: 1,
-            hedge: generator.chance(0.5) ? .off : .after(.milliseconds(80)), unordered: generator.chance(0.4))
+            hedge: generator.chance(0.7) ? .off : .after(.milliseconds(80)), unordered: generator.chance(0.4))
         job = ScatterJob(id: id, spec: spec)
-        job.spec.sharesSlots = generator.chance(0.3)
+        job.owner = owner
+        job.spec.sharesSlots = generator.chance(0.8)
+        job.spec.streamLeaf = generator.chance(0.25)
+        if job.spec.sharesSlots, generator.chance(0.15) { job.spec.resources.cpuMilli = 2_000 }
         job.key = generator.next() | 1
-        let containers = [ContainerSpec(name: "main", image: "localhost/host")]
+        var containers = [ContainerSpec(name: "main", image: "localhost/host")]
         job.rootPod = PodSpec(name: "root", containers: containers, restartPolicy: .never)
+        // Leaves that reserve much of a node's memory must take turns in it.
+        if generator.chance(0.5) { containers[0].resources.memoryBytes = ScatterScene.memoryBytes / 4 * 3 }
         job.leafPod = PodSpec(name: "leaf", containers: containers, restartPolicy: .onFailure)
     }
 }
@@ -53,7 +62,10 @@ extension World {
         guard client.active == 0 else { return }
         guard let submission = scatter.submissions[client.index] else {
             let id = "j\(client.index)-\(nextOperation)"
-            scatter.submissions[client.index] = Submission(id: id, using: &client.generator)
+            let owner: String = ScatterScene.owners[client.index % ScatterScene.owners.count]
+            let submission: Submission = Submission(id: id, owner: owner, using: &client.generator)
+            scatter.submissions[client.index] = submission
+            scatter.ownerOfJob[submission.job.key] = owner
             return
         }
         let job = submission.job
@@ -61,7 +73,10 @@ extension World {
         case .creating:
             // Below feature level 2 there is no result. A job that exists is our own, from an attempt without an answer.
             ask(client, about: job, .create(job)) { if $0 != nil { submission.stage = .feeding } }
-        case .feeding: feed(submission, of: client)
+        case .feeding:
+            // The job's own results may hold the room that its input needs.
+            let readsFirst: Bool = settings.isHealthy && isShortOfRoom && client.generator.chance(0.5)
+            if readsFirst { try attend(submission, of: client) } else { try feed(submission, of: client) }
         case .reading: try attend(submission, of: client)
         case .deleting:
             ask(client, .scheduling(.forgetGather(id: job.id))) { [scatter] ending in
@@ -87,7 +102,7 @@ extension World {
         return clientReaches(client.index, host) ? host : nil
     }
 
-    private func feed(_ submission: Submission, of client: SimulatedClient) {
+    private func feed(_ submission: Submission, of client: SimulatedClient) throws {
         if submission.feed == nil {
             var feed = ScatterJobCommand.Feed()
             (feed.position, feed.opens, feed.isLast) = (submission.fed.segments, true, true)
@@ -96,7 +111,7 @@ extension World {
                 let rest = submission.shards * ScatterScene.shardBytes - submission.fed.bytes
                 let size = min(rest, 1 + Int(client.generator.next() % 150))
                 guard let host = contentHost(of: client),
-                    let blob = store([:], size: size, of: submission.job.key, through: host)
+                    let blob = try store([:], size: size, as: .input, of: submission.job, through: host)
                 else { return }
                 var segment = InputSegment()
                 (segment.blob, segment.endByte) = (blob, submission.fed.bytes + size)
@@ -119,9 +134,9 @@ extension World {
 
     private func attend(_ submission: Submission, of client: SimulatedClient) throws {
         let job = submission.job
-        if !isPeaceful, !job.state.isTerminal, client.generator.chance(0.03) {
+        if !isCalm, !job.state.isTerminal, client.generator.chance(0.03) {
             let command: SchedulingCommand =
-                client.generator.chance(0.2) ? .cancelGather(id: job.id) : .deletePods([ScatterPods.rootName(job.id)])
+                client.generator.chance(0.4) ? .cancelGather(id: job.id) : .deletePods([ScatterPods.rootName(job.id)])
             return ask(client, .scheduling(command)) { _ in }
         }
         if job.state.isTerminal, job.state != .succeeded, client.generator.chance(0.2) {
@@ -137,7 +152,8 @@ extension World {
         let isTidy =
             job.state == .succeeded && oracle.replica.scatterJobs[job.id].map(hasAllCopies) ?? false
             && !oracle.replica.pods.contains { $0.owner == .gather(job.id) }
-        let reads = job.revision > 0 && !submission.isStale && (isPeaceful ? isTidy : !submission.isDetached)
+        let wantsResults: Bool = isShortOfRoom || (isPeaceful ? isTidy : !submission.isDetached)
+        let reads = job.revision > 0 && !submission.isStale && wantsResults
         if reads, try read(submission, of: client) { return }
         follow(client, job) { copy in
             guard let copy else { throw Violation("gather \(job.id) was created, and is not found") }

@@ -1,5 +1,5 @@
-// Scatter jobs in a world. Submitters, roots and content stores are simulated programs around the real state machines.
-// This file has what they share: their clock, and how they follow a job's record.
+// Scatter jobs in a world. Submitters, roots, leaves, slots and content stores are simulated programs around the real state
+// machines. This file has what they share: their clock, and how they follow a job's record.
 import Model
 import ScatterJobs
 import Scheduling
@@ -10,16 +10,26 @@ final class ScatterScene {
     /// Every shard of a job with input has this many bytes.
     static let shardBytes = 10
 
+    /// The credentials that submit jobs. The first has two submitters.
+    static let owners: [String] = ["credential a", "credential b"]
+    /// What each node has for pods.
+    static let memoryBytes: UInt64 = 4 << 30
+
     var ledger = ScatterLedger()
+    var runs: RunLedger = RunLedger()
     /// Each submitter's present job, by the index of the client.
     var submissions: [Int: Submission] = [:]
     var roots: [SimulatedRoot] = []
-    /// The root pods whose process has been started.
-    var startedRoots: Set<PodPlace> = []
-    /// Results that leaves keep until they are committed, by shard.
-    var keptResults: [PodPlace: [Int: UInt64]] = [:]
+    var leaves: [SimulatedLeaf] = []
+    /// The pods whose process has been started.
+    var startedPods: Set<PodPlace> = []
+    /// When time last passed for roots, leaves and slots.
+    var sweptAt: MonotonicTime = .zero
     /// By the index of the host.
     var stores: [SimulatedContent] = []
+    var slots: [Int: SimulatedSlots] = [:]
+    /// The owner of each job, by its key.
+    var ownerOfJob: [UInt64: String] = [:]
     /// What each blob holds: the random value of every shard that succeeded.
     var values: [ContentDigest: [Int: UInt64]] = [:]
     var nextSession: UInt64 = 1
@@ -33,14 +43,33 @@ struct PodPlace: Hashable {
 }
 
 extension World {
+    /// Roots, leaves, shards and stores do not fail at present.
+    var isCalm: Bool { isPeaceful || settings.isHealthy }
+
     func planScatterJobs() {
         guard settings.scatterJobs else { return }
         scatter.stores = hosts.map { _ in SimulatedContent() }
-        every(10_000..<30_000) { try $0.runRoots() }
+        every(10_000..<30_000) { try $0.runPrograms() }
         for i in hosts.indices { every(100_000..<400_000) { try $0.keepContent(of: i) } }
         every(500_000..<2_500_000) { world in
-            if !world.isPeaceful { world.loseContent(of: Int(world.generator.next() % UInt64(world.hosts.count))) }
+            // A voter that dies for good takes one copy of its blobs along, so the other must be safe.
+            guard !world.isCalm, world.settings.losses == 0 else { return }
+            world.loseContent(of: Int(world.generator.next() % UInt64(world.hosts.count)))
         }
+    }
+
+    private func runPrograms() throws {
+        var pods: [(place: PodPlace, name: String)] = []
+        for host in hosts {
+            for (key, name) in host.pods?.running ?? [] {
+                pods.append((PodPlace(host: host.index, life: host.life, key: key), name))
+            }
+        }
+        try runRoots(in: pods)
+        try runLeaves(in: pods)
+        for i in hosts.indices { try keepSlots(of: i, elapsed: now - scatter.sweptAt) }
+        scatter.sweptAt = now
+        if settings.isHealthy { try scatter.runs.checkWaits(oracle.replica.scatterJobs, now: now) }
     }
 
     private func every(_ microseconds: Range<Int64>, _ action: @escaping (World) throws -> Void) {
@@ -83,6 +112,7 @@ extension World {
     var scatterLeftovers: String? {
         if let job = oracle.replica.scatterJobs.jobs.first { return "gather \(job.id) is left" }
         if let root = scatter.roots.first { return "a root of gather \(root.job.id) still runs" }
+        if let leaf = scatter.leaves.first { return "\(leaf.pod) still runs" }
         return scatter.stores.firstIndex { !$0.files.isEmpty }.map { "node \($0) keeps data of deleted gathers" }
     }
 }

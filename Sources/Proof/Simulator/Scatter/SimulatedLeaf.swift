@@ -1,0 +1,311 @@
+// A leaf of a scatter job. Replaces `GatherLeaf` and the job's program around the real ``LeafMachine``. It runs wherever the leader
+// has placed a leaf pod, dies with its node, and may outlive its pod for a while.
+import Model
+import ScatterCore
+import ScatterJobs
+
+final class SimulatedLeaf {
+    /// The leaf stores results of these sizes itself. The simulated store then fails it, so they pass through the root.
+    static let storedResultBytes: ClosedRange<Int> = 1_000...1_000_000
+    static let rootSilence: TimeSpan = .milliseconds(2_500)
+    static let largestStreamWindow: Int = 8
+
+    struct Task {
+        var shard: Int
+        var attempt: AttemptID
+        var outcome: AttemptOutcome = .cancelled
+        var value: UInt64 = 0
+        var isBodySent: Bool = false
+    }
+
+    let place: PodPlace
+    let pod: String
+    let jobID: String
+    /// False for a leaf of an earlier release.
+    let isCurrent: Bool
+    var machine: LeafMachine
+    /// What the program was set up for.
+    var job: ScatterJob?
+    var tasks: [LeafTaskID: Task] = [:]
+    /// The program works on the first of these.
+    var running: [LeafTaskID] = []
+    var window: Int = 1
+    /// Rises whenever the program begins or abandons a shard, so that the end of an earlier one is ignored.
+    var work: Int = 0
+
+    var root: (out: SimulatedPipe<GatherMessage>, in: SimulatedPipe<GatherMessage>)?
+    var lastHeard: MonotonicTime = .zero
+    var owesAnswerToRecall: Bool = false
+    var slots: (out: SimulatedPipe<SlotRequest>, in: SimulatedPipe<SlotEvent>)?
+    /// The program's present work began while the leaf had a stream for slots.
+    var usesSlot: Bool = false
+    /// The time for which the leaf has held a slot without work.
+    var idleInSlot: TimeSpan = .zero
+
+    var awaitsEndOfTurn: Bool = false
+    /// By the machine's clock.
+    var wakeAt: MonotonicTime?
+    var beatAt: MonotonicTime = .zero
+    /// When the process is stopped, once its pod is gone.
+    var stopsAt: MonotonicTime?
+    var isGone: Bool = false
+
+    init(pod: String, of jobID: String, at place: PodPlace, node: String, isCurrent: Bool) {
+        self.place = place
+        self.pod = pod
+        self.jobID = jobID
+        self.isCurrent = isCurrent
+        machine = LeafMachine(
+            LeafSettings(
+                pod: pod, node: node, rootSilence: SimulatedLeaf.rootSilence,
+                storedResultBytes: SimulatedLeaf.storedResultBytes))
+    }
+}
+
+extension World {
+    /// Starts and ends the processes of leaf pods, and lets time pass for them.
+    func runLeaves(in pods: [(place: PodPlace, name: String)]) throws {
+        for (place, name) in pods where !scatter.startedPods.contains(place) {
+            guard let job = hosts[place.host].core?.scatterJob(ofPod: name), name != ScatterPods.rootName(job.id)
+            else { continue }
+            scatter.startedPods.insert(place)
+            note(44, UInt64(place.host), text: "\(name) starts on \(place.host)")
+            scatter.leaves.append(
+                SimulatedLeaf(pod: name, of: job.id, at: place, node: hosts[place.host].name, isCurrent: chance(0.9)))
+        }
+        for leaf in scatter.leaves where !leaf.isGone {
+            let host: SimulatedHost = hosts[leaf.place.host]
+            if !isAlive(leaf) {
+                end(leaf, isNoticed: host.isPowered)
+            } else if host.pausedUntil <= now {
+                try tend(leaf, hasPod: pods.contains { $0.place == leaf.place })
+            }
+        }
+        scatter.leaves.removeAll(where: \.isGone)
+    }
+
+    private func isAlive(_ leaf: SimulatedLeaf) -> Bool {
+        !leaf.isGone && hosts[leaf.place.host].isUp && hosts[leaf.place.host].life == leaf.place.life
+    }
+
+    private func tend(_ leaf: SimulatedLeaf, hasPod: Bool) throws {
+        if !hasPod, leaf.stopsAt == nil {
+            leaf.stopsAt = now + (!isCalm && chance(0.5) ? random(0..<2_000_000) : .zero)
+        }
+        if let time = leaf.stopsAt, time <= now { return try change(leaf) { machine, _ in machine.stop(code: 143) } }
+        if !isCalm, chance(0.001) {
+            // The pod starts its container again.
+            scatter.startedPods.remove(leaf.place)
+            leaf.root?.out.loseUnwritten()
+            return end(leaf, isNoticed: true)
+        }
+        if !isCalm, chance(0.002) { try disconnect(leaf) }
+        if !isCalm, leaf.slots != nil, chance(0.001) { try loseSlots(of: leaf) }
+        if leaf.root == nil { try dialRoot(for: leaf) }
+        let time: MonotonicTime = hosts[leaf.place.host].localTime(now)
+        if let wakeAt = leaf.wakeAt, wakeAt <= time {
+            leaf.wakeAt = nil
+            try change(leaf) { machine, _ in machine.woke() }
+        }
+        if leaf.beatAt <= time {
+            leaf.beatAt = time + LeafMachine.beatInterval
+            let conditions: LeafConditions = conditions(of: leaf)
+            try change(leaf) { $0.beat(conditions, now: $1) }
+        }
+    }
+
+    /// - Parameter isNoticed: the machine closes the streams of the process.
+    private func end(_ leaf: SimulatedLeaf, isNoticed: Bool) {
+        note(45, UInt64(leaf.place.host), text: "\(leaf.pod) ends on \(leaf.place.host)")
+        leaf.isGone = true
+        leaf.running = []
+        leaf.usesSlot = false
+        if isNoticed, let root = leaf.root { write(nil, to: root.out) }
+        leaf.root?.in.onMessage = nil
+        closeSlots(of: leaf)
+    }
+
+    // MARK: - The machine
+
+    /// Passes one input to the machine, as the only one of its turn.
+    func change(_ leaf: SimulatedLeaf, _ input: (inout LeafMachine, MonotonicTime) -> Void) throws {
+        try pass(to: leaf, input)
+        try endTurn(of: leaf)
+    }
+
+    private func pass(to leaf: SimulatedLeaf, _ input: (inout LeafMachine, MonotonicTime) -> Void) throws {
+        guard isAlive(leaf) else { return }
+        input(&leaf.machine, hosts[leaf.place.host].localTime(now))
+        while let effect = leaf.machine.nextEffect() { try carryOut(effect, of: leaf) }
+    }
+
+    private func endTurn(of leaf: SimulatedLeaf) throws {
+        while leaf.awaitsEndOfTurn {
+            leaf.awaitsEndOfTurn = false
+            try pass(to: leaf) { machine, _ in machine.turnEnded() }
+        }
+        guard isAlive(leaf) else { return }
+        leaf.machine.checkInvariants()
+        if leaf.owesAnswerToRecall { throw Violation("\(leaf.pod) does not answer a recall") }
+    }
+
+    private func later(
+        _ leaf: SimulatedLeaf, _ microseconds: Range<Int64>,
+        _ input: @escaping (inout LeafMachine, MonotonicTime) -> Void
+    ) {
+        onMachine(leaf.place.host, after: random(microseconds)) { try $0.change(leaf, input) }
+    }
+
+    private func conditions(of leaf: SimulatedLeaf) -> LeafConditions {
+        LeafConditions(
+            window: leaf.window, hasRoom: leaf.running.count < leaf.window, isIdle: leaf.running.isEmpty,
+            isCongested: false, lastHeard: leaf.lastHeard)
+    }
+
+    private func carryOut(_ effect: LeafEffect, of leaf: SimulatedLeaf) throws {
+        switch effect {
+        case .send(let message):
+            if case .returned = message { leaf.owesAnswerToRecall = false }
+            if let root = leaf.root { write(message, to: root.out) }
+        case .disconnect: try disconnect(leaf)
+        case .readJob:
+            readRecord(for: leaf) { machine, job in
+                guard let job else { return machine.preparationFailed("the job is gone", standardError: "") }
+                machine.jobRead(job)
+            }
+        case .readEpoch: readRecord(for: leaf) { $0.epochRead($1?.epoch) }
+        case .setUp(let job):
+            leaf.job = job
+            leaf.running = []
+            leaf.work += 1
+            leaf.window = 1
+            closeSlots(of: leaf)
+            later(leaf, 1_000..<(chance(0.1) ? 600_000 : 30_000)) { machine, _ in machine.didSetUp(job) }
+        case .dialSlots: dialSlots(for: leaf, after: random(100..<2_000))
+        case .slot(let request): if let slots = leaf.slots { write(request, to: slots.out) }
+        case .create(let id, let order, _): leaf.tasks[id] = .init(shard: order.shard, attempt: order.attempt)
+        case .fetchInput(let id, _):
+            let isWhole: Bool = chance(0.7)
+            later(leaf, 500..<30_000) { $0.inputFetched(id, isWhole: isWhole, now: $1) }
+        case .run(let id): try run(id, at: leaf)
+        case .storeResult(let id, _): later(leaf, 500..<50_000) { machine, _ in machine.resultStored(id) }
+        case .sendPiece(let id, _): try sendPiece(of: id, from: leaf)
+        case .adopt(let id, let attempt):
+            leaf.tasks[id]?.attempt = attempt
+            leaf.tasks[id]?.isBodySent = false
+        case .drop(let id, _):
+            leaf.tasks[id] = nil
+            // A stream leaf's program cannot forget a request.
+            if leaf.running.first == id, leaf.job?.spec.streamLeaf == false {
+                finishWork(at: leaf, as: .cancelled, after: random(100..<40_000))
+            }
+        case .advance: leaf.machine.advance(conditions(of: leaf), now: hosts[leaf.place.host].localTime(now))
+        case .awaitEndOfTurn: leaf.awaitsEndOfTurn = true
+        case .wake(let time): leaf.wakeAt = time
+        case .exit(let code):
+            if code == 0 { hosts[leaf.place.host].pods?.take(leaf.place.key, .ends) }
+            end(leaf, isNoticed: true)
+        case .flush, .linger, .appendInput: break
+        case .answer, .interrupt, .addFile, .furnish: throw Violation("\(leaf.pod) does \(effect) unasked")
+        }
+    }
+
+    /// A read is linearizable, and waits while the leaf's node knows no leader.
+    private func readRecord(for leaf: SimulatedLeaf, then: @escaping (inout LeafMachine, ScatterJob?) -> Void) {
+        onMachine(leaf.place.host, after: random(500..<30_000)) { world in
+            guard world.isAlive(leaf) else { return }
+            guard world.hosts[leaf.place.host].core?.raft?.leader != nil else {
+                return world.readRecord(for: leaf, then: then)
+            }
+            let job: ScatterJob? = world.oracle.replica.scatterJobs[leaf.jobID]
+            world.later(leaf, 100..<5_000) { machine, _ in then(&machine, job) }
+        }
+    }
+
+    // MARK: - The root
+
+    /// The leaf's node may still take a deposed root for the job's.
+    private func dialRoot(for leaf: SimulatedLeaf) throws {
+        let here: Int = leaf.place.host
+        let roots: [SimulatedRoot] = scatter.roots.filter {
+            $0.job.id == leaf.jobID && $0.dispatcher != nil && !$0.client.isDone && canTalk(here, $0.place.host)
+        }
+        guard let root = isCalm || chance(0.7) ? roots.last : roots.first else { return }
+        let out: SimulatedPipe<GatherMessage> = SimulatedPipe(from: here, to: root.place.host)
+        let back: SimulatedPipe<GatherMessage> = SimulatedPipe(from: root.place.host, to: here)
+        // Two releases speak the protocol of the older one.
+        let isCurrent: Bool = leaf.isCurrent && root.isCurrent
+        back.onMessage = { [weak leaf] world, message in
+            guard let leaf else { return }
+            guard let message else { return try world.disconnect(leaf) }
+            leaf.lastHeard = world.hosts[here].localTime(world.now)
+            if message == .recall { leaf.owesAnswerToRecall = true }
+            try world.pass(to: leaf) { $0.received(message, isCurrent: isCurrent, now: $1) }
+        }
+        back.onTurnEnd = { [weak leaf] world in if let leaf { try world.endTurn(of: leaf) } }
+        leaf.root = (out, back)
+        leaf.lastHeard = hosts[here].localTime(now)
+        accept(from: out, answering: back, isCurrent: isCurrent, at: root)
+        let node: NodeID = hosts[here].id
+        try change(leaf) { machine, _ in machine.connected(through: node) }
+    }
+
+    private func disconnect(_ leaf: SimulatedLeaf) throws {
+        guard let root = leaf.root.take() else { return }
+        root.in.onMessage = nil
+        write(nil, to: root.out)
+        try change(leaf) { machine, _ in machine.disconnected() }
+    }
+
+    private func sendPiece(of id: LeafTaskID, from leaf: SimulatedLeaf) throws {
+        guard let task = leaf.tasks[id], let root = leaf.root else {
+            throw Violation("\(leaf.pod) sends a result that it does not have, or has no root for")
+        }
+        guard !task.isBodySent else { return leaf.machine.bodySent(id, task.outcome, AttemptFacts()) }
+        leaf.tasks[id]?.isBodySent = true
+        write(.output(task.attempt, withUnsafeBytes(of: task.value) { Array($0) }), to: root.out)
+    }
+
+    // MARK: - The program
+
+    private func run(_ id: LeafTaskID, at leaf: SimulatedLeaf) throws {
+        guard let task = leaf.tasks[id], let job = leaf.job, leaf.running.count < leaf.window else {
+            throw Violation("\(leaf.pod) starts a shard for which its program has no room")
+        }
+        note(46, UInt64(leaf.place.host), UInt64(task.shard), text: "\(leaf.pod) runs shard \(task.shard)")
+        try scatter.runs.started(task.shard, of: job, isHealthy: settings.isHealthy)
+        leaf.running.append(id)
+        try checkSlots(afterStartAt: leaf)
+        if leaf.running.count == 1 { beginWork(at: leaf) }
+    }
+
+    private func beginWork(at leaf: SimulatedLeaf) {
+        let usual: Range<Int64> = leaf.job?.spec.leaf == Submission.quickCommand ? 100..<4_000 : 0..<60_000
+        let span: TimeSpan = random(chance(0.04) ? 100_000..<(chance(0.2) ? 1_200_000 : 400_000) : usual)
+        // Exit code 65 is final, and 1 is tried again.
+        finishWork(at: leaf, as: .exited(isCalm || chance(0.97) ? 0 : chance(0.4) ? 65 : 1), after: span)
+    }
+
+    private func finishWork(at leaf: SimulatedLeaf, as outcome: AttemptOutcome, after span: TimeSpan) {
+        leaf.work += 1
+        onMachine(leaf.place.host, after: span) { [work = leaf.work] world in
+            if world.isAlive(leaf), leaf.work == work { try world.workEnded(at: leaf, outcome) }
+        }
+    }
+
+    private func workEnded(at leaf: SimulatedLeaf, _ outcome: AttemptOutcome) throws {
+        guard let job = leaf.job else { return }
+        let id: LeafTaskID = leaf.running.removeFirst()
+        let succeeded: Bool = outcome == .exited(0)
+        leaf.tasks[id]?.outcome = outcome
+        if succeeded, let shard = leaf.tasks[id]?.shard {
+            let value: UInt64 = generator.next()
+            leaf.tasks[id]?.value = value
+            scatter.ledger.produced(value, for: shard, of: job)
+        }
+        if job.spec.streamLeaf { leaf.window = succeeded ? min(leaf.window + 1, SimulatedLeaf.largestStreamWindow) : 1 }
+        if leaf.running.isEmpty { leaf.usesSlot = false } else { beginWork(at: leaf) }
+        let bytes: Int = chance(0.05) ? SimulatedLeaf.storedResultBytes.lowerBound : MemoryLayout<UInt64>.size
+        try change(leaf) { $0.ran(id, outcome, bytes: bytes, now: $1) }
+    }
+}

@@ -1,0 +1,182 @@
+// The slots of one node. Replaces `SlotBroker` around the real ``SlotShares``, which gets its limits from the node's own
+// ``LeafAllotment``. It keeps a separate account of who waits and who holds, and checks the rules of slots against that.
+import Model
+import ScatterCore
+import ScatterJobs
+
+final class SimulatedSlots {
+    /// A leaf may keep a slot without work for its time slice, and notices the end of that at its next heartbeat.
+    static let longestIdleHold: TimeSpan = .milliseconds(600)
+    /// How many grants may go to others while a credential without a slot waits for one.
+    static let overtakingLimit: Int = 3
+    static let updateInterval: TimeSpan = .milliseconds(500)
+
+    struct Seat {
+        enum State { case idle, waiting, holding }
+
+        let leaf: SimulatedLeaf
+        let owner: String
+        let weight: Int
+        let pipe: SimulatedPipe<SlotEvent>
+        var state: State = .idle
+    }
+
+    let life: Int
+    var shares: SlotShares = SlotShares()
+    var seats: [UInt64: Seat] = [:]
+    var nextSeat: UInt64 = 1
+    var updateAt: MonotonicTime = .zero
+    /// By credential.
+    var overtaken: [String: Int] = [:]
+
+    init(life: Int) { self.life = life }
+}
+
+extension World {
+    private func slots(of i: Int) -> SimulatedSlots {
+        if let slots = scatter.slots[i], slots.life == hosts[i].life { return slots }
+        let slots: SimulatedSlots = SimulatedSlots(life: hosts[i].life)
+        slots.shares.slots = settings.cores
+        scatter.slots[i] = slots
+        return slots
+    }
+
+    // MARK: - The leaf's side
+
+    func dialSlots(for leaf: SimulatedLeaf, after delay: TimeSpan) {
+        let i: Int = leaf.place.host
+        onMachine(i, after: delay) { world in
+            guard !leaf.isGone, leaf.slots == nil, let job = leaf.job, world.hosts[i].life == leaf.place.life else {
+                return
+            }
+            let out: SimulatedPipe<SlotRequest> = SimulatedPipe(from: i, to: i)
+            let back: SimulatedPipe<SlotEvent> = SimulatedPipe(from: i, to: i)
+            back.onMessage = { [weak leaf] world, event in
+                if let leaf, let event { try world.change(leaf) { $0.slots(event, now: $1) } }
+            }
+            leaf.slots = (out, back)
+            world.seat(leaf, of: job, asking: out, answering: back)
+            try world.change(leaf) { $0.slots(.connected, now: $1) }
+        }
+    }
+
+    func closeSlots(of leaf: SimulatedLeaf) {
+        guard let slots = leaf.slots.take() else { return }
+        leaf.usesSlot = false
+        slots.in.onMessage = nil
+        write(nil, to: slots.out)
+    }
+
+    /// The stream breaks, as when the agent is replaced.
+    func loseSlots(of leaf: SimulatedLeaf) throws {
+        closeSlots(of: leaf)
+        dialSlots(for: leaf, after: .seconds(1))
+        try change(leaf) { $0.slots(.lost, now: $1) }
+    }
+
+    // MARK: - The node's side
+
+    private func seat(
+        _ leaf: SimulatedLeaf, of job: ScatterJob, asking: SimulatedPipe<SlotRequest>,
+        answering: SimulatedPipe<SlotEvent>
+    ) {
+        let i: Int = leaf.place.host
+        let node: SimulatedSlots = slots(of: i)
+        let id: UInt64 = node.nextSeat
+        node.nextSeat += 1
+        node.seats[id] = .init(leaf: leaf, owner: job.owner, weight: job.spec.slotsPerShard, pipe: answering)
+        node.shares.join(
+            id, owner: job.owner, job: job.key, slots: job.spec.slotsPerShard, now: hosts[i].localTime(now))
+        asking.onMessage = { [weak node] world, request in
+            if let node, world.hosts[i].life == node.life { try world.serve(request, of: id, at: i) }
+        }
+    }
+
+    private func serve(_ request: SlotRequest?, of id: UInt64, at i: Int) throws {
+        let node: SimulatedSlots = slots(of: i)
+        switch request {
+        case .ready: node.shares.isReady(id, now: hosts[i].localTime(now))
+        case .want:
+            node.shares.want(id)
+            node.seats[id]?.state = .waiting
+        case .release:
+            node.shares.release(id)
+            node.seats[id]?.state = .idle
+        case nil:
+            node.shares.remove(id)
+            node.seats[id] = nil
+        }
+        try grantSlots(of: i)
+        if request == .want, node.seats[id]?.state == .waiting { figures.slotWaits += 1 }
+    }
+
+    private func grantSlots(of i: Int) throws {
+        let node: SimulatedSlots = slots(of: i)
+        let time: MonotonicTime = hosts[i].localTime(now)
+        for id in node.shares.dismiss(now: time) {
+            guard let seat = node.seats.removeValue(forKey: id) else { continue }
+            note(47, UInt64(i), id, text: "node \(i) dismisses \(seat.leaf.pod)")
+            figures.dismissedLeaves += 1
+            write(.dismissed, to: seat.pipe)
+        }
+        while let id = node.shares.grant(now: time) {
+            guard let seat = node.seats[id], seat.state == .waiting else {
+                throw Violation("node \(i) grants a slot that nobody wants")
+            }
+            note(48, UInt64(i), id, text: "node \(i) grants \(seat.leaf.pod) a slot")
+            try checkTurn(of: seat.owner, at: i)
+            node.seats[id]?.state = .holding
+            seat.leaf.idleInSlot = .zero
+            write(.granted, to: seat.pipe)
+        }
+        let states: [SimulatedSlots.Seat.State] = node.seats.values.map(\.state)
+        if states.contains(.waiting), !states.contains(.holding) {
+            throw Violation("node \(i) has leaked its slots: a leaf waits, and none holds one")
+        }
+    }
+
+    /// Lets time pass for a node's slots.
+    func keepSlots(of i: Int, elapsed: TimeSpan) throws {
+        guard isWorking(i), case let node = slots(of: i), !node.seats.isEmpty else { return }
+        for (_, seat) in node.seats.sorted(by: { $0.key < $1.key })
+        where seat.state == .holding && seat.leaf.running.isEmpty {
+            seat.leaf.idleInSlot = seat.leaf.idleInSlot + elapsed
+            guard seat.leaf.idleInSlot > SimulatedSlots.longestIdleHold else { continue }
+            throw Violation("\(seat.leaf.pod) has leaked a slot of node \(i): it holds one and runs nothing")
+        }
+        guard node.updateAt <= now, !hosts[i].isFlushScheduled, let limits = hosts[i].core?.leafLimits else { return }
+        node.updateAt = now + SimulatedSlots.updateInterval
+        node.shares.limits = limits
+        try grantSlots(of: i)
+    }
+
+    // MARK: - Rules
+
+    /// The programs that work on a node fit into its slots, unless one works alone.
+    func checkSlots(afterStartAt leaf: SimulatedLeaf) throws {
+        leaf.idleInSlot = .zero
+        guard leaf.slots != nil else { return }
+        leaf.usesSlot = true
+        let weights: [Int] = scatter.leaves.compactMap {
+            let isNeighbour: Bool = $0.place.host == leaf.place.host && $0.place.life == leaf.place.life
+            return $0.usesSlot && isNeighbour ? $0.job?.spec.slotsPerShard : nil
+        }
+        guard weights.count > 1, weights.reduce(0, +) > settings.cores else { return }
+        throw Violation("\(leaf.pod) shares a slot: shards of \(weights) slots run on \(settings.cores) cores")
+    }
+
+    /// A shard that needs several slots may wait for as long as a slow one runs, so only the others count.
+    private func checkTurn(of served: String, at i: Int) throws {
+        let node: SimulatedSlots = slots(of: i)
+        for owner in ScatterScene.owners {
+            let own: [SimulatedSlots.Seat] = node.seats.values.filter { $0.owner == owner }
+            let isOvertaken: Bool =
+                owner != served && own.contains { $0.state == .waiting && $0.weight == 1 }
+                && !own.contains { $0.state == .holding }
+            let count: Int = isOvertaken ? node.overtaken[owner, default: 0] + 1 : 0
+            node.overtaken[owner] = count
+            guard count > SimulatedSlots.overtakingLimit else { continue }
+            throw Violation("\(owner) starves on node \(i): \(count) slots in a row go to \(served)")
+        }
+    }
+}
