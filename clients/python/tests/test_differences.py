@@ -56,6 +56,16 @@ def test_writes_to_shared_arrays_fail_and_copies_are_writable(cluster: coterie.C
         assert joblib.Parallel()([joblib.delayed(fill)(names["RAW"])]) == [7]
 
 
+def test_calls_can_rename_in_a_large_project_on_request(cluster: coterie.Cluster, tmp_path: Path) -> None:
+    write(tmp_path, {"old/large": "x" * (17 << 20)})
+    rename = "__import__('os').rename('old', '/tmp/new') or 'renamed'"
+    with coterie.Executor(1, cluster=cluster, workdir=tmp_path) as pool:
+        error = pool.submit(eval, rename, {}).exception(TIMEOUT)
+    assert isinstance(error, OSError) and "pass copy_files=True" in str(error.__cause__)
+    with coterie.Executor(1, cluster=cluster, workdir=tmp_path, copy_files=True) as pool, pytest.warns(Warning, match="old"):
+        assert pool.submit(eval, rename, {}).result(TIMEOUT) == "renamed"
+
+
 def test_calls_that_miss_or_remove_files_are_reported(cluster: coterie.Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def warning(code: str) -> str:
         pool._dispatcher._warned.clear()  # An executor warns only once.

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import errno
 import functools
 import importlib
 import os
@@ -20,7 +21,7 @@ from ._attributes import note_failed_import
 from ._imports import Imports, Originals
 from ._looks import Looks
 from ._pickling import DurablePickler, ResultPickler, dumps, load_parts
-from ._protocol import INITIALIZER, SETTINGS, Batch, Kind, News, Outcome, Raised, Received, Setting, Start, encode
+from ._protocol import INITIALIZER, POD_FILES, SETTINGS, Batch, Kind, News, Outcome, Raised, Received, Setting, Start, encode
 from ._value_cache import ValueCache, ValueMissing
 
 #: What the node's interpreter has imported by itself is not the user's concern.
@@ -61,6 +62,8 @@ def _describe(error: BaseException) -> bytes:
     while frames and frames.tb_frame.f_code.co_filename == __file__:
         frames = frames.tb_next
     text = "".join(traceback.format_exception(type(error), error, frames))
+    if isinstance(error, OSError) and error.errno == errno.EXDEV and os.path.ismount(POD_FILES):
+        text += "(the shipped files are in an overlay, where folders and files in /tmp cannot be renamed: pass copy_files=True)"
     return encode(
         Raised(
             summary="".join(traceback.format_exception_only(type(error), error)).strip(),

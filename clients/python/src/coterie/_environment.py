@@ -131,7 +131,7 @@ class Environment:
         setup = requirements.tree | {f"{DIRECTORY}/setup": _setup_script(python, bool(requirements.tree))}
         # A setup that is cached does not see the project.
         uses_project = any(os.path.normpath(path) in self._project.tree for path in (python, *env.values()) if isinstance(path, str))
-        caches_setup = bool(requirements.tree) and not (requirements.unpinned or uses_project or here)
+        caches_setup = bool(requirements.tree) and not (requirements.unpinned or uses_project or here or options.get("copy_files"))
         self._setup_layer = Layer(lambda: setup) if caches_setup else None
         self._tree: Tree = {} if caches_setup else setup
         # Forked workers agree on the hash of a string, and code that partitions data relies on it.

@@ -105,6 +105,7 @@ class Executor(concurrent.futures.Executor):
         gpus: GPUs that each worker has to itself.
         memory: bytes that each worker reserves and may use.
         copies: nodes that must have stored each batch and its results.
+        copy_files: gives each worker a plain copy of the shipped files however large they are, so that calls can rename anything.
     """
 
     _waits_at_exit = True
@@ -134,6 +135,7 @@ class Executor(concurrent.futures.Executor):
         gpus: int | None = None,
         memory: int | None = None,
         copies: int | None = None,
+        copy_files: bool = False,
     ) -> None:
         # Released signatures name each option, so they cannot be `**options` as in `Cluster.map`.
         options = cast(WorkerOptions, {name: value for name, value in locals().items() if name in WorkerOptions.__optional_keys__})

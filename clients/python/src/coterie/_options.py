@@ -30,6 +30,7 @@ class WorkerOptions(TypedDict, total=False):
     gpus: int | None
     memory: int | None
     copies: int | None
+    copy_files: bool
 
 
 def check(options: WorkerOptions, returns_files: bool) -> None:
@@ -44,7 +45,7 @@ def check(options: WorkerOptions, returns_files: bool) -> None:
 
 def request_fields(options: WorkerOptions) -> dict[str, object]:
     """The fields of a job that say where and how its workers run."""
-    keywords: dict[str, object] = {name: options.get(name) for name in ("image", "cpus", "memory", "copies")}
+    keywords: dict[str, object] = {name: options.get(name) for name in ("image", "cpus", "memory", "copies", "copy_files")}
     fields = job_fields(keywords | {"on": options.get("on") or None, "parallel": options.get("max_workers")})
     here = options.get("here")
     return fields | {"gpus": options.get("gpus") or None} | (_here.fields(here) if here else {})

@@ -26,6 +26,8 @@ VALUES = f"{DIRECTORY}/values"
 CACHE = f"{DIRECTORY}/cache"
 #: Exists only in a pod with a file system and process ids of its own.
 POD_PROGRAMS = "/run/coterie/bin"
+#: A mount point if the shipped files are in an overlay.
+POD_FILES = "/run/coterie/job"
 
 #: A worker that cannot run on its node writes this and the reason, and exits with the code that moves a shard to another node.
 UNFIT = "coterie: this node cannot run the calls: "
