@@ -104,23 +104,26 @@ extension Integration {
             cat > p/renames <<'END'
             move() { perl -e 'rename $ARGV[0], $ARGV[1] or die "$!\n"' "$@"; }
             set -e; move dist old; move old/app /tmp/a; move /tmp/a "$HOME/b"; move "$HOME/b" /run/coterie/job/work/c
-            cat c; move c "$COTERIE_OUT/c$COTERIE_SHARD"; pwd
+            cat c; move c "$COTERIE_OUT/c$COTERIE_SHARD"
+            for path in "$PWD" "$TMPDIR" "$COTERIE_OUT"; do test "$path" = "$(realpath "$path")"; done; echo real
             END
             run() { coterie scatter --workdir p --index 2 --parallel 1 --retries 0 --leaf '. ./renames' "$@"; }
 
             """#
-        private static let renamed = "app\n/run/coterie/job/work\n"
+        private static let renamed = "app\nreal\n"
 
         @Test func smallProjectsCanRenameAnything() async throws {
             try await withCluster(1) { cluster in
                 try await check(
                     cluster,
                     FileCaching.renames + #"""
-                        run --setup 'rm -rf /tmp/*' --merge 'cat; . ./renames' --out o 2>said; cat o/c o/c0 o/c1
-                        run --cache-setup --setup 'echo kept > ~/k' --leaf '. ./renames; cat ~/k' --index 1 2>said
+                        run --merge 'cat; . ./renames' --out o 2>said; cat o/c o/c0 o/c1
+                        if run --leaf 'touch $COTERIE_OUT/f; rm -rf /tmp/*' 2>said; then false; fi
+                        grep -o -m1 'it removed /tmp/coterie-job' said
+                        run --cache-setup --setup 'pwd -P > at' --leaf 'pwd -P | cmp - at && cat at' --index 1 2>said
                         """#,
-                    prints: String(repeating: FileCaching.renamed, count: 3) + "app\napp\napp\n" + FileCaching.renamed
-                        + "kept\n")
+                    prints: String(repeating: FileCaching.renamed, count: 3) + "app\napp\napp\n"
+                        + "it removed /tmp/coterie-job\n/run/coterie/job/work\n")
             }
         }
 

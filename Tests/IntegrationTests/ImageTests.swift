@@ -119,9 +119,10 @@ extension Integration {
                 #expect(scattered.stdout == "box0\nbox1\n")
                 let shipped = try await cluster.ok([
                     "scatter", "--image", "box:1", "--index", "2", "--parallel", "1", "--file",
-                    try cluster.file("note", "a\n"), "--leaf", "test -O note && echo $PWD >> note && cat note",
+                    try cluster.file("note", "a\n"), "--leaf",
+                    "test -O note && echo b >> /run/coterie/job/work/note && cat note",
                 ])
-                #expect(shipped.stdout == String(repeating: "a\n/run/coterie/job/work\n", count: 2))
+                #expect(shipped.stdout == String(repeating: "a\nb\n", count: 2))
                 let template = try cluster.file("leaf.yaml", "spec: {containers: [{name: leaf, image: 'box:1'}]}")
                 let templated = try await cluster.ok([
                     "scatter", "--template", template, "--index", "1", "--leaf", "cat /greeting; echo $WORD",

@@ -8,8 +8,8 @@ package enum FileCacheService {
     package static let streams = StoreProtocol(name: "file cache", frameBytes: 8 << 20, concurrency: 1)
     /// The name of the working directory in each layer, and in the overlay.
     package static let workDirectory = "work"
-    /// Where a container keeps its own copy of the files. The name is hidden, so that `rm -rf /tmp/*` spares it.
-    package static let copyDirectory = "/tmp/.coterie-job"
+    /// Where a container keeps its own copy of the files. The name is not hidden, because programs skip hidden paths.
+    package static let copyDirectory = "/tmp/coterie-job"
 }
 
 /// The error `unavailable` means that the request should be repeated. After any other, the pod does without the cache.

@@ -4,7 +4,6 @@
 import Client
 import EventLoop
 import Glibc
-import JobFiles
 import Model
 import PatternKit
 import ScatterCore
@@ -147,8 +146,7 @@ final class CommandProcess {
         tree.claimsDetached = { [results] id in
             guard let results else { return false }
             let pipe: String? = (child.output?.descriptor).flatMap { ProcessTree.file(of: getpid(), descriptor: $0) }
-            let folder: String = (resolvedPath(results) ?? results) + "/"
-            return ProcessTree.openFiles(of: id).contains { $0 == pipe || $0.hasPrefix(folder) }
+            return ProcessTree.openFiles(of: id).contains { $0 == pipe || $0.hasPrefix(results + "/") }
         }
         return tree
     }
@@ -209,6 +207,7 @@ final class CommandProcess {
         if verdict == nil, memory.hasKilled { verdict = .outOfMemory }
         if verdict == nil, let excess = disk.excess { verdict = .notStored(excess) }
         if verdict == nil, wasFull { verdict = .notStored("its disk was full") }
+        if verdict == nil, let loss = JobFilesCopy.loss(after: directory) { verdict = .impossible(loss) }
         var facts = AttemptFacts()
         (facts.errorBytes, facts.outputBytes, facts.exitCode) = (
             standardError.count, Int(output.count), status.shellCode

@@ -11,7 +11,7 @@ struct FailureAdvice {
     func lines(after standardError: [UInt8]) -> [String] {
         let said = String(decoding: standardError.suffix(GatherFailure.standardErrorBytes), as: UTF8.self)
         var lines: [String] = []
-        if directory == NodeFiles.work, said.lowercased().contains("cross-device link"), !JobFilesCopy.isInUse {
+        if directory == NodeFiles.work, said.lowercased().contains("cross-device link") {
             lines.append(
                 "the job's files are in an overlay, where shipped folders and files in /tmp cannot be renamed; "
                     + "--copy-files gives each leaf a plain copy")

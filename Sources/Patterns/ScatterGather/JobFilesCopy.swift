@@ -13,15 +13,21 @@ enum JobFilesCopy {
     private static let smallEntries: Int = 1_000
     private static let smallBytes: Int = 16 << 20
 
-    /// Whether the container's commands work in a copy.
-    static var isInUse: Bool { FileStamp(RawPath(NodeFiles.top))?.kind == S_IFLNK }
+    /// Why a command that has ended in `directory` has failed, if it has removed the copy, as `rm -rf /tmp/*` does.
+    static func loss(after directory: String) -> String? {
+        let top: String = FileCacheService.copyDirectory
+        guard directory.hasPrefix(top + "/"), FileStamp(RawPath(top)) == nil else { return nil }
+        return "it removed \(top), which holds its working directory and $COTERIE_OUT; clear $TMPDIR instead of /tmp"
+    }
 
     /// Replaces the mounted overlay, if the job asks for that or its files are small. The working directory is left empty.
     /// Returns false if the overlay stays.
     static func begin(for job: ScatterJob, on node: NodeFiles, loop: EventLoop) async throws(CoterieError) -> Bool {
-        // Commands of a job with `here` do not work among the shipped files.
+        // Commands of a job with `here` do not work among the shipped files. A cached setup that has worked among them, as cmake
+        // does, may have recorded the overlay's path.
+        let mayMove: Bool = job.spec.here == nil && (!job.spec.cacheSetup || !job.baseFiles.isEmpty)
         var isWanted: Bool = job.spec.copyFiles
-        if !isWanted, job.spec.here == nil { isWanted = await loop.blocking { areSmall(RawPath(NodeFiles.originals)) } }
+        if !isWanted, mayMove { isWanted = await loop.blocking { areSmall(RawPath(NodeFiles.originals)) } }
         guard isWanted, try await node.persist(in: .useCopy) != nil else { return false }
         try await loop.blocking { Result { () throws(CoterieError) in try makeDirectories() } }.get()
         return true

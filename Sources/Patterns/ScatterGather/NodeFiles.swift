@@ -86,12 +86,12 @@ final class NodeFiles {
         ["COTERIE_INHERIT_ENV", "COTERIE_HERE"].contains { environmentVariable($0) != nil }
     }
 
-    /// What commands in ``work`` get, unless the job sets it. A temporary file can then be renamed into the working directory, and
-    /// a shell shows the same directory in a copy as in the overlay.
-    static func variables(isCopy: Bool) -> [String: String] {
-        var variables: [String: String] = isTemporaryDirectoryGiven ? [:] : ["TMPDIR": temporary]
-        if isCopy { variables["PWD"] = work }
-        return variables
+    /// The path of ``top`` without a link. Commands get their directories by it, since they compare `$PWD` with real paths.
+    static func realTop(isCopy: Bool) -> String { isCopy ? FileCacheService.copyDirectory : top }
+
+    /// What commands below `top` get, unless the job sets it. A temporary file can then be renamed into the working directory.
+    static func variables(below top: String) -> [String: String] {
+        isTemporaryDirectoryGiven ? [:] : ["TMPDIR": top + "/tmp"]
     }
 }
 
@@ -113,8 +113,9 @@ struct MergeDirectory {
                 }.get()
             }
             if isCopy || !handle.job.spec.copyFiles {
-                (path, neighbour) = (NodeFiles.work, NodeFiles.top)
-                variables = NodeFiles.variables(isCopy: isCopy)
+                neighbour = NodeFiles.realTop(isCopy: isCopy)
+                path = neighbour + "/" + FileCacheService.workDirectory
+                variables = NodeFiles.variables(below: neighbour)
                 return
             }
         }

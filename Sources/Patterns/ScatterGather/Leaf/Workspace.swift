@@ -51,17 +51,20 @@ final class Workspace: @unchecked Sendable {
     /// For the files that the node has just mounted. A ``JobFilesCopy`` still needs ``furnish()``.
     init(mounted files: MountedFiles, includingHome: Bool, isCopy: Bool = false) throws(CoterieError) {
         let name: String = "/" + FileCacheService.workDirectory
-        (top, directory, originals) = (NodeFiles.top, NodeFiles.work, NodeFiles.originals + name)
+        top = NodeFiles.realTop(isCopy: isCopy)
+        directory = top + name
+        originals = NodeFiles.originals + name
         output = top + "/out"
         work = RawPath(directory)
         changes = isCopy ? nil : RawPath(NodeFiles.changes + name)
-        variables = NodeFiles.variables(isCopy: isCopy).merging(includingHome ? ["HOME": NodeFiles.home] : [:]) { $1 }
+        variables = NodeFiles.variables(below: top).merging(includingHome ? ["HOME": top + "/home"] : [:]) { $1 }
         times = ArrivalTimes(moved: files.movedTimes)
         watch = DirectoryWatch(work, roots: [])
         for path in [directory, originals, output] { try makeDirectory(path, mode: 0o755) }
     }
 
-    deinit { if top != NodeFiles.top { RawPath(top).remove() } }
+    /// What the node has mounted or linked goes with the container.
+    deinit { if !originals.hasPrefix(NodeFiles.originals) { RawPath(top).remove() } }
 
     // MARK: - Finding changes
 
