@@ -223,7 +223,7 @@ let tests = [
                 dependencies: [
                     "Model", "Wire", "Credentials", "Leases", "Queues", "Scheduling", "Membership", "Consensus",
                     "Protocol",
-                    "NodeCore", "Simulator", "coterie-simulate",
+                    "NodeCore", "ScatterJobs", "Simulator", "coterie-simulate",
                 ]),
             .testTarget(
                 name: "ClientTests",

@@ -1,11 +1,11 @@
 """The options of a scatter job. After a change, run `python3 -m codegen`.
 
-The order is that of `coterie scatter --help`. An option that is only passed on needs one row: all five clients get it, it is stored, and
-the root and the leaves find it in their `ScatterGatherSpec`.
+An option that is only passed on needs one row, and its name under one of the `HEADINGS`: all five clients get it, it is stored, and the
+root and the leaves find it in their `ScatterGatherSpec`. With a row in `RETRY_OPTIONS`, a retry can change it too.
 """
 
 from . import kinds
-from .schema import UNLIMITED, Absent, As, Client, DefaultSharder, Field, Option, Rule, Via
+from .schema import UNLIMITED, Absent, As, Client, DefaultSharder, Field, Heading, Option, Retry, Rule, Via
 
 CLI, MANIFEST, HTTP, SWIFT, PYTHON = Client
 ALL = (CLI, MANIFEST, HTTP, SWIFT)
@@ -260,7 +260,7 @@ OPTIONS = [
         swift=As(help="Bytes of memory that a leaf reserves, and may use; 0 for no limit."),
     ),
     Option(
-        "gpus", kinds.AMOUNT, "Whole GPUs that each shard has to itself.", Field(126, "resources.gpus", default="0"), range=(1, 64),
+        "gpus", kinds.AMOUNT, "Whole GPUs that each shard has to itself.", Field(126, "resources.gpus", "UInt64", "0"), range=(1, 64),
         group="SubmissionFlags",
     ),
     Option(
@@ -271,6 +271,45 @@ OPTIONS = [
         "open", kinds.SWITCH, "Files and input follow in further requests.",
         cli=SENDS_INPUT, manifest=SENDS_INPUT, swift=SENDS_INPUT, python=SENDS_INPUT,
     ),
+]
+
+#: What a retry can change, beside the commands and the files. Nodes check the ranges in this order.
+RETRY_OPTIONS = [
+    Retry("memory", 1, level=3, is_removable=True, range=(0, 2**50), refusal="the memory limit is out of range"),
+    Retry("cpus", 2, level=3, is_removable=True, refusal="a shard has 0.01 to 1024 cores"),
+    Retry("gpus", 9, level=3, is_removable=True, refusal="a shard has at most 64 GPUs", http_range=(0, 64)),
+    Retry("retries", 5, level=3, help="Attempts after the first.", refusal="a shard has 0 to 100 retries"),
+    Retry("shardTimeout", 3, level=3, is_removable=True, range=(0, ANY_TIME[1]), refusal="a time limit is out of range"),
+    Retry(
+        "deadline", 4, level=3, help="Longest time of this run.", is_removable=True, range=(0, ANY_TIME[1]),
+        refusal="a time limit is out of range",
+    ),
+    Retry("env", 6, level=3, help="Variables beside those of the job.", cli_form="NAME=VALUE, or NAME to pass on yours", adds=True),
+    Retry("setup", 7, level=3, help="Another command that prepares each leaf's directory.", is_removable=True),
+    Retry("failFast", 8, level=3, help="Whether to stop at the first shard that fails for good."),
+    Retry("on", 10, help="Tags that the leaves' nodes must have, instead of those of the job.", cli_form="KEY=VALUE"),
+    Retry("copyFiles", 11, help="Whether each leaf gets a plain copy of the shipped files, however large."),
+]
+
+#: The sections of `coterie scatter --help`, in their order.
+HEADINGS = [
+    Heading("Input", ("input", "decompress", "csv", "header", "recordStart", "recordLines", "nulTerminated")),
+    Heading(
+        "Sharders", ("lines", "bytes", "shards", "args", "shardFiles", "rows", "fileColumns", "index", "grid"),
+        "A sharder says how the work is divided into shards. Without one, the input is cut between records, into at least 64 shards if it has "
+        "enough. Give at most one, except that --grid can be added to --files or --rows: each file or row then runs once for each combination.",
+    ),
+    Heading(
+        "Program",
+        (
+            "leaf", "--to", "workdir", "files", "copyFiles", "here", "setup", "cacheSetup", "env", "shell", "image", "template", "streamLeaf",
+            "frames",
+        ),
+    ),
+    Heading("Results", ("merge", "mergeFiles", "outputHeader", "unordered", "out", "summary", "cache", "keep", "copies")),
+    Heading("Failures", ("retries", "okExit", "failFast", "minSuccess", "shardTimeout", "deadline", "hedge", "propagate")),
+    Heading("Resources", ("parallel", "cpus", "memory", "gpus", "on")),
+    Heading("Job", ("name", "detach")),
 ]
 
 #: The properties of `ScatterGatherSpec` that are not a copy of one option.

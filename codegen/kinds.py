@@ -26,6 +26,8 @@ class Kind:
     #: Further arguments of the flag's property wrapper, before and after its help.
     parsing: str = ""
     attributes: str = ""
+    #: Replaces `attributes` where zero removes a limit, if the range does not say what is accepted.
+    attributes_with_zero: str = ""
     value_name: str = ""
     #: Converts to the field of the specification.
     normalized: str = "$"
@@ -76,7 +78,7 @@ CORES = replace(
 DURATION = Kind(
     "TimeSpan?", Form("TimeSpan?"), Form(".duration(#)", "$?.duration"), Form(".duration", "$?.stringValue.flatMap { TimeSpan(text: $0) }"),
     Form("Duration?", "$.map { TimeSpan($0) }"), Form("float", "duration($)"), attributes="transform: parsePositiveDuration",
-    value_name="duration",
+    attributes_with_zero="transform: parseTimeLimit", value_name="duration",
 )
 SHARE = Kind(
     "Double?", Form("Double?"), Form(".fraction(#)", "$?.scalar.flatMap(ScalarValue.double)"), Form(".number(#)", "$?.doubleValue"),

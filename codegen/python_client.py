@@ -1,12 +1,12 @@
-"""Generates the keywords of the Python client's `Cluster.submit`."""
+"""Generates the keywords of the Python client's `Cluster.submit` and `Job.retry`."""
 
 import re
 import textwrap
 
 from . import kinds
-from .job_options import BY_NAME, DEFAULT_SHARDERS
-from .schema import As, Client, Option, Via
-from .text import NOTICE, applied, declared, form, help_text, indented, quoted
+from .job_options import BY_NAME, DEFAULT_SHARDERS, RETRY_OPTIONS
+from .schema import As, Client, Option, Retry, Via
+from .text import NOTICE, applied, declared, form, help_text, indented, quoted, retry_help
 
 HTTP, PYTHON = Client.HTTP, Client.PYTHON
 
@@ -26,6 +26,49 @@ def http_parameter(option: Option) -> str:
     name, _, template = option.name_in(HTTP).partition("=")
     template = re.sub("[A-Z]+$|^1$", "{:d}" if form(option, PYTHON).type in ("int", "bool") else "{}", template)
     return f"{quoted(option.name_in(PYTHON))}: ({quoted(name)}, {quoted(template)}),"
+
+
+def retry_field(retry: Retry) -> str:
+    option = BY_NAME[retry.option]
+    value = "value" if option.kind is kinds.SWITCH else applied(form(option, PYTHON).conversion, "value")
+    value += " if value else None" * retry.is_limit(option)
+    return f"{quoted(option.name_in(PYTHON))}: ({quoted(option.name_in(HTTP))}, lambda value: {value}),"
+
+
+def retrier() -> str:
+    names = [BY_NAME[retry.option].name_in(PYTHON) for retry in RETRY_OPTIONS]
+    types = [form(BY_NAME[retry.option], PYTHON).type for retry in RETRY_OPTIONS]
+    return f'''#: The same as `FIELDS`, for the request that retries a job.
+RETRY_FIELDS: dict[str, tuple[str, Callable[[Any], object]]] = {{
+{indented(map(retry_field, RETRY_OPTIONS), 1)}
+}}
+
+
+class Retrier(abc.ABC):
+    def retry(
+        self,
+        command: str | None = None,
+        *,
+        merge: str | None = None,
+        workdir: StrPath | None = None,
+        files: Iterable[StrPath] = (),
+{indented((f"{name}: {type} | None = None," for name, type in zip(names, types, strict=True)), 2)}
+    ) -> None:
+        """Runs the shards that have no result again, optionally with a corrected command or other settings.
+
+        `workdir` and `files` replace all files of the job. With `merge` alone, a job that succeeded runs only its merge.
+
+{indented((f"{name}: {retry_help(retry, PYTHON)}" for name, retry in zip(names, RETRY_OPTIONS, strict=True)), 2)}
+        """
+        self._retry(command, merge, workdir, files, {{
+{indented((f"{quoted(name)}: {name}," for name in names), 3)}
+        }})
+
+    @abc.abstractmethod
+    def _retry(
+        self, command: str | None, merge: str | None, workdir: StrPath | None, files: Iterable[StrPath], changes: dict[str, Any]
+    ) -> None: ...
+'''
 
 
 def submit() -> str:
@@ -93,7 +136,9 @@ class Submitter(abc.ABC):
 
     @abc.abstractmethod
     def _submit(self, command: str, options: dict[str, Any]) -> Job: ...
-'''
+
+
+{retrier()}'''
 
 
 FILES = {"clients/python/src/coterie/_keywords.py": submit}

@@ -2,7 +2,7 @@
 
 import re
 
-from .job_options import BY_NAME, DEFAULT_SHARDERS, OPTIONS
+from .job_options import BY_NAME, DEFAULT_SHARDERS, OPTIONS, RETRY_OPTIONS
 from .schema import Absent, Client, Option
 from .text import NOTICE
 
@@ -30,6 +30,8 @@ def page() -> str:
         row(TITLES[client], sharder(default.with_input, client), sharder(default.without_input, client) or "reads standard input")
         for client, default in DEFAULT_SHARDERS.items()
     ]
+    clients = [client for client in Client if client is not Client.MANIFEST]
+    retries = [row(*(f"`{BY_NAME[retry.option].name_in(client)}`" for client in clients), str(retry.level)) for retry in RETRY_OPTIONS]
     lines = [
         "# Job options", "", f"<!-- {NOTICE} -->", "",
         "A scatter job has the same options, defaults and rules in every client, except where this page says otherwise.",
@@ -37,7 +39,10 @@ def page() -> str:
         row(*TITLES.values(), "meaning"), "|---" * 6 + "|", *options, "",
         *(f"{number}. {reason[0].upper()}{reason[1:]}." for number, reason in enumerate(REASONS, 1)), "",
         "## Without a sharder", "", row("client", "with input", "without input"), "|---" * 3 + "|", *defaults, "",
-        "A stream leaf gets one line in each shard instead, except in a manifest and in Swift.",
+        "A stream leaf gets one line in each shard instead, except in a manifest and in Swift.", "",
+        "## In a retry", "",
+        "Every client's [retry](scatter-jobs.md#retrying-and-cancelling) can replace the leaf, the merge and the files, and change these options.", "",
+        row(*(TITLES[client] for client in clients), "feature level"), "|---" * 5 + "|", *retries,
     ]
     return "\n".join(lines) + "\n"
 

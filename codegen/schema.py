@@ -100,23 +100,23 @@ class Option:
         entry: As | Via | Absent = getattr(self, client.value)
         return entry
 
-    def _own(self, client: Client) -> As:
+    def as_in(self, client: Client) -> As:
         return entry if isinstance(entry := self.entry(client), As) else As()
 
     def name_in(self, client: Client) -> str:
         if isinstance(entry := self.entry(client), Via):
             return entry.form
         spellings: dict[Client, Callable[[str], str]] = {Client.CLI: lambda name: "--" + words(name, "-"), Client.PYTHON: words}
-        return self._own(client).name or spellings.get(client, str)(self.name)
+        return self.as_in(client).name or spellings.get(client, str)(self.name)
 
     def kind_in(self, client: Client) -> Kind:
-        return self._own(client).kind or self.kind
+        return self.as_in(client).kind or self.kind
 
     def range_in(self, client: Client) -> Range | None:
-        return self._own(client).range or self.range
+        return self.as_in(client).range or self.range
 
     def help_in(self, client: Client) -> str:
-        return self._own(client).help or self.help
+        return self.as_in(client).help or self.help
 
     @property
     def member(self) -> str:
@@ -127,6 +127,43 @@ class Option:
     def path(self) -> str:
         """Its property in `ScatterGatherSpec`."""
         return self.field and self.field.name or self.name
+
+
+@dataclass(frozen=True)
+class Retry:
+    """An option that a retry can change, in every client but manifests. It has the name that it has for a new job."""
+
+    option: str
+    #: Its tag in the stored `RetryChanges`, which is never reused.
+    tag: int
+    #: The feature level that a retry with this change needs.
+    level: int = 4
+    #: The default is that of the option.
+    help: str = ""
+    #: How a value is written on the command line.
+    cli_form: str = ""
+    #: Zero or an empty text removes the setting. In HTTP, null removes a limit.
+    is_removable: bool = False
+    #: The pairs are added to those of the job, instead of replacing them.
+    adds: bool = False
+    #: What nodes accept, and their answer to other values. Nodes of all releases must agree on both. The default is the option's range.
+    range: Range | None = None
+    refusal: str = ""
+    http_range: Range | None = None
+
+    def is_limit(self, option: Option) -> bool:
+        """Whether the value is a number, for which zero means none."""
+        return self.is_removable and option.range is not None
+
+
+@dataclass(frozen=True)
+class Heading:
+    """A section of `coterie scatter --help`."""
+
+    title: str
+    #: Names of options, or flags that are not in the table.
+    options: tuple[str, ...]
+    introduction: str = ""
 
 
 @dataclass(frozen=True)

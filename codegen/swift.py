@@ -6,7 +6,19 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from . import kinds
-from .job_options import ALL, BY_NAME, CONSTANTS, DEFAULT_SHARDERS, OPTIONS, OTHER_FIELDS, ROOT_GROUPS, RULES, SWIFT_DEFAULTS, SWIFT_INITIALIZER
+from .job_options import (
+    ALL,
+    BY_NAME,
+    CONSTANTS,
+    DEFAULT_SHARDERS,
+    HEADINGS,
+    OPTIONS,
+    OTHER_FIELDS,
+    ROOT_GROUPS,
+    RULES,
+    SWIFT_DEFAULTS,
+    SWIFT_INITIALIZER,
+)
 from .kinds import empty_value
 from .schema import UNLIMITED, Absent, Client, Field, Option, Rule
 from .text import NOTICE, applied, declared, form, help_text, indented, quoted
@@ -211,6 +223,21 @@ def flag(option: Option) -> str:
     return f"{wrapper}\nvar {flag_property(option)}: {type}" + ("" if type.endswith("?") else f" = {empty_value(type)}")
 
 
+def headings() -> str:
+    listed = [name for heading in HEADINGS for name in heading.options]
+    if misplaced := [option.name for option in declared(CLI) if listed.count(option.name) != 1]:
+        raise SystemExit(f"{', '.join(misplaced)}: name each option under exactly one of the HEADINGS")
+    sections = []
+    for heading in HEADINGS:
+        names = ", ".join(quoted(name if name.startswith("--") else BY_NAME[name].name_in(CLI)) for name in heading.options)
+        sections.append(f"HelpSection(title: {quoted(heading.title)}, introduction: {quoted(heading.introduction)}, flags: [{names}]),")
+    return f"""extension ScatterCommand {{
+    static let helpSections: [HelpSection] = [
+{indented(sections, 2)}
+    ]
+}}"""
+
+
 def flags() -> str:
     structs = []
     for group in dict.fromkeys(option.group for option in declared(CLI)):
@@ -223,7 +250,7 @@ def flags() -> str:
 {indented(copies, 2)}
     }}
 }}""")
-    return source("The options of a scatter job as flags.", ["ArgumentParser", "Model", "Transport"], "\n\n".join(structs))
+    return source("The options of a scatter job as flags.", ["ArgumentParser", "Model", "Transport"], "\n\n".join([*structs, headings()]))
 
 
 def expanded_flag(option: Option) -> str:

@@ -5,9 +5,10 @@ import re
 import textwrap
 from collections.abc import Iterable
 
+from . import kinds
 from .job_options import BY_NAME, OPTIONS
 from .kinds import Form
-from .schema import As, Client, Option
+from .schema import As, Client, Option, Retry
 
 NOTICE = "Generated from codegen/job_options.py by `python3 -m codegen`. Do not edit."
 
@@ -31,6 +32,21 @@ def applied(code: str, value: str) -> str:
 
 def help_text(option: Option, client: Client) -> str:
     return re.sub(r"\{(\w+)\}", lambda name: BY_NAME[name[1]].name_in(client), option.help_in(client))
+
+
+def retry_help(retry: Retry, client: Client) -> str:
+    """The text says what removes the setting in this client."""
+    option = BY_NAME[retry.option]
+    if retry.is_limit(option):
+        # The Swift client's texts for a new job say this already.
+        text = (retry.help or help_text(option, client)).removesuffix(".").removesuffix("; 0 for no limit")
+        return f"{text}; {'null' if client is Client.HTTP else '0'} for {'none' if option.kind is kinds.AMOUNT else 'no limit'}."
+    text = retry.help or help_text(option, client)
+    if client is not Client.CLI or not retry.help:
+        return text
+    is_list = form(option, client).type.startswith("[")
+    notes = ["'' for none"] * (retry.is_removable or is_list and not retry.adds) + ["may be repeated"] * is_list
+    return "; ".join([text.removesuffix(".") + f": {retry.cli_form}" * bool(retry.cli_form), *notes]) + "."
 
 
 def quoted(text: str) -> str:

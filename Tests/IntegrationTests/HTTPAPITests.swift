@@ -43,7 +43,7 @@ extension Integration {
             "PUT /v1/gathers/{id}/files": ("", "", ""), "PUT /v1/gathers/{id}/input": ("", "", ""),
             "POST /v1/gathers/{id}/shards": ("", "?first=0", ""), "POST /v1/gathers/{id}/keepalive": ("", "", ""),
             "POST /v1/gathers/{id}/known": ("", "", #"{"sha256": []}"#),
-            "POST /v1/gathers/{id}/row-files": ("", "", ""),
+            "POST /v1/gathers/{id}/row-files": ("", "", ""), "PUT /v1/gathers/{id}/retry-files": ("", "", ""),
             "POST /v1/gathers/{id}/acknowledge": ("", "", #"{"position": 0, "run": 1}"#),
             "POST /v1/gathers/{id}/cancel": ("", "", ""), "POST /v1/gathers/{id}/retry": ("", "", ""),
             "DELETE /v1/gathers/{id}": ("", "", ""), "GET /v1/gathers/{id}/wait": ("", "", ""),

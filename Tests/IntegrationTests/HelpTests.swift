@@ -154,6 +154,28 @@ extension Integration {
             }
         }
 
+        @Test func helpBeginsWithWhatAUserNeedsFirst() async throws {
+            try await withBench { bench in
+                func sections(_ words: [String]) async throws -> [(title: String, names: [String])] {
+                    let help = try await bench.run(words + ["--help"]).stdout
+                    return help.components(separatedBy: "\n\n").drop { !$0.hasPrefix("USAGE:") }.dropFirst().map {
+                        block in
+                        let names = block.matches(of: #/\n  (\S+)/#).map { String($0.output.1) }
+                        return (String(block.prefix { $0 != ":" }), names)
+                    }
+                }
+                #expect(try await sections([]).first?.names == ["up", "scatter", "gather", "queue"])
+                let scatter = try await sections(["scatter"])
+                #expect(
+                    scatter.map(\.title) == [
+                        "INPUT", "SHARDERS", "PROGRAM", "RESULTS", "FAILURES", "RESOURCES", "JOB",
+                        "OPTIONS OF EVERY COMMAND",
+                    ])
+                let sharders = ["--lines", "--bytes", "--shards", "--args", "--files", "--rows", "--index", "--grid"]
+                #expect(Set(scatter[1].names).isSuperset(of: sharders))
+            }
+        }
+
         @Test func optionsOfEveryCommandStandInHelpAndCompletions() async throws {
             try await withBench { bench in
                 let flags = ["--address", "--key", "--timeout", "--json", "--no-color"]

@@ -112,6 +112,34 @@ extension Integration {
             }
         }
 
+        @Test func aRetryMovesTheLeavesToOtherNodes() async throws {
+            try await withCluster(1, extra: ["--tag", "zone=a"]) { cluster in
+                try await cluster.addNode(extra: ["--tag", "zone=b"])
+                let leaf = "echo $COTERIE_NODE; [ $COTERIE_SHARD = 0 ] || [ $COTERIE_NODE = n1 ] || exit 65"
+                let first = try await cluster.coterie([
+                    "scatter", "--name", "j", "--index", "2", "--on", "zone=a", "--leaf", leaf,
+                ])
+                #expect(first.code == 7 && first.lines == ["n0"], "\(first)")
+                let failure = try await cluster.json(["gather", "show", "j"])["failures"]?.arrayValue?.first
+                #expect(failure?["cause"] == "exit-65")
+                #expect(try await cluster.ok(["gather", "retry", "j", "--on", "zone=b"]).lines == ["n0", "n1"])
+            }
+        }
+
+        @Test func aClusterOfTheReleaseBeforeRefusesOnlyTheChangesThatItDoesNotKnow() async throws {
+            try await withCluster(1, tracer: { _ in ["/usr/bin/env", "COTERIE_FEATURE_LEVEL=3"] }) { cluster in
+                let first = try await cluster.coterie([
+                    "scatter", "--name", "j", "--index", "1", "--retries", "0", "--leaf", "test $A",
+                ])
+                #expect(first.code == 1 && first.stderr.contains("add --ok-exit 0,1"), "\(first)")
+                for flags in [["--on", "zone=b"], ["--copy-files"]] {
+                    let refused = try await cluster.coterie(["gather", "retry", "j"] + flags)
+                    #expect(refused.code == 1 && refused.stderr.contains("needs feature level 4"), "\(refused)")
+                }
+                try await cluster.ok(["gather", "retry", "j", "--env", "A=1"])
+            }
+        }
+
         @Test func theAnswersOfAStreamLeafThatAddedALineAreNeverUsedAgain() async throws {
             try await withCluster(1) { cluster in
                 let words = [

@@ -72,12 +72,14 @@ final class EndpointBook {
         if endpoints.isEmpty, let lookupError { return CoterieError(.noCluster, lookupError.message) }
         guard !endpoints.isEmpty else {
             return CoterieError(.noCluster, "there is no address to ask", hint: "start one with: coterie up")
+                .caused(by: .noNodeAnswers)
         }
         let tried =
             failures.isEmpty ? endpoints.map { "\($0)" } : failures.map { "\($0.address) (\($0.error.message))" }
         return CoterieError(
             .noCluster, "no cluster answers at \(tried.joined(separator: ", ")); the address comes from \(origin)",
-            hint: "start one with: coterie up")
+            hint: "start one with: coterie up"
+        ).caused(by: .noNodeAnswers)
     }
 
     static func missingKey(_ address: SocketAddress) -> CoterieError {

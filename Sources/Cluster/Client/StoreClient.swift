@@ -113,10 +113,11 @@ public final class StoreClient {
                     canCompress = frame.payload == [StoreProtocol.compressedKind]
                     continue
                 }
-                var reader = ByteReader(frame.payload)
                 let answer: Result<Frame, CoterieError> =
                     frame.kind == FrameKind.response.rawValue || frame.kind == StoreProtocol.compressedKind
-                    ? .success(frame) : .failure(try CoterieError(decoding: &reader))
+                    ? .success(frame)
+                    : .failure(
+                        try CoterieError(payload: frame.payload, legacyCause: LegacyWording.cause(ofStoreError:)))
                 pending.removeValue(forKey: frame.channel)?.continuation.resume(returning: answer)
             }
         } catch {

@@ -48,7 +48,7 @@ extension SchedulingMachine {
 
 extension PodRecord {
     fileprivate var imageFailure: String? {
-        status.phase == .pending && status.reason.contains("Image") && status.reason != "ImagePulling"
+        status.phase == .pending && PodStatus.imageFailureReasons.contains(status.reason)
             ? status.reason : nil
     }
 

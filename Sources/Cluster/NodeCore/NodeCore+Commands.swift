@@ -24,6 +24,7 @@ extension NodeCore {
 
     /// Submits a command of the node itself, or of an operator's order.
     mutating func submit(_ command: StateCommand, origin: CommandOrigin = .own) {
+        let command: StateCommand = command.fitted(to: state.level)
         if let refusal = levelRefusal(needing: command.neededLevel) { return answer(origin, .failure(refusal)) }
         router.submit(command, origin: origin, now: now)
         performRouted()
@@ -31,6 +32,7 @@ extension NodeCore {
 
     mutating func submit(_ command: ClientCommand, origin: CommandOrigin) {
         var command: ClientCommand = command
+        command.command = command.command.fitted(to: state.level)
         // During an upgrade, idempotency keys work without the check for a different request.
         if command.fingerprint != 0, state.level < 3, usableLevel < 3 { command.fingerprint = 0 }
         if let refusal = levelRefusal(needing: command.neededLevel) { return answer(origin, .failure(refusal)) }

@@ -130,7 +130,7 @@ extension NodeCore {
     func scatterRecord(_ id: String, segments: Int, batches: Int) -> JSONValue? {
         guard let job = state.scatter[id] else { return nil }
         let update = ScatterJobUpdate(of: job, segments: segments, batches: batches, now: presentLogTime)
-        return ["update": .string(Base64.encode(update.encoded))]
+        return update.document(withCauses: state.level >= Cause.featureLevel)
     }
 
     mutating func publishScatterChanges() {

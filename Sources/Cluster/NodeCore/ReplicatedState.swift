@@ -129,7 +129,7 @@ struct ReplicatedState: Sendable {
         leases.expire(now: milliseconds)
         scheduling.expire(now: milliseconds)
         credentials.expire(now: milliseconds)
-        scatter.expire(now: milliseconds)
+        scatter.expire(now: milliseconds, level: level)
         // Once per second only, because this visits every session.
         if isNewSecond { sessions.expire(milliseconds: milliseconds) }
     }

@@ -13,8 +13,6 @@ public enum ContentService {
     public static let slots = "@slots"
     public static let streams = StoreProtocol(
         name: "content store", frameBytes: Blob.largestBytes + 4_096, concurrency: 6)
-    /// How the message of a write begins for which too few nodes have room.
-    public static let noRoom = "there is no room for the job's data"
     /// The most digests in one `locate` request.
     public static let locateLimit = 20_000
 }
@@ -41,9 +39,9 @@ public enum ContentClass: String, TaggedName, Sendable {
 
     public var percent: Int {
         switch self {
-        case .input: 60
-        case .result: 85
-        case .next: 100
+        case .input: StorageShares.Percent.input
+        case .result: StorageShares.Percent.result
+        case .next: StorageShares.Percent.nextResult
         }
     }
 }

@@ -77,7 +77,7 @@ public enum ExecMessage: Hashable, Sendable {
             writer.u32(UInt32(bitPattern: code))
         case .failure(let error):
             kind = 8
-            error.encode(into: &writer)
+            writer = ByteWriter(error.encoded)
         }
         return Frame(kind: kind, channel: 0, payload: writer.bytes).encoded
     }
@@ -102,7 +102,8 @@ public enum ExecMessage: Hashable, Sendable {
         case 5: self = .output(frame.payload)
         case 6: self = .errors(frame.payload)
         case 7: self = .exit(Int32(bitPattern: try reader.u32()))
-        case 8: self = .failure(try CoterieError(decoding: &reader))
+        case 8:
+            self = .failure(try CoterieError(payload: frame.payload, legacyCause: LegacyWording.cause(ofExecError:)))
         default: throw .invalid(at: 0, what: "kind of message")
         }
     }

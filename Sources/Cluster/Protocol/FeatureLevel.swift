@@ -1,5 +1,6 @@
 // Feature levels: which commands and formats the log of a cluster may contain. During an upgrade two releases run side by side,
 // and the log keeps to what both can apply. See docs/internals/raft.md, "Feature levels".
+import Model
 import Queues
 import ScatterJobs
 import Scheduling
@@ -25,6 +26,7 @@ extension StateCommand {
     /// The lowest feature level at which the log may contain this command.
     public var neededLevel: Int {
         switch self {
+        case _ where withoutCauses != nil: Cause.featureLevel
         case .scatter(let command): command.neededLevel
         case .scheduling(.reportVolumes(let report)): report.hasReturned ? 3 : 2
         case .scheduling(.giveUpAwaitedNodes): 3

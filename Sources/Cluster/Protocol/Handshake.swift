@@ -167,10 +167,20 @@ public struct Welcome: Hashable, Sendable {
 }
 
 extension CoterieError {
+    /// The whole payload of a frame. The cause comes last, where older releases do not read.
     public var encoded: [UInt8] {
         var writer = ByteWriter()
         encode(into: &writer)
+        if let cause { writer.cause(cause) }
         return writer.bytes
+    }
+
+    /// Reads ``encoded``.
+    /// - Parameter legacyCause: finds the cause in the message of an older release.
+    package init(payload: [UInt8], legacyCause: (String) -> Cause?) throws(WireError) {
+        var reader = ByteReader(payload)
+        try self.init(decoding: &reader)
+        cause = reader.isAtEnd ? legacyCause(message) : try reader.cause()
     }
 
     public func encode(into writer: inout ByteWriter) {

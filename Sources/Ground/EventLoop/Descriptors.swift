@@ -1,8 +1,15 @@
 // What a program does with a plain descriptor, without a loop.
 import Glibc
+import Model
 
 /// The description of an error number, by default that of the current `errno`.
 public func errnoText(_ code: Int32 = errno) -> String { String(cString: strerror(code)) }
+
+/// The error for a failed write, by default from the current `errno`. Its cause says whether the disk was full.
+package func writeFailure(_ what: @autoclosure () -> String, code: Int32 = errno) -> CoterieError {
+    CoterieError(.failed, "\(what()): \(errnoText(code))").caused(
+        by: [ENOSPC, EDQUOT].contains(code) ? .diskFull : nil)
+}
 
 /// Writes all bytes. Blocks, also if another process that shares the descriptor (standard output, for example) has made
 /// it non-blocking. Returns nil on success, else the error number.

@@ -21,6 +21,8 @@ public struct UVError: Error, Hashable, Sendable, CustomStringConvertible {
         return buffer.withUnsafeMutableBufferPointer { String(cString: uv_strerror_r(code, $0.baseAddress, $0.count)) }
     }
 
+    public var isUnreachable: Bool { code == UV_EHOSTUNREACH.rawValue || code == UV_ENETUNREACH.rawValue }
+
     public static let timedOut = UVError(code: UV_ETIMEDOUT.rawValue)
     public static let canceled = UVError(code: UV_ECANCELED.rawValue)
     public static let invalid = UVError(code: UV_EINVAL.rawValue)

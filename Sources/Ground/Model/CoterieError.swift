@@ -29,11 +29,19 @@ public struct CoterieError: Error, Hashable, Sendable, CustomStringConvertible {
     public var message: String
     /// A suggestion for the user.
     public var hint: String?
+    /// Set if a caller must tell this error from others with the same code.
+    package var cause: Cause?
 
     public init(_ code: Code, _ message: String, hint: String? = nil) {
         self.code = code
         self.message = message
         self.hint = hint
+    }
+
+    package func caused(by cause: Cause?) -> CoterieError {
+        var error: CoterieError = self
+        error.cause = cause
+        return error
     }
 
     public var exitCode: ExitCode {

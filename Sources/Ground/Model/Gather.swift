@@ -29,13 +29,26 @@ public struct GatherFailure: Hashable, Sendable {
     public var error: String
     /// The last part of the standard error of the last attempt's command.
     public var standardError: String
+    /// Nil from older releases, and in the replicated state below feature level 4. Rules use ``cause``.
+    public var recordedCause: Cause?
 
-    public init(shard: Int?, node: String, attempts: Int, error: String, standardError: String = "") {
+    public init(
+        shard: Int?, node: String, attempts: Int, error: String, standardError: String = "", cause: Cause? = nil
+    ) {
         self.shard = shard
         self.node = node
         self.attempts = attempts
         self.error = error
         self.standardError = standardError
+        recordedCause = cause
+    }
+
+    public var cause: Cause { recordedCause ?? LegacyWording.cause(ofGatherFailure: error) }
+
+    public func caused(by cause: Cause) -> GatherFailure {
+        var failure: GatherFailure = self
+        failure.recordedCause = cause
+        return failure
     }
 }
 

@@ -144,12 +144,13 @@ public struct Grid: Hashable, Sendable {
     private static func isDigit(_ byte: UInt8) -> Bool { (48...57).contains(byte) }
 
     private static func invalid(_ text: String, _ reason: String, hint: String) -> CoterieError {
-        CoterieError(.badInput, "--grid \(text): \(reason)", hint: hint)
+        CoterieError(.badInput, "--grid \(text): \(reason)", hint: hint).caused(by: .invalidGrid)
     }
 
     private static func tooLarge(_ text: String, limit: Int) -> CoterieError {
         CoterieError(
             .tooLarge, "--grid \(text): the grid has more than \(limit) combinations",
-            hint: "split it into several jobs")
+            hint: "split it into several jobs"
+        ).caused(by: .invalidGrid)
     }
 }

@@ -2,10 +2,17 @@
 public struct PodStatus: Hashable, Sendable {
     /// The reason of a pod whose node cannot enforce its resource limits.
     public static let limitNotEnforceable: String = "LimitNotEnforceable"
-    /// In the message of a pod that wanted the newest image, and got the one that the cluster had.
-    public static let outdatedImage: String = "may be outdated, because its registry could not be asked"
     /// The reason of a pod whose node cannot run it in its shared directory.
     public static let directoryNotShared: String = "DirectoryNotShared"
+    /// The reasons of a pod whose specification its node finds unusable.
+    public static let refusalReasons: Set<String> = [
+        "InvalidAnnotation", "InvalidContainer", "InvalidDevice", "InvalidImage", "InvalidImageName", "InvalidMount",
+        "InvalidName", "InvalidPod", "InvalidVolume",
+    ]
+    /// The reasons of a pod that cannot get its image.
+    public static let imageFailureReasons: Set<String> = [
+        "ErrImageNeverPull", "ImageNotAvailable", "ImagePullBackOff", "InvalidImage", "InvalidImageName",
+    ]
 
     public enum Phase: String, Sendable, CaseIterable {
         case pending = "Pending"
@@ -25,6 +32,8 @@ public struct PodStatus: Hashable, Sendable {
     public var sandbox: String
     /// When the node started the pod, in milliseconds since 1970.
     public var startedAt: UInt64?
+    /// Empty from older releases, and in the replicated state below feature level 4. Rules use ``findings``.
+    public var recordedFindings: PodFindings = PodFindings()
 
     public init(
         phase: Phase = .pending, reason: String = "", message: String = "", containers: [ContainerStatus] = [],

@@ -29,7 +29,7 @@ public func makeDirectory(_ path: String, mode: mode_t) throws(CoterieError) {
         try makeDirectory(String(path[..<slash]), mode: mode)
         if mkdir(path, mode) == 0 || errno == EEXIST { return }
     }
-    throw CoterieError(.failed, "cannot make the directory \(path): \(errnoText())")
+    throw writeFailure("cannot make the directory \(path)")
 }
 
 /// Reads a whole file. Throws if it is larger than `limit` bytes.

@@ -45,14 +45,7 @@ extension GatherProgress {
             "milliseconds": JSONValue(milliseconds),
             "bytesIn": JSONValue(bytesIn),
             "bytesOut": JSONValue(bytesOut),
-            "failures": .array(
-                failures.map { failure in
-                    [
-                        "shard": failure.shard.map { JSONValue($0) } ?? .null, "node": .string(failure.node),
-                        "attempts": JSONValue(failure.attempts),
-                        "error": .string(failure.error), "stderr": .string(failure.standardError),
-                    ]
-                }),
+            "failures": .array(failures.map(\.document)),
         ]
         guard let reused else { return members }
         return .object((members.objectValue ?? []) + [.init("reused", JSONValue(reused))])
@@ -64,6 +57,16 @@ extension GatherFailure {
     private static let textBytes = 4_096
     /// The value that stands for "no shard": one more than the highest number of a shard.
     private static let noShard = GatherProgress.shardLimit
+
+    fileprivate var document: JSONValue {
+        var members: [JSONValue.Member] = [
+            .init("shard", shard.map { JSONValue($0) } ?? .null), .init("node", .string(node)),
+            .init("attempts", JSONValue(attempts)), .init("error", .string(error)),
+            .init("stderr", .string(standardError)),
+        ]
+        if let recordedCause { members.append(.init("cause", .string(recordedCause.name))) }
+        return .object(members)
+    }
 
     /// Earlier versions of this format had no standard error. It therefore follows the error in the same text, after a
     /// line feed. Nodes of earlier and later versions can then read each other's log entries. A node that could not

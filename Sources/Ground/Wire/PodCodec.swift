@@ -14,7 +14,9 @@ import Model
 /// Limits of a pod specification.
 public enum PodLimits {
     public static let version: UInt8 = 7
-    public static let statusVersion: UInt8 = 2
+    /// Version 3 adds the findings, and is written only for a status that has some.
+    public static let statusVersion: UInt8 = 3
+    static let statusVersionWithoutFindings: UInt8 = 2
     public static let containers = 64
     public static let volumes = 64
     public static let labels = 256
@@ -116,7 +118,7 @@ extension PodSpec {
 
 extension PodStatus {
     public func encode(into writer: inout ByteWriter) {
-        writer.u8(PodLimits.statusVersion)
+        writer.u8(recordedFindings.isEmpty ? PodLimits.statusVersionWithoutFindings : PodLimits.statusVersion)
         writer.u8(phase.code)
         writer.text(reason, max: 1_024)
         writer.text(message, max: 16 << 10)
@@ -124,6 +126,7 @@ extension PodStatus {
         writer.optional(startedAt) { $0.varint($1) }
         writer.count(containers.count)
         for container in containers { container.encode(into: &writer) }
+        if !recordedFindings.isEmpty { recordedFindings.encode(into: &writer) }
     }
 
     public init(decoding reader: inout ByteReader) throws(WireError) {
@@ -142,6 +145,7 @@ extension PodStatus {
         for _ in 0..<(try reader.count(max: 2 * PodLimits.containers, itemBytes: 5)) {
             containers.append(try ContainerStatus(decoding: &reader, version: version))
         }
+        if version > PodLimits.statusVersionWithoutFindings { recordedFindings = try PodFindings(decoding: &reader) }
     }
 }
 

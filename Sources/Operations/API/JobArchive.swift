@@ -17,6 +17,14 @@ extension ClusterAPI {
         in handle: JobHandle, expecting expected: ContentDigest?, isBase: Bool,
         next: () async throws(CoterieError) -> [UInt8]
     ) async throws -> (digest: ContentDigest, bytes: Int) {
+        let (digest, blobs) = try await uploadArchive(to: handle, expecting: expected, next: next)
+        return (digest, try await commit(blobs, digest, isBase: isBase, to: handle))
+    }
+
+    /// The same, but the job's record does not name the archive yet. Nodes remove it unless that happens soon.
+    package func uploadArchive(
+        to handle: JobHandle, expecting expected: ContentDigest? = nil, next: () async throws(CoterieError) -> [UInt8]
+    ) async throws -> (digest: ContentDigest, blobs: [Blob]) {
         let hasher = try ContentHasher()
         var reader = TarReader()
         let upload = ArchiveUpload(to: handle)
@@ -29,7 +37,7 @@ extension ClusterAPI {
         guard reader.isComplete else { throw ClusterAPI.invalidArchive("it is incomplete") }
         let digest = try hasher.finish()
         guard digest == expected ?? digest else { throw ClusterAPI.invalidArchive("its SHA-256 is \(digest.digits)") }
-        return (digest, try await commit(upload.finish(), digest, isBase: isBase, to: handle))
+        return (digest, try await upload.finish())
     }
 
     /// Returns the size of the archive. Throws `notFound` if none of the caller's jobs has it.

@@ -90,7 +90,7 @@ public struct LockAPI {
     nonisolated(nonsending) private func revoke(_ token: UInt64) async throws(CoterieError) -> LeaseResult {
         do { return try await send(.revoke(key: lease, token: token)) } catch {
             // Below feature level 2, a new node refuses a revocation, and an old node cannot decode it.
-            guard error.code == .conflict || error.message.contains("lease command") else { throw error }
+            guard error.code == .conflict || LegacyWording.isUnknownLeaseCommand(error) else { throw error }
             throw CoterieError(
                 .conflict, "waiting for the holder of \(name) to stop needs feature level 2",
                 hint: "finish the upgrade or stop the holder itself; \(LockAPI.forceHint)")

@@ -53,6 +53,8 @@ package struct RetryRequest {
     package var merge: String?
     /// Replaces the job's files, unless it is empty.
     package var files: [TreeFile]
+    /// Instead of `files`: an archive that has been stored for this job.
+    package var archive: [Blob] = []
     package var changes: RetryChanges
 
     package init(leaf: String?, merge: String?, files: [TreeFile], changes: RetryChanges = RetryChanges()) {
@@ -226,15 +228,17 @@ extension ClusterAPI {
         async throws(CoterieError) -> Bool
     {
         if let why = request.changes.violation { throw CoterieError(.badInput, why) }
+        try await requireLevel(for: request.changes)
         if handle.job.state == .succeeded, request.merge == nil {
             try await handle.checkOutputIsStored()
         } else if handle.job.state.isTerminal {
-            try await handle.checkRetry(replacesFiles: !request.files.isEmpty)
+            try await handle.checkRetry(replacesFiles: !request.files.isEmpty || !request.archive.isEmpty)
         }
         var retry = ScatterJobCommand.Retry()
         (retry.run, retry.leaf, retry.merge) = (handle.job.run, request.leaf, request.merge)
         retry.changes = request.changes
-        retry.files = try await handle.store(files: request.files)
+        try await handle.checkStored { _ in request.archive }
+        retry.files = request.archive.isEmpty ? try await handle.store(files: request.files) : request.archive
         let hasNewFiles: Bool = !retry.files.isEmpty && retry.files.map(\.digest) != handle.job.files.map(\.digest)
         let kept: Int = handle.job.done.count
         if let key {
@@ -251,5 +255,16 @@ extension ClusterAPI {
                     + "(submit a new job to run all with these)")
         }
         return isRetried
+    }
+
+    /// A node of an older release could not even read the command, so the client refuses it.
+    private func requireLevel(for changes: RetryChanges) async throws(CoterieError) {
+        guard changes != .absent, case let level = try await scatterSupport().level, level < changes.neededLevel else {
+            return
+        }
+        throw CoterieError(
+            .conflict,
+            "an option of this retry needs feature level \(changes.neededLevel), and the cluster runs \(level)",
+            hint: "run the newest release on every node, and end a hold with: coterie upgrade finish")
     }
 }

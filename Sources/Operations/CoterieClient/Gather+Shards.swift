@@ -35,32 +35,6 @@ public struct ShardLog: Hashable, Sendable {
     public var text: String { String(decoding: bytes, as: UTF8.self) }
 }
 
-/// What a retry changes. Nil leaves a setting as it is, and zero removes a limit.
-public struct RetryOptions: Hashable, Sendable {
-    /// In bytes.
-    public var memory: UInt64?
-    public var milliCPUs: UInt64?
-    public var gpus: UInt64?
-    public var shardTimeout: Duration?
-    public var deadline: Duration?
-    public var retries: Int?
-    /// Added to the job's variables.
-    public var environment: [String: String] = [:]
-    /// An empty command removes the setup.
-    public var setup: String?
-    public var failFast: Bool?
-
-    public init() {}
-
-    var changes: RetryChanges {
-        var changes = RetryChanges()
-        (changes.memoryBytes, changes.cpuMilli, changes.gpus, changes.retries) = (memory, milliCPUs, gpus, retries)
-        (changes.shardTimeout, changes.deadline) = (shardTimeout.map(TimeSpan.init), deadline.map(TimeSpan.init))
-        (changes.environment, changes.setup, changes.failFast) = (environment, setup, failFast)
-        return changes
-    }
-}
-
 extension Gather {
     /// The attempts that run now, by shard.
     public func running() async throws -> [RunningAttempt] {

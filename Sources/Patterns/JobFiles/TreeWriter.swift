@@ -60,7 +60,7 @@ package final class TreeWriter: @unchecked Sendable {
     /// - Parameter label: names the archive in errors.
     package convenience init(into directory: String, label: String = "the archive") throws(CoterieError) {
         let place: Int32 = open(directory, O_RDONLY | O_DIRECTORY | O_CLOEXEC)
-        guard place >= 0 else { throw CoterieError(.failed, "cannot write into \(directory): \(errnoText())") }
+        guard place >= 0 else { throw writeFailure("cannot write into \(directory)") }
         self.init(into: place, label: label, modes: 0o777)
         setsTimes = true
     }
@@ -88,7 +88,7 @@ package final class TreeWriter: @unchecked Sendable {
         while let event = try next() {
             switch event {
             case .content(let bytes):
-                if let code = writeAll(file, bytes) { throw CoterieError(.failed, "cannot write: \(errnoText(code))") }
+                if let code = writeAll(file, bytes) { throw writeFailure("cannot write", code: code) }
             case .entry(let entry):
                 endFile()
                 try write(entry)
@@ -174,7 +174,7 @@ package final class TreeWriter: @unchecked Sendable {
         case .special, .misnamed: return try leaveOut(entry, "it is a device or a pipe")
         }
         guard status >= 0 else {
-            throw CoterieError(.failed, "cannot write \(path.joined(separator: "/").debugDescription): \(errnoText())")
+            throw writeFailure("cannot write \(path.joined(separator: "/").debugDescription)")
         }
         let item = Written(path: path, isDirectory: entry.kind == .directory, mode: mode, modified: modified)
         guard isForJob else { return }
@@ -221,7 +221,7 @@ package final class TreeWriter: @unchecked Sendable {
         let directory: Int32 = JobFiles.openDirectory(path, below: place)
         guard directory >= 0 else {
             let name = path.joined(separator: "/")
-            throw CoterieError(.failed, "cannot write into \(name.debugDescription): \(errnoText())")
+            throw writeFailure("cannot write into \(name.debugDescription)")
         }
         return directory
     }
@@ -242,5 +242,5 @@ package final class TreeWriter: @unchecked Sendable {
 
 extension CoterieError {
     /// Whether a write has failed because the disk was full.
-    package var isLackOfSpace: Bool { [ENOSPC, EDQUOT].contains { message.hasSuffix(errnoText($0)) } }
+    package var isLackOfSpace: Bool { cause == .diskFull }
 }

@@ -113,7 +113,8 @@ package final class ConnectAttempt {
                 if addresses.count > 1 {
                     connect(Array(addresses.dropFirst()))
                 } else {
-                    finish(.failure(CoterieError(.unavailable, "cannot connect to \(endpoint): \(error)")))
+                    let failure = CoterieError(.unavailable, "cannot connect to \(endpoint): \(error)")
+                    finish(.failure(failure.caused(by: error.isUnreachable ? .unreachable : nil)))
                 }
             }
         }

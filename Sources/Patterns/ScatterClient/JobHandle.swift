@@ -223,7 +223,7 @@ public final class JobHandle {
                 note(nil)
                 return blob
             } catch {
-                if error.message.hasPrefix(InputBlob.neverFits) {
+                if error.cause == .inputNeverFits {
                     throw CoterieError(.tooLarge, error.message, hint: error.hint)
                 }
                 guard error.isTransient || error.code == .tooLarge else { throw error }

@@ -58,7 +58,7 @@ package struct OutputWarnings {
         var ending: [UInt8] = []
         try await result.read(.standardError, range: max(0, size - 1_024)..<size) { ending += $0 }
         let lines: [String] = ending.split(separator: 10).map { String(decoding: $0, as: UTF8.self) }
-        if lines.last?.hasSuffix(AttemptFacts.killedProcessesNotice) == true {
+        if lines.last?.hasSuffix(LegacyWording.killedProcesses) == true {
             add("\(who): \(AttemptFacts.killedProcessesNotice)")
         } else if lines.contains(where: OutputWarnings.isMissingProgram) {
             add("\(who) succeeded, but its shell did not find a program, perhaps in a pipeline; see its standard error")

@@ -26,6 +26,8 @@ public final class ClusterBackend: ScatterBackend {
     private let timer: LoopTimer
     private var watching: WatchHandle?
     private var isClosed = false
+    /// The cluster has shown that all its nodes can read causes.
+    private var sendsCauses: Bool = false
 
     public init(loop: EventLoop, client: ClusterClient, id: String) {
         (self.loop, self.client, self.id) = (loop, client, id)
@@ -36,6 +38,7 @@ public final class ClusterBackend: ScatterBackend {
     }
 
     public func command(_ command: ScatterJobCommand) async throws(CoterieError) -> SchedulingResult {
+        let command: ScatterJobCommand = sendsCauses ? command : command.withoutCauses ?? command
         guard case .scheduling(let result) = try await client.command(.scatter(command)) else {
             throw CoterieError(.failed, "an answer of the wrong kind")
         }
@@ -44,9 +47,10 @@ public final class ClusterBackend: ScatterBackend {
 
     public func update(segments: Int, batches: Int) async throws(CoterieError) -> ScatterJobUpdate {
         let answer = try await client.query(.scatterRecord(id, segments: segments, batches: batches))
-        guard let bytes = answer["update"]?.stringValue.flatMap({ Base64.decode($0) }),
-            let update = try? ScatterJobUpdate(encoded: bytes)
-        else { throw CoterieError(.failed, "cannot read the job's record", hint: "use the release that the nodes run") }
+        guard let update = ScatterJobUpdate(document: answer) else {
+            throw CoterieError(.failed, "cannot read the job's record", hint: "use the release that the nodes run")
+        }
+        sendsCauses = answer["causes"] != nil
         return update
     }
 

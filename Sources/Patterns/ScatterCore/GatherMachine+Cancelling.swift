@@ -36,7 +36,8 @@ extension GatherMachine {
             counts.running -= 1
         }
         let failure = GatherFailure(
-            shard: shard, node: place, attempts: Int(shards[shard].attempts), error: AttemptOutcome.cancelled.text)
+            shard: shard, node: place, attempts: Int(shards[shard].attempts), error: AttemptOutcome.cancelled.text,
+            cause: .cancelled)
         effects.append(.gaveUp(failure, .cancelled))
         settle(shard, as: .cancelled)
     }
@@ -52,6 +53,6 @@ extension GatherMachine {
 extension ScatterJob {
     /// The job is to stop at its first failure, and has had one. Cancelled shards do not count.
     public var hasFailedFast: Bool {
-        spec.failFast && failures.contains { $0.error != AttemptOutcome.cancelled.text }
+        spec.failFast && failures.contains { $0.cause != .cancelled }
     }
 }

@@ -92,7 +92,8 @@ extension GatherMachine {
     private mutating func giveUp(
         _ shard: Int, node: String, _ outcome: AttemptOutcome, standardError: String = ""
     ) {
-        effects.append(.gaveUp(record(shard, node: node, error: outcome.text, standardError: standardError), outcome))
+        let failure: GatherFailure = record(shard, node: node, error: outcome.text, standardError: standardError)
+        effects.append(.gaveUp(failure.caused(by: outcome.cause), outcome))
         settle(shard, as: outcome == .timedOut ? .timedOut : .failed)
         let hopeless = counts.failed + counts.timedOut >= options.hopelessAfter && counts.successful == 0
         if (hopeless || options.failsFast) && state == .running {

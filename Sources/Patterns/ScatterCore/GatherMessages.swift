@@ -466,10 +466,13 @@ extension AttemptOutcome {
             w.u8(4)
             w.string(why)
         case .cancelled: w.u8(5)
-        case .outOfMemory, .notStored:
-            // A root of 0.2.0 knows no other tags. It retries the shard, and shows the text.
+        case .outOfMemory:
+            // A root of 0.2.0 knows no other tags for the last two. It retries the shard, and shows the text.
             w.u8(3)
-            w.string(text)
+            w.string(LegacyWording.outOfMemory)
+        case .notStored(let why):
+            w.u8(3)
+            w.string(LegacyWording.notStored + why)
         }
     }
 
@@ -480,11 +483,11 @@ extension AttemptOutcome {
         case 1: self = .signalled(Int32(bitPattern: try r.u32()))
         case 2: self = .timedOut
         case 3:
-            let (why, prefix) = (try r.string(max: GatherLimits.errorBytes), AttemptOutcome.notStoredPrefix.utf8)
+            let (why, prefix) = (try r.string(max: GatherLimits.errorBytes), LegacyWording.notStored.utf8)
             if why.utf8.starts(with: prefix) {
                 self = .notStored(String(decoding: why.utf8.dropFirst(prefix.count), as: UTF8.self))
             } else {
-                self = why == AttemptOutcome.outOfMemory.text ? .outOfMemory : .notStarted(why)
+                self = why == LegacyWording.outOfMemory ? .outOfMemory : .notStarted(why)
             }
         case 4: self = .impossible(try r.string(max: GatherLimits.errorBytes))
         case 5: self = .cancelled

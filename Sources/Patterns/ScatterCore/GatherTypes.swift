@@ -90,8 +90,6 @@ public enum AttemptOutcome: Hashable, Sendable {
     /// The node could not store what it wrote, whatever the exit code was.
     case notStored(String)
 
-    static let notStoredPrefix = "the node could not store its output: "
-
     /// The consequence for the shard.
     public enum Verdict: Hashable, Sendable {
         case done, retry, retryElsewhere, final
@@ -149,7 +147,18 @@ public enum AttemptOutcome: Hashable, Sendable {
         case .impossible(let why): why
         case .cancelled: "cancelled"
         case .outOfMemory: "out of memory: one of its processes was killed; raise --memory"
-        case .notStored(let why): AttemptOutcome.notStoredPrefix + why
+        case .notStored(let why): "the node could not store its output: \(why)"
+        }
+    }
+
+    public var cause: Cause {
+        switch self {
+        case .exited(let code): .exited(code)
+        case .signalled(let number): .signalled(number)
+        case .timedOut: .timedOut
+        case .cancelled: .cancelled
+        case .outOfMemory: .outOfMemory
+        case .notStarted, .impossible, .notStored: .other
         }
     }
 }

@@ -9,9 +9,6 @@ import Wire
 public struct InputBlob: Sendable {
     /// The most shards that one segment lists.
     public static let shardLimit = 50_000
-    /// How a node's refusal begins if waiting for room cannot help. Its code is `failed`, because earlier clients wait on `tooLarge`.
-    public static let neverFits: String =
-        "the job's files and the input that its next shard needs are too large to be stored"
     private static let version: UInt8 = 1
 
     public var firstByte: Int

@@ -28,9 +28,7 @@ public struct AttemptFacts: Hashable, Sendable {
     public var leftover = ""
 
     /// Ends the standard error of a command whose background processes were killed.
-    public static let killedProcessesNotice: String =
-        "processes that the command had left running were killed, so their output may be incomplete; "
-        + "end the command with `wait`, or stop them"
+    public static let killedProcessesNotice: String = LegacyWording.killedProcesses
 
     public init() {}
 

@@ -83,13 +83,13 @@ public enum GatherReport {
             texts.append("the files of failed shards: coterie gather result \(id) --failed --out DIR")
         }
         // A command that explains itself, as a test runner does, has really failed.
-        if failures.contains(where: { $0.error == AttemptOutcome.exited(1).text && $0.standardError.isEmpty }),
+        if failures.contains(where: { $0.cause == .exited(1) && $0.standardError.isEmpty }),
             details.values.allSatisfy({ $0.output.printableLines.count <= 1 })
         {
             texts.append("if exit code 1 is normal for this command, as for grep without a match, add --ok-exit 0,1")
         }
         if failures.contains(where: {
-            $0.error == AttemptOutcome.exited(127).text || $0.standardError.contains("No such file or directory")
+            $0.cause == .exited(127) || $0.standardError.contains("No such file or directory")
         }) {
             texts.append(shippingHint)
         }
@@ -148,10 +148,9 @@ public enum GatherReport {
         return "gather \(id) is cancelled: \(progress.successful) of \(progress.total) shards were done\(rest)"
     }
 
-    /// - Parameter obstacles: the field `waiting` of the job's document.
-    public static func waiting(_ obstacles: [String], id: String) -> String {
-        let isForNode = obstacles.contains { $0.contains("nodes can take it") || $0.contains("node can take it") }
-        return "gather \(id) waits\(isForNode ? " for a node" : ""): \(obstacles.joined(separator: "; "))"
+    public static func waiting(_ obstacles: [WaitReason], id: String) -> String {
+        let isForNode = obstacles.contains { $0.cause == .noNodeFits }
+        return "gather \(id) waits\(isForNode ? " for a node" : ""): \(obstacles.map(\.text).joined(separator: "; "))"
     }
 }
 
@@ -196,7 +195,7 @@ extension GatherProgress {
                 GatherFailure(
                     shard: $0["shard"]?.intValue.map { Int(clamping: $0) }, node: $0["node"]?.stringValue ?? "",
                     attempts: count($0["attempts"]), error: $0["error"]?.stringValue ?? "",
-                    standardError: $0["stderr"]?.stringValue ?? "")
+                    standardError: $0["stderr"]?.stringValue ?? "", cause: Cause(document: $0["cause"]))
             })
     }
 }

@@ -51,10 +51,7 @@ struct RawPath: Hashable, Sendable {
 
     /// Replaces `target` with a copy of this file, link or directory, with its modes and times.
     func copy(to target: RawPath) throws(CoterieError) {
-        func failure() -> CoterieError {
-            let reason: String = errnoText()
-            return CoterieError(.failed, "cannot write \(target.text): \(reason)")
-        }
+        func failure() -> CoterieError { writeFailure("cannot write \(target.text)") }
         target.remove()
         guard let stamp = FileStamp(self) else { throw failure() }
         if stamp.isDirectory {

@@ -27,7 +27,7 @@ struct JobExit {
         /// No job would fare better.
         case misconfigured(String)
         /// The job has failed, and may be tried again.
-        case failed(String)
+        case failed(String, cause: Cause = .other)
         /// Another attempt would end the same way.
         case hopeless(String)
         /// The process ended before it could look at the job.
@@ -46,7 +46,8 @@ extension MemoryWatch {
     func mishap(code: Int32) -> JobExit.Mishap? {
         guard code == 128 + SIGKILL, hasKilled else { return nil }
         return .failed(
-            "the command ran out of memory and was killed (\(code)); raise the memory limit or lower the concurrency")
+            "the command ran out of memory and was killed (\(code)); raise the memory limit or lower the concurrency",
+            cause: .outOfMemory)
     }
 }
 

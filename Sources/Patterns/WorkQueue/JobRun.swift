@@ -142,8 +142,11 @@ final class JobRun {
         timer.stop()
         limitTimer?.stop()
         if isLost { return finish() }
-        func failure(_ reason: String) -> JobFailure {
-            JobFailure(exitCode: UInt8(clamping: exit.code), reason: reason, standardError: exit.standardError)
+        func failure(_ reason: String, cause: Cause = .other) -> JobFailure {
+            var failure = JobFailure(
+                exitCode: UInt8(clamping: exit.code), reason: reason, standardError: exit.standardError)
+            if worker.sendsCauses { failure.recordedCause = cause }
+            return failure
         }
         if isOverTime, let limit = worker.options.timeLimit {
             return fail(failure("the command exceeded the time limit of \(limit)"), .release)
@@ -159,7 +162,7 @@ final class JobRun {
         case _ where isEnded, .untouched: return giveBack()
         case nil where exit.code == 126 || exit.code == 127: return couldNotStart(failure(ending), isCertain: false)
         case .misconfigured(let reason): return couldNotStart(failure(reason), isCertain: true)
-        case .failed(let reason): fail(failure(reason), .release)
+        case .failed(let reason, let cause): fail(failure(reason, cause: cause), .release)
         case .hopeless(let reason): fail(failure(reason), .bury)
         case nil: fail(failure(ending), WorkerOptions.verdict(exit.code))
         }

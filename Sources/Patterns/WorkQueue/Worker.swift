@@ -40,6 +40,7 @@ public final class Worker: SuppliedContainer {
     private let pauseTimer: LoopTimer
     /// Whether the cluster keeps failures and results, and takes items back without counting an attempt.
     private(set) var hasLevel2 = false
+    private(set) var sendsCauses: Bool = false
     private var nextLevelCheck = MonotonicTime.zero
     private var outage = Outage()
     private(set) var isStopping = false
@@ -137,6 +138,7 @@ public final class Worker: SuppliedContainer {
             switch result {
             case .success(let level):
                 hasLevel2 = level >= 2
+                sendsCauses = level >= Cause.featureLevel
                 nextLevelCheck = loop.now + Worker.levelInterval
                 reserve()
             case .failure(let error): failed(error)

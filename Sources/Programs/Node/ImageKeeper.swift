@@ -217,7 +217,7 @@ final class ImageKeeper {
                 askedTags[pod, default: []].insert(key.image)
                 guard status != .exited(0), let failure = job.failure else { continue }
                 warnings[pod] =
-                    "the image \(key.image) \(PodStatus.outdatedImage): \(failure)"
+                    "the image \(key.image) may be outdated, because its registry could not be asked: \(failure)"
             }
             if !job.askingPods.isEmpty { jobs[key] = nil }
             onChange?()

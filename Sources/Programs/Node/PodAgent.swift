@@ -76,6 +76,7 @@ final class PodAgent {
         /// Kept after the cluster has moved or deleted the pod, for the logs that it writes while it stops.
         var record: PodRecord?
         /// Shown as the message of a status that has none.
+        /// Why the image may be outdated.
         var warning: String?
         /// The log sidecar that has reported a loss.
         var losingSidecar: String?
@@ -516,7 +517,10 @@ final class PodAgent {
     private func report(_ key: String) {
         guard let run = runs[key] else { return }
         var status = run.status
-        if status.message.isEmpty, let warning = run.warning { status.message = warning }
+        if status.message.isEmpty, let warning = run.warning {
+            status.message = warning
+            status.recordedFindings.hasOutdatedImage = true
+        }
         if let spec = run.spec ?? run.record?.spec {
             let losses: [String] = SidecarLoss.messages(status, spec: spec, pod: run.name, reported: run.losingSidecar)
             status.message = ([status.message] + losses).filter { !$0.isEmpty }.joined(separator: "; ")

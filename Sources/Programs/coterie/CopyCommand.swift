@@ -83,7 +83,7 @@ private struct Copy: Sendable {
         let request = ExecRequest(
             container: container, command: words, hasInput: command.input != nil, terminal: nil)
         do { return try await command.run(request, in: place.pod) } catch let error as CoterieError
-            where error.message.hasPrefix("run ")
+            where error.cause == .programNotStarted
         {
             throw CoterieError(.failed, "cp: the container cannot \(error.message)", hint: "it needs tar and test")
         }

@@ -8,7 +8,8 @@ struct Coterie: ParsableCommand {
         commandName: "coterie",
         abstract: "Identical nodes that gossip, agree, share work and run pods.",
         discussion: """
-            Start a cluster on this machine with `coterie up`, look at it with `coterie status`, stop it with Ctrl-C or `coterie down`.
+            Start a cluster on this machine with `coterie up`, and give it work with `coterie scatter` or `coterie queue`. Look at it \
+            with `coterie status`, and stop it with Ctrl-C or `coterie down`.
 
             Exit codes: 0 done, 1 failed, 2 bad usage or input, 3 no cluster or no leader, 4 not found, 5 not allowed, \
             6 deadline passed or outcome unknown, 7 partial result, 130 interrupted.
@@ -16,8 +17,10 @@ struct Coterie: ParsableCommand {
         version: versionText,
         groupedSubcommands: [
             CommandGroup(
-                name: "Nodes:",
-                subcommands: [AgentCommand.self, UpCommand.self, ClustersCommand.self, DownCommand.self]),
+                name: "First steps:",
+                subcommands: [UpCommand.self, ScatterCommand.self, GatherGroup.self, QueueGroup.self]),
+            CommandGroup(name: "Work:", subcommands: [WorkCommand.self, BeanstalkdCommand.self]),
+            CommandGroup(name: "Nodes:", subcommands: [AgentCommand.self, ClustersCommand.self, DownCommand.self]),
             CommandGroup(
                 name: "Hosts and logins:",
                 subcommands: [
@@ -33,8 +36,6 @@ struct Coterie: ParsableCommand {
                     UncordonCommand.self,
                     DrainCommand.self, LogLevelCommand.self,
                 ]),
-            CommandGroup(name: "Work:", subcommands: [QueueGroup.self, WorkCommand.self, BeanstalkdCommand.self]),
-            CommandGroup(name: "Scatter and gather:", subcommands: [ScatterCommand.self, GatherGroup.self]),
             CommandGroup(
                 name: "Pods:",
                 subcommands: [

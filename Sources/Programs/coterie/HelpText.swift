@@ -23,6 +23,14 @@ enum HelpText {
         let overview = text[..<usage.lowerBound].dropFirst("OVERVIEW: ".count)
         var blocks = blocks(of: text[usage.lowerBound...])
         for flags in globalUsage { blocks[0] = blocks[0].replacing(flags, with: "") }
+        if blocks[0].hasPrefix("USAGE: coterie scatter "),
+            let own = blocks.firstIndex(where: { $0.hasPrefix("OPTIONS:") })
+        {
+            blocks[own...own] =
+                HelpSection.blocks(of: blocks[own], in: ScatterCommand.helpSections) {
+                    wrapped("  " + $0, to: columns, margin: 2)
+                }[...]
+        }
         let about = overview.split(separator: "\n", omittingEmptySubsequences: false)
             .map { isProse($0) ? wrapped($0, to: columns, margin: 0) : String($0) }
         let sections = ordered(Array(blocks.dropFirst()), isRoot: blocks[0].hasSuffix(": coterie <subcommand>"))

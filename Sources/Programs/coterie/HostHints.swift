@@ -13,8 +13,7 @@ extension HostConfiguration {
 
     /// Replaces the advice to start a local cluster, which is wrong on a member.
     static func advising(_ error: CoterieError) -> CoterieError {
-        guard error.code == .noCluster, error.hint?.contains("with: coterie up") == true,
-            environment("COTERIE_CLUSTER") == nil, let host = find()
+        guard error.cause == .noNodeAnswers, environment("COTERIE_CLUSTER") == nil, let host = find()
         else { return error }
         return CoterieError(error.code, error.message, hint: host.hint)
     }

@@ -202,7 +202,8 @@ extension EventLoop {
         case .success(let status):
             let text = String(ending: errors.bytes, limit: 2_000).split(separator: "\n").last.map(String.init)
             throw CoterieError(.failed, "\(program): \(text ?? "ended with \(status)")")
-        case .failure(let error): throw CoterieError(.failed, "cannot run \(program): \(error)")
+        case .failure(let error):
+            throw CoterieError(.failed, "cannot run \(program): \(error)").caused(by: .programNotStarted)
         }
     }
 }

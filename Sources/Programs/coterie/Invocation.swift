@@ -128,7 +128,8 @@ enum Invocation {
         if key == nil, givesUpOnNobody, !addresses.contains(where: { PortProbe.answers($0) }) {
             throw CoterieError(
                 .noCluster, "no node answers at \(addresses.map(\.description).joined(separator: ", ")) (\(origin))",
-                hint: options.given == nil ? startHint : "start a cluster with: coterie up, or name another node")
+                hint: options.given == nil ? startHint : "start a cluster with: coterie up, or name another node"
+            ).caused(by: .noNodeAnswers)
         }
         try runLoop { loop in
             let client = ClusterClient(

@@ -139,7 +139,7 @@ final class RegistryPull {
                 .failed, "the registry sent nothing for \(patience)",
                 hint: "if it is only slow, raise \(Self.timeoutVariable)")
         }
-        guard error.message.hasPrefix("cannot run") else {
+        guard error.cause == .programNotStarted else {
             return CoterieError(.failed, ImagePull.reason(error.message))
         }
         return CoterieError(

@@ -93,7 +93,7 @@ final class StoredLogs {
         let all: String = request.query + "&" + parameters + (cursor.map { "&after=" + $0 } ?? "")
         let page: JSONValue
         do { page = try await client.query(.storedLogs(parameters: all)) } catch {
-            guard error.message.hasPrefix("unknown path") else { throw error }
+            guard LegacyWording.isUnknownQuery(error) else { throw error }
             throw CoterieError(.conflict, "this node keeps no logs", hint: "run the newest release on every node")
         }
         guard notice == nil || !page.list("lines").isEmpty else { return page }

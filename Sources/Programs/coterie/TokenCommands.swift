@@ -80,7 +80,7 @@ private func tokenOrder(_ order: JSONValue, _ client: ClusterClient, _ loop: Eve
     let deadline = loop.now + Invocation.options.timeout
     while true {
         do { return try await client.admin(order, deadline: Invocation.options.timeout) } catch {
-            if error.code == .badInput, error.message.hasPrefix("unknown order") {
+            if LegacyWording.isUnknownOrder(error) {
                 throw CoterieError(.conflict, "the node that answered knows no tokens", hint: "upgrade it first")
             }
             guard error.code == .noLeader, loop.now < deadline else { throw error }

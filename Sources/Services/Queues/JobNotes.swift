@@ -17,6 +17,12 @@ public struct JobFailure: JobNote, Hashable {
     public let reason: String
     /// The end of the command's standard error.
     public let standardError: String
+    /// Nil if the worker gave none, and in the replicated state below feature level 4. Rules use ``cause``.
+    public var recordedCause: Cause?
+
+    /// The bits of the first byte, which say what the record has.
+    private static let exitCodeBit: UInt8 = 1
+    private static let causeBit: UInt8 = 2
 
     /// Keeps the ends of texts that exceed ``QueueLimits``.
     public init(exitCode: UInt8?, reason: String, standardError: [UInt8] = []) {
@@ -25,16 +31,24 @@ public struct JobFailure: JobNote, Hashable {
         self.standardError = String(ending: standardError, limit: QueueLimits.standardErrorBytes)
     }
 
+    public var cause: Cause { recordedCause ?? LegacyWording.cause(ofQueueFailure: reason) }
+
     var bytes: Int { reason.utf8.count + standardError.utf8.count }
 
     func encode(into writer: inout ByteWriter) {
-        writer.optional(exitCode) { $0.u8($1) }
+        writer.u8((exitCode == nil ? 0 : JobFailure.exitCodeBit) | (recordedCause == nil ? 0 : JobFailure.causeBit))
+        if let exitCode { writer.u8(exitCode) }
+        if let recordedCause { writer.cause(recordedCause) }
         writer.string(reason)
         writer.string(standardError)
     }
 
     init(decoding reader: inout ByteReader) throws(WireError) {
-        exitCode = try reader.optional { (r: inout ByteReader) throws(WireError) in try r.u8() }
+        let at: Int = reader.position
+        let parts: UInt8 = try reader.u8()
+        guard parts <= JobFailure.exitCodeBit | JobFailure.causeBit else { throw .invalid(at: at, what: "failure") }
+        exitCode = parts & JobFailure.exitCodeBit == 0 ? nil : try reader.u8()
+        recordedCause = parts & JobFailure.causeBit == 0 ? nil : try reader.cause()
         reason = try reader.string(max: QueueLimits.reasonBytes)
         standardError = try reader.string(max: QueueLimits.standardErrorBytes)
     }

@@ -162,6 +162,8 @@ public struct RootStatus: TaggedRecord, Sendable {
     public var hedged = 0
     /// Why the root cannot store or fetch data at present.
     public var waiting = ""
+    /// Nil from older releases, and below feature level 4. Rules use ``waits``.
+    public var waitingCause: Cause?
     public var nodes: [GatherNodeShare] = []
     /// If their node falls silent, the leader spares these leaves, and the next root waits for these shards.
     public var runningShards: [RunningShard] = []
@@ -176,6 +178,7 @@ public struct RootStatus: TaggedRecord, Sendable {
         field(4, &waiting)
         field(5, &nodes)
         field(6, &runningShards)
+        field(7, &waitingCause)
     }
 }
 
@@ -190,9 +193,9 @@ public struct JobEnd: TaggedRecord, Sendable {
     /// Shards that the deadline cut off, and that therefore have no stored result.
     public var unfinished: [GatherFailure] = []
 
-    public init(_ state: GatherState, because reason: String? = nil) {
+    public init(_ state: GatherState, because reason: String? = nil, cause: Cause? = nil) {
         self.state = state
-        failure = reason.map { GatherFailure(shard: nil, node: "", attempts: 1, error: $0) }
+        failure = reason.map { GatherFailure(shard: nil, node: "", attempts: 1, error: $0, cause: cause) }
     }
 
     public static var absent: JobEnd { JobEnd(.running) }

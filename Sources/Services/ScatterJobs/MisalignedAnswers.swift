@@ -3,11 +3,8 @@
 import Model
 
 extension ScatterJob {
-    /// Ends the failure of a job whose stream leaf has broken its protocol.
-    public static let misalignmentNotice: String = "any earlier answers may belong to other shards"
-
     var hasMisalignedAnswers: Bool {
-        spec.streamLeaf && !done.isEmpty && end.failure?.error.hasSuffix(ScatterJob.misalignmentNotice) == true
+        spec.streamLeaf && !done.isEmpty && end.failure?.cause == .misalignedAnswers
     }
 
     /// Whether other jobs may reuse the results. Only the last answers of a job show that no line was skipped.

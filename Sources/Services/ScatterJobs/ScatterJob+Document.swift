@@ -60,11 +60,10 @@ extension ScatterJob {
         }
         if let checksum = leafPod?.templateChecksum { members.append(.init("templateChecksum", .string(checksum))) }
         if state.isTerminal, hasReleasedResults { members.append(.init("resultsRemoved", true)) }
-        var obstacles: [String] = scheduling.obstacles(ofPods: pods) + (status.waiting.isEmpty ? [] : [status.waiting])
-        obstacles += census?.waits(of: id, now: now).filter { !obstacles.contains($0) } ?? []
-        if !obstacles.isEmpty, !state.isTerminal {
-            members.append(.init("waiting", .array(obstacles.map { .string($0) })))
-        }
+        var waits: [WaitReason] = scheduling.waits(ofPods: pods) + status.waits
+        let known: [String] = waits.map(\.text)
+        waits += census?.waits(of: id, now: now).filter { !known.contains($0) }.map { WaitReason($0) } ?? []
+        if !state.isTerminal { members += waits.gatherMembers }
         return .object(members)
     }
 }

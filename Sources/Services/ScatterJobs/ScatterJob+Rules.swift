@@ -17,6 +17,7 @@ extension ScatterJob {
             guard !state.isTerminal else { return hasEnded }
             epoch += 1
             (status.running, status.waiting) = (0, "")
+            status.waitingCause = nil
             return .created([UInt64(epoch)])
         case .commit(let commit): return take(commit)
         case .finish(let epoch, let end):
@@ -58,6 +59,7 @@ extension ScatterJob {
         self.end.failure = end.failure.map(ScatterJob.clipped)
         self.end.unfinished = ScatterJob.bounded(end.unfinished)
         (endedAt, status.running, status.waiting, status.runningShards) = (now, 0, "", [])
+        status.waitingCause = nil
         return .done
     }
 
@@ -157,11 +159,11 @@ extension ScatterJob {
         if level >= 3 || spec.merge != nil && hasReleasedResults, let refusal = retryRefusal {
             return .refused(refusal.code, refusal.message, hint: refusal.hint)
         }
-        self.spec = spec
-        if var leaf = leafPod {
-            retry.changes.apply(to: &leaf, sharesSlots: spec.sharesSlots)
-            leafPod = leaf
+        guard let pods = retry.changes.pods(of: self) else {
+            return .refused(.badInput, "the pods of gather \(id) have no room for so many tags", hint: nil)
         }
+        self.spec = spec
+        (rootPod, leafPod) = pods
         if !retry.files.isEmpty { (files, filesDigest) = (retry.files, "") }
         (run, firstBatchOfRun, startedAt) = (run + 1, results.count, now)
         (end, failures, rootFailures, delivered, isCollected) = (.absent, [], 0, 0, false)
@@ -196,7 +198,8 @@ extension ScatterJob {
         GatherFailure(
             shard: failure.shard, node: failure.node.clipped(Limits.nameBytes), attempts: failure.attempts,
             error: failure.error.clipped(GatherFailure.errorBytes),
-            standardError: failure.standardError.ending(bytes: GatherFailure.standardErrorBytes))
+            standardError: failure.standardError.ending(bytes: GatherFailure.standardErrorBytes),
+            cause: failure.recordedCause)
     }
 
     /// The failures of the lowest shards, within the limits of a job's document.

@@ -179,7 +179,7 @@ public struct ScatterJobUpdate: TaggedRecord, Sendable {
     static let pageItems = 2_000
 
     /// The record without its pods, and with only the new parts of its lists.
-    private var job = ScatterJob.absent
+    var job = ScatterJob.absent
     /// Further updates are needed before the follower's copy is whole.
     public private(set) var isPartial = false
     /// The present log time.

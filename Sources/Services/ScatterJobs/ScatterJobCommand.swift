@@ -148,7 +148,7 @@ public struct ScatterJobCommand: TaggedRecord, Sendable {
         case .reclaim(let request) where !request.streams.isEmpty: 3
         case .reclaim(let request) where request.sparesCache: 3
         case .commit(let commit) where commit.cacheKeys != .absent || commit.batches.contains { $0.reused > 0 }: 3
-        case .retry(let retry) where retry.changes != .absent: 3
+        case .retry(let retry): retry.changes.neededLevel
         default: 2
         }
     }

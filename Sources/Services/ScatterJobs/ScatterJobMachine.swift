@@ -71,7 +71,7 @@ public struct ScatterJobMachine: Sendable {
         }
     }
 
-    public mutating func expire(now: UInt64) {
+    public mutating func expire(now: UInt64, level: Int = .max) {
         guard let next = nextDeadline, next <= now else { return }
         nextDeadline = nil
         for (id, deadline) in table.mapValues(\.deadline) {
@@ -82,7 +82,8 @@ public struct ScatterJobMachine: Sendable {
             if running.contains(id) {
                 let reason =
                     "the job's client was gone for \(ScatterJobMachine.clientPatience) before it had sent all input"
-                _ = change(id) { $0.finish(JobEnd(.cancelled, because: reason), now: now) }
+                let end = JobEnd(.cancelled, because: reason, cause: level >= Cause.featureLevel ? .clientGone : nil)
+                _ = change(id) { $0.finish(end, now: now) }
             } else {
                 remove(id)
             }

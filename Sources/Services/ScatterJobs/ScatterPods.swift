@@ -143,9 +143,11 @@ public struct ScatterPods: Sendable {
                     $0.view.name == name && $0.isPresent && !$0.view.isCordoned && $0.view.ailment == nil
                 }
         }
-        // After a retry with other limits, leaves of the last run may be left.
+        // After a retry with other limits or tags, leaves of the last run may be left.
         let outdated: [PodRecord] = pods.filter {
-            $0.name != root.name && $0.spec.containers.first?.resources != leaf.containers.first?.resources
+            $0.name != root.name
+                && ($0.spec.containers.first?.resources != leaf.containers.first?.resources
+                    || $0.spec.nodeSelector != leaf.nodeSelector)
         }
         let unwanted: Set<UInt64> = unwanted.union(outdated.map(\.uid))
         if outdated.isEmpty, !awaitsNode, let end = UnenforcedLimits(pods, leaf: leaf, nodes).end {

@@ -100,5 +100,6 @@ extension GatherFailure: TaggedRecord {
         field(3, &attempts)
         field(4, &error)
         field(5, &standardError)
+        field(6, &recordedCause)
     }
 }

@@ -29,7 +29,7 @@ struct UnenforcedLimits {
             UnenforcedLimits.failures[pod.status.reason].map { "\($0): \(pod.status.message)" }
         }
         let isFinal: Bool = otherNodes.isEmpty && !suitable.isEmpty && reasons.count == leaves.count
-        end = isFinal ? JobEnd(.failed, because: reasons.first) : nil
+        end = isFinal ? JobEnd(.failed, because: reasons.first, cause: .limitsNotEnforceable) : nil
     }
 
     static func rejected(_ pod: PodRecord) -> Bool {

@@ -59,12 +59,15 @@ public enum Placement {
         public var bindings: [PodBinding]
         /// For each pod that fits on no node: the reasons, each with the nodes that it excludes.
         public var reasons: [String: [String]]
+        /// The cause of each of those reasons.
+        var causes: [String: [Cause]] = [:]
 
         /// The reasons that differ from those in the pods' records, for ``SchedulingCommand/explain(_:)``.
         public func explanations(for pending: [PodRecord]) -> [PodExplanation] {
             pending.compactMap { record in
                 guard let reasons = reasons[record.name], reasons != record.pendingReasons else { return nil }
-                return PodExplanation(name: record.name, uid: record.uid, reasons: reasons)
+                return PodExplanation(
+                    name: record.name, uid: record.uid, reasons: reasons, causes: causes[record.name] ?? [])
             }
         }
     }
@@ -85,7 +88,9 @@ public enum Placement {
                         name: record.name, uid: record.uid, node: round.nodes[chosen].id, generation: record.generation)
                 )
                 round.bind(record, to: chosen)
-            case .none(let reasons): outcome.reasons[record.name] = reasons
+            case .none(let reasons):
+                outcome.reasons[record.name] = reasons.map(\.text)
+                outcome.causes[record.name] = reasons.map(\.cause)
             }
         }
         return outcome
@@ -103,7 +108,7 @@ private struct PlacementRound {
     enum Choice {
         case node(Int)
         /// No node can take the pod, for these reasons.
-        case none([String])
+        case none([WaitReason])
     }
 
     let nodes: [NodeView]
@@ -154,13 +159,13 @@ private struct PlacementRound {
         case .anywhere: break
         case .at(let node, let claim):
             guard let i = position[node] else {
-                return .none([
+                let text: String =
                     "the data of the PersistentVolumeClaim \(claim) are on a node that has left the cluster "
-                        + "(coterie delete pvc \(claim) gives them up)"
-                ])
+                    + "(coterie delete pvc \(claim) gives them up)"
+                return .none([WaitReason(text, cause: .claimLost)])
             }
             home = (claim, i)
-        case .nowhere(let reason): return .none([reason])
+        case .nowhere(let reason): return .none([WaitReason(reason)])
         }
         let siblings = record.owner.flatMap { ofOwner[$0] }
         let requests = record.spec.requests
@@ -191,7 +196,7 @@ private struct PlacementRound {
             home.map {
                 "the data of the PersistentVolumeClaim \($0.claim) are on node \(nodes[$0.node].name), and the pod waits for it"
             } ?? "0 of \(nodes.count) nodes can take it"
-        return .none(reasons(record.spec, head, obstacles))
+        return .none(reasons(record.spec, WaitReason(head, cause: home == nil ? .noNodeFits : .tiedToNode), obstacles))
     }
 
     /// Why a node cannot take a pod. The order of the cases is the order in messages.
@@ -205,6 +210,14 @@ private struct PlacementRound {
         case affinity(Neighbourhoods.Reason)
         case full
         case lacks(CountedResource)
+
+        var cause: Cause {
+            switch self {
+            case .dead: .nodeDown
+            case .cordoned: .nodeCordoned
+            default: .other
+            }
+        }
     }
 
     private func obstacles(_ spec: PodSpec, _ node: NodeView, load: Int) -> [Obstacle] {
@@ -221,35 +234,36 @@ private struct PlacementRound {
         return found
     }
 
-    private func reasons(_ spec: PodSpec, _ head: String, _ obstacles: [Obstacle: [String]]) -> [String] {
-        guard !nodes.isEmpty else { return ["the cluster has no nodes"] }
+    private func reasons(_ spec: PodSpec, _ head: WaitReason, _ obstacles: [Obstacle: [String]]) -> [WaitReason] {
+        guard !nodes.isEmpty else { return [WaitReason("the cluster has no nodes")] }
         var reasons = [head]
         for (obstacle, names) in obstacles.sorted(by: { $0.key < $1.key }) {
+            func add(_ text: String) { reasons.append(WaitReason(text, cause: obstacle.cause)) }
             let shown = names.sorted().prefix(5).joined(separator: ", ") + (names.count > 5 ? ", …" : "")
             let who = names.count == 1 ? "node \(shown)" : "\(names.count) nodes (\(shown))"
             let isOne = names.count == 1
             switch obstacle {
             case .name:
                 let name = spec.nodeName ?? ""
-                reasons.append(
+                add(
                     nodes.contains { $0.name == name }
                         ? "\(who) \(isOne ? "is" : "are") not the node \(name) that it asks for"
                         : "no node is named \(name)")
             case .selector(let key, let value):
-                reasons.append("\(who) \(isOne ? "has" : "have") no tag \(key)=\(value)")
+                add("\(who) \(isOne ? "has" : "have") no tag \(key)=\(value)")
             case .gpus:
                 let kind: String = spec.gpuVendor?.resource ?? "GPUs"
                 let amount: String = spec.requests.gpus == 1 ? "no" : "fewer than \(spec.requests.gpus)"
-                reasons.append("\(who) \(isOne ? "has" : "have") \(amount) \(kind)")
-            case .dead: reasons.append("\(who) \(isOne ? "is" : "are") not alive")
-            case .unhealthy(let ailment): reasons.append("\(who) \(isOne ? "is" : "are") unhealthy: \(ailment)")
-            case .cordoned: reasons.append("\(who) \(isOne ? "is" : "are") cordoned")
-            case .affinity(let reason): reasons.append("\(who) \(reason.text(isOne: isOne))")
+                add("\(who) \(isOne ? "has" : "have") \(amount) \(kind)")
+            case .dead: add("\(who) \(isOne ? "is" : "are") not alive")
+            case .unhealthy(let ailment): add("\(who) \(isOne ? "is" : "are") unhealthy: \(ailment)")
+            case .cordoned: add("\(who) \(isOne ? "is" : "are") cordoned")
+            case .affinity(let reason): add("\(who) \(reason.text(isOne: isOne))")
             case .full:
-                reasons.append("\(who) \(isOne ? "has" : "have") as many pods as \(isOne ? "it takes" : "they take")")
+                add("\(who) \(isOne ? "has" : "have") as many pods as \(isOne ? "it takes" : "they take")")
             case .lacks(let resource):
                 let lacking = names.count == nodes.count ? nil : "\(who) \(isOne ? "has" : "have")"
-                reasons.append(room.reason(resource, spec.requests, lacking: names, who: lacking))
+                add(room.reason(resource, spec.requests, lacking: names, who: lacking))
             }
         }
         return Array(reasons.prefix(SchedulingLimits.reasons))

@@ -116,9 +116,13 @@ extension SchedulingCommand {
             writer.count(bindings.count)
             for binding in bindings { binding.encode(into: &writer) }
         case .explain(let explanations):
-            writer.u8(6)
+            let hasCauses: Bool = explanations.contains { !$0.causes.isEmpty }
+            writer.u8(hasCauses ? 30 : 6)
             writer.count(explanations.count)
-            for explanation in explanations { explanation.encode(into: &writer) }
+            for explanation in explanations {
+                explanation.encode(into: &writer)
+                if hasCauses { writer.causes(explanation.causes) }
+            }
         case .report(let reports):
             writer.u8(7)
             writer.count(reports.count)
@@ -206,7 +210,8 @@ extension SchedulingCommand {
     public init(decoding reader: inout ByteReader) throws(WireError) {
         let at = reader.position
         let batch = SchedulingLimits.batch
-        switch try reader.u8() {
+        let kind: UInt8 = try reader.u8()
+        switch kind {
         case 1: self = .createPods(try reader.specs(), owner: try reader.owner())
         case 2: self = .applyPods(try reader.specs(), owner: try reader.owner())
         case 3: self = .deletePods(try reader.strings(maxCount: batch, bytes: Limits.nameBytes))
@@ -217,13 +222,13 @@ extension SchedulingCommand {
                 bindings.append(try PodBinding(decoding: &reader))
             }
             self = .bind(bindings)
-        case 6:
+        case 6, 30:
             var explanations: [PodExplanation] = []
             for _ in 0..<(try reader.count(max: batch, itemBytes: 3)) {
                 explanations.append(
                     PodExplanation(
                         name: try reader.string(max: Limits.nameBytes), uid: try reader.varint(),
-                        reasons: try reader.reasons()))
+                        reasons: try reader.reasons(), causes: kind == 30 ? try reader.causes() : []))
             }
             self = .explain(explanations)
         case 7:
@@ -315,6 +320,11 @@ extension ByteWriter {
         count(specs.count)
         for spec in specs { spec.encode(into: &self) }
     }
+
+    fileprivate mutating func causes(_ causes: [Cause]) {
+        count(min(causes.count, SchedulingLimits.reasons))
+        for one in causes.prefix(SchedulingLimits.reasons) { cause(one) }
+    }
 }
 
 extension ByteReader {
@@ -333,11 +343,18 @@ extension ByteReader {
     fileprivate mutating func reasons() throws(WireError) -> [String] {
         try strings(maxCount: SchedulingLimits.reasons, bytes: SchedulingLimits.reasonBytes)
     }
+
+    fileprivate mutating func causes() throws(WireError) -> [Cause] {
+        try strings(maxCount: SchedulingLimits.reasons, bytes: Cause.nameBytes).map { Cause(name: $0) }
+    }
 }
 
 // MARK: - Snapshot
 
 extension PodRecord {
+    /// Added to the byte that says whether the pod moves, if the record ends with causes.
+    private static let causesBit: UInt8 = 0x80
+
     func encode(into writer: inout ByteWriter) {
         spec.encode(into: &writer)
         writer.varint(uid)
@@ -348,9 +365,11 @@ extension PodRecord {
         writer.optional(owner) { $1.encode(into: &$0) }
         writer.bool(deleting)
         // Pods of workloads alone are leaving, and builds that know workloads know this too.
-        writer.u8(moving ? 1 : leaving ? 2 : 0)
+        let movement: UInt8 = moving ? 1 : leaving ? 2 : 0
+        writer.u8(pendingCauses.isEmpty ? movement : movement | PodRecord.causesBit)
         writer.varint(createdMilliseconds)
         writer.strings(pendingReasons)
+        if !pendingCauses.isEmpty { writer.causes(pendingCauses) }
     }
 
     init(decoding reader: inout ByteReader) throws(WireError) {
@@ -361,7 +380,8 @@ extension PodRecord {
         owner = try reader.owner()
         deleting = try reader.bool()
         let at = reader.position
-        switch try reader.u8() {
+        let flags: UInt8 = try reader.u8()
+        switch flags & ~PodRecord.causesBit {
         case 0: break
         case 1: moving = true
         case 2: leaving = true
@@ -369,6 +389,7 @@ extension PodRecord {
         }
         createdMilliseconds = try reader.varint()
         pendingReasons = try reader.reasons()
+        if flags & PodRecord.causesBit != 0 { pendingCauses = try reader.causes() }
     }
 }
 

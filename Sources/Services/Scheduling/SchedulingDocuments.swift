@@ -54,25 +54,30 @@ extension SchedulingMachine {
             .init("parallel", JSONValue(record.seed.parallel)), .init("minSuccess", .double(record.seed.minSuccess)),
             .init("options", JSONValue(record.seed.options)), .init("pods", .array(record.pods.map { .string($0) })),
         ]
-        let obstacles = record.state.isTerminal ? [] : self.obstacles(ofPods: record.pods)
-        if !obstacles.isEmpty { members.append(.init("waiting", .array(obstacles.map { .string($0) }))) }
+        if !record.state.isTerminal { members += waits(ofPods: record.pods).gatherMembers }
         return .object(members)
     }
 
     /// The reasons why these pods have no node yet, or cannot start, without duplicates.
-    public func obstacles(ofPods names: [String]) -> [String] {
-        var obstacles: [String] = []
+    public func obstacles(ofPods names: [String]) -> [String] { waits(ofPods: names).map(\.text) }
+
+    /// The same, with their causes.
+    public func waits(ofPods names: [String]) -> [WaitReason] {
+        var obstacles: [WaitReason] = []
         for name in names {
             guard let pod = pod(named: name) else { continue }
-            var reasons: [String] = pod.isUnbound ? pod.pendingReasons : []
+            var reasons: [WaitReason] = pod.isUnbound ? pod.placementWaits : []
             if pod.isRefused || ["ImagePullBackOff", "ErrImageNeverPull"].contains(pod.status.reason) {
-                reasons.append(pod.status.message)
+                reasons.append(WaitReason(pod.status.message))
             }
             for container in pod.status.containers where !container.ready && !container.isDoneInit {
                 guard let exit = container.lastExit else { continue }
-                reasons.append("the container \(container.name) ended with exit code \(exit.code), and is restarted")
+                reasons.append(
+                    WaitReason("the container \(container.name) ended with exit code \(exit.code), and is restarted"))
             }
-            for reason in reasons where !obstacles.contains(reason) { obstacles.append(reason) }
+            for reason in reasons where !obstacles.contains(where: { $0.text == reason.text }) {
+                obstacles.append(reason)
+            }
         }
         return obstacles
     }

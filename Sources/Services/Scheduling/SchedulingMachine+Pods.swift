@@ -135,6 +135,7 @@ extension SchedulingMachine {
         change(binding.name) {
             $0.node = binding.node
             $0.pendingReasons = []
+            $0.pendingCauses = []
         }
     }
 
@@ -260,6 +261,7 @@ extension SchedulingMachine {
             $0.status.phase = .failed
             $0.status.reason = reason
             $0.status.message = message
+            $0.status.recordedFindings = PodFindings()
             for i in $0.status.containers.indices { $0.status.containers[i].ready = false }
         }
     }

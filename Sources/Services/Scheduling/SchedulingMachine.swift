@@ -151,7 +151,9 @@ public struct SchedulingMachine: Sendable {
                     $0.clipped(SchedulingLimits.reasonBytes)
                 }
                 change(explanation.name) { record in
-                    if record.uid == explanation.uid && record.isUnbound { record.pendingReasons = reasons }
+                    guard record.uid == explanation.uid && record.isUnbound else { return }
+                    record.pendingReasons = reasons
+                    record.pendingCauses = Array(explanation.causes.prefix(SchedulingLimits.reasons))
                 }
                 // Clients that watch the job see the reason why it waits.
                 if case .gather(let id) = podTable[explanation.name]?.record.owner { changedGathers.insert(id) }

@@ -55,6 +55,8 @@ public struct PodRecord: Hashable, Sendable {
     public var createdMilliseconds: UInt64
     /// The reasons why the last attempt to place the pod failed.
     public var pendingReasons: [String]
+    /// One for each reason, or none below feature level 4. Rules use ``placementWaits``.
+    var pendingCauses: [Cause] = []
     /// Nil with `hostNetwork`, and for a pod that was placed below feature level 2.
     public var address: CIDR?
 
@@ -77,6 +79,7 @@ public struct PodRecord: Hashable, Sendable {
     }
 
     public var name: String { spec.name }
+    public var placementWaits: [WaitReason] { WaitReason.list(pendingReasons, causes: pendingCauses) }
     /// True if the pod's node must stop it.
     public var shouldStop: Bool { deleting || moving }
     /// True if the pod is bound to a node that is down. The pod then runs nowhere, and starts again when the node is
@@ -195,11 +198,14 @@ public struct PodExplanation: Hashable, Sendable {
     public var name: String
     public var uid: UInt64
     public var reasons: [String]
+    /// One for each reason, or none below feature level 4.
+    public var causes: [Cause]
 
-    public init(name: String, uid: UInt64, reasons: [String]) {
+    public init(name: String, uid: UInt64, reasons: [String], causes: [Cause] = []) {
         self.name = name
         self.uid = uid
         self.reasons = reasons
+        self.causes = causes
     }
 }
 

@@ -212,5 +212,5 @@ extension PodRecord {
     }
 
     /// Its node has found the specification unusable, as with a host path that it lacks. A successor there would fare alike.
-    public var isRefused: Bool { status.phase == .failed && status.reason.hasPrefix("Invalid") }
+    public var isRefused: Bool { status.phase == .failed && PodStatus.refusalReasons.contains(status.reason) }
 }

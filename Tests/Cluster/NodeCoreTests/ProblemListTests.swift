@@ -174,12 +174,14 @@ private struct World {
     }
 
     @Test func cordonedAndDeadNodesComeBeforeNewOnes() {
+        func remedy(_ causes: Cause...) -> String {
+            ProblemList.remedy(forUnplaced: causes.map { WaitReason("", cause: $0) })
+        }
         #expect(
-            ProblemList.remedy(forUnplaced: ["node c is not alive", "2 nodes (a, b) are cordoned"])
+            remedy(.nodeDown, .nodeCordoned)
                 == "uncordon a node (coterie uncordon NODE), start a node that is down, add a node, or ask for less")
-        #expect(ProblemList.remedy(forUnplaced: ["node a has no tag gpu=yes"]) == "add a node, or ask for less")
-        let tied = "the data of the PersistentVolumeClaim db are on node c, and the pod waits for it"
-        #expect(ProblemList.remedy(forUnplaced: [tied, "node c is not alive"]) == "start that node")
+        #expect(remedy(.noNodeFits, .other) == "add a node, or ask for less")
+        #expect(remedy(.tiedToNode, .nodeDown) == "start that node")
     }
 
     @Test mutating func thousandsOfOneKindHideNoOther() {

@@ -57,7 +57,9 @@ import Testing
         let written = ContainerNotice.Kind.allCases.map { ContainerNotice(container: "app", $0, text, since: 5_000) }
         var status = PodStatus(message: "the image is old")
         status.add(written)
-        #expect(status.notices == written)
+        #expect(status.findings.notices == written)
+        // Below feature level 4, only the message is stored.
+        #expect(PodStatus(message: status.message).findings.notices == written)
     }
 
     @Test func theLastErrorLineIsOfTheRunThatEnded() throws {

@@ -39,6 +39,25 @@ import Wire
         #expect(leaf.cpuMilli == 1_500 && leaf.requestedCPUMilli == 0 && bench.job.done.count == 3)
     }
 
+    @Test func newTagsReplaceThoseOfTheJobButNotThoseOfItsTemplate() {
+        var bench = JobBench {
+            $0.spec.nodeSelector = ["disk": "small"]
+            $0.leafPod?.nodeSelector = ["disk": "small", "template": "yes"]
+        }
+        bench.finish(.failed)
+        let action = retry { $0.nodeSelector = ["zone": "b"] }
+        #expect(ScatterJobCommand("j", key: 7, action).neededLevel == 4)
+        #expect(bench.send(action) == .done && bench.job.spec.nodeSelector == ["zone": "b"])
+        #expect(bench.job.leafPod?.nodeSelector == ["zone": "b", "template": "yes"])
+        #expect(bench.job.rootPod?.nodeSelector == [:])
+        bench.finish(.failed)
+        let before = bench.job
+        var second = ScatterJobCommand.Retry()
+        second.run = 1
+        second.changes.nodeSelector = Dictionary(uniqueKeysWithValues: (0..<PodLimits.labels).map { ("k\($0)", "") })
+        #expect(bench.send(.retry(second)).error?.code == .badInput && bench.job == before)
+    }
+
     @Test func invalidChangesChangeNothing() {
         var bench = failedJob()
         let before = bench.job

@@ -21,6 +21,19 @@ def test_a_failed_shard_shows_what_it_wrote_and_a_retry_mends_it(cluster: coteri
     assert job.result() == "a 1\nb\n"
 
 
+def test_a_retry_replaces_the_files_the_merge_and_the_tags(cluster: coterie.Cluster, tmp_path: Path) -> None:
+    data = tmp_path / "data"
+    data.write_bytes(b"old\n")
+    command = "cat data; [ $1 = a ] || grep -q new data || exit 65"
+    job = cluster.submit(command, args=["a", "b"], files=[data], on={"kubernetes.io/os": "linux"})
+    with pytest.raises(coterie.JobFailed):
+        job.result()
+    data.write_bytes(b"new\xff\n")
+    with pytest.warns(coterie.JobWarning, match="1 of 2 shards keep the results"):
+        job.retry(files=[data], merge="tr -d '\\377' | sort", on={})
+    assert job.result() == "new\nold\n"
+
+
 def test_a_stream_leaf_is_watched_and_stopped_for_one_shard(local: LocalCluster, cluster: coterie.Cluster) -> None:
     command = "while read -r word; do echo at $word >&2; [ $word != slow ] || sleep 600; echo $word; done"
     job = cluster.submit(command, input="slow\nquick\n", lines=1, stream_leaf=True, parallel=1, min_success=0.5)

@@ -30,7 +30,7 @@ extension ProblemList {
                     ["jobs", tube.name, "--state", "ready"]))
         }
         if let job = tube.mostRetried, let failure = job.failure {
-            if failure.reason.contains("ran out of memory") {
+            if failure.cause == .outOfMemory {
                 problems.append(
                     problem(
                         .outOfMemory, "a job that runs out of memory: job \(job.id)", since: job.since, job: job,

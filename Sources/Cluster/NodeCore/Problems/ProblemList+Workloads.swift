@@ -74,7 +74,7 @@ extension ProblemList {
 
     private func faults(of pod: PodRecord) -> [Fault] {
         if pod.status.phase == .failed { return [failure(of: pod)] }
-        let notices: [ContainerNotice] = pod.status.notices
+        let notices: [ContainerNotice] = pod.status.findings.notices
         let faults: [Fault] = pod.status.containers.compactMap { container in
             fault(of: container, in: pod, notices.filter { $0.container == container.name })
         }
@@ -83,7 +83,7 @@ extension ProblemList {
     }
 
     private func outdatedImage(of pod: PodRecord) -> Fault? {
-        guard pod.status.message.contains(PodStatus.outdatedImage) else { return nil }
+        guard pod.status.findings.hasOutdatedImage else { return nil }
         return Fault(
             kind: .outdatedImage, what: "may run an old image", since: pod.status.startedAt, error: pod.status.message,
             remedy: "make the registry reachable, and replace the pod", command: ["describe", "pod", pod.name])
@@ -111,7 +111,7 @@ extension ProblemList {
         func probe(_ notice: ContainerNotice, _ what: String, since: UInt64?) -> Fault {
             Fault(
                 kind: .failingProbe, what: what, since: since,
-                error: "container \(container.name): \(notice.kind.rawValue)"
+                error: "container \(container.name): \(notice.kind.text)"
                     + (notice.text.isEmpty ? "" : ": " + notice.text),
                 remedy: "correct the application or its probe", command: ["describe", "pod", pod.name])
         }
@@ -172,9 +172,9 @@ extension ProblemList {
             guard !pod.pendingReasons.isEmpty, time.hasLasted(since: created ?? 0) else { return nil }
             return fault(
                 "fits on no node", since: created, pod.pendingReasons.joined(separator: "; "),
-                ProblemList.remedy(forUnplaced: pod.pendingReasons))
+                ProblemList.remedy(forUnplaced: pod.placementWaits))
         }
-        if status.reason.contains("Image"), status.reason != "ImagePulling" {
+        if PodStatus.imageFailureReasons.contains(status.reason) {
             return fault("cannot get its image", since: created, error, "correct the image's name, or load the image")
         }
         guard let start = status.startedAt ?? created, time.hasLasted(since: start, ProblemList.startLimit) else {
@@ -187,17 +187,17 @@ extension ProblemList {
     }
 
     /// Nodes that the cluster has already come first. The reasons are those of the scheduler.
-    static func remedy(forUnplaced reasons: [String]) -> String {
-        func has(_ text: String) -> Bool { reasons.contains { $0.contains(text) } }
-        if has("has left the cluster") { return "delete the lost claim, and apply it again" }
+    static func remedy(forUnplaced reasons: [WaitReason]) -> String {
+        func has(_ cause: Cause) -> Bool { reasons.contains { $0.cause == cause } }
+        if has(.claimLost) { return "delete the lost claim, and apply it again" }
         // A claim ties the pod to one node.
-        if has("and the pod waits for it") {
-            if has(" not alive") { return "start that node" }
-            return has(" cordoned")
+        if has(.tiedToNode) {
+            if has(.nodeDown) { return "start that node" }
+            return has(.nodeCordoned)
                 ? "uncordon that node (coterie uncordon NODE)" : "let that node take it, or ask for less"
         }
-        return (has(" cordoned") ? "uncordon a node (coterie uncordon NODE), " : "")
-            + (has(" not alive") ? "start a node that is down, " : "") + "add a node, or ask for less"
+        return (has(.nodeCordoned) ? "uncordon a node (coterie uncordon NODE), " : "")
+            + (has(.nodeDown) ? "start a node that is down, " : "") + "add a node, or ask for less"
     }
 
     /// Nil for a pod that has changed its node, because its present state may be much younger than the pod.

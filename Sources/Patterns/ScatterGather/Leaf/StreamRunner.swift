@@ -102,7 +102,7 @@ final class StreamRunner: ShardRunner {
     }
 
     private func giveUp(_ error: CoterieError) {
-        let why: String = "\(error); \(ScatterJob.misalignmentNotice)"
+        let why: String = "\(error); \(LegacyWording.misalignedAnswers)"
         onGiveUp?(why, String(ending: standardError.bytes, limit: GatherFailure.standardErrorBytes))
     }
 

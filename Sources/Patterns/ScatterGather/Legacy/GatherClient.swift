@@ -36,7 +36,7 @@ public final class GatherClientRun {
     private var reachable: MonotonicTime
     private var saidWaiting = false
     /// The last reported reasons why pods of the job wait.
-    private var saidObstacles: [String] = []
+    private var saidObstacles: [WaitReason] = []
     private var beats = 0
 
     // The root that the client feeds now. A new root has another instance number.
@@ -239,7 +239,7 @@ public final class GatherClientRun {
     /// Reports why the job's pods wait. The most common reason for a job that does not start is that no node can take
     /// its pods.
     private func explainWaiting(_ document: JSONValue) {
-        let obstacles = (document["waiting"]?.arrayValue ?? []).compactMap(\.stringValue)
+        let obstacles = [WaitReason](inGather: document)
         guard !obstacles.isEmpty, obstacles != saidObstacles, loop.now - started > .milliseconds(900) else { return }
         saidObstacles = obstacles
         report("scatter: \(GatherReport.waiting(obstacles, id: options.id))")

@@ -99,6 +99,8 @@ public final class GatherRoot: SuppliedContainer {
             let limit = job.spec.deadline.map { max($0 - elapsed - dispatcher.runningTime, GatherRoot.mergeGrace) }
             try await merge.finish(&end, writer: writer, within: limit)
         }
+        // A leaf that gives up marks the cause in its text. The record gets it as a value.
+        end.failure = end.failure.map { $0.caused(by: $0.cause) }
         try await handle.send(.finish(epoch: epoch, end))
     }
 

@@ -126,7 +126,7 @@ final class ResultWriter {
             if problem == nil, !stored.isEmpty { handle.note(nil) }
             if let blockedSince, loop.now - blockedSince > JobHandle.quietWait { handle.note(problem) }
             var commit = ScatterJobCommand.Commit()
-            (commit.epoch, commit.position, commit.status) = (epoch, committed.batches, status())
+            (commit.epoch, commit.position, commit.status) = (epoch, committed.batches, currentStatus)
             commit.batches = stored.map(\.record)
             commit.failures = Array(stored.flatMap(\.failures).prefix(GatherProgress.failureLimit))
             if isEnded, stored.count == batches.count, await maySucceed() {
@@ -215,10 +215,19 @@ final class ResultWriter {
                 guard error.isTransient || error.code == .tooLarge else { throw error }
                 handle.note(error)
                 var commit = ScatterJobCommand.Commit()
-                (commit.epoch, commit.status) = (epoch, status())
-                if commit.status != handle.job.status { try await handle.send(.commit(commit)) }
+                (commit.epoch, commit.status) = (epoch, currentStatus)
+                // Below feature level 4 the record has no cause.
+                var recorded: RootStatus = handle.job.status
+                recorded.waitingCause = commit.status.waitingCause
+                if commit.status != recorded { try await handle.send(.commit(commit)) }
                 await loop.sleep(.milliseconds(500))
             }
         }
+    }
+
+    private var currentStatus: RootStatus {
+        var current: RootStatus = status()
+        current.waitingCause = handle.obstacle.map { $0.cause ?? .other }
+        return current
     }
 }

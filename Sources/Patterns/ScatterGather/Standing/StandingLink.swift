@@ -104,14 +104,15 @@ final class StandingLink {
         attempt = ConnectAttempt(loop: loop, to: endpoint, timeout: .seconds(2)) { [weak self] result in
             switch result {
             case .success(let stream): self?.connected(stream)
-            case .failure(let error): self?.fail(StandingLink.explained(error.message))
+            case .failure(let error): self?.fail(StandingLink.explained(error))
             }
         }
     }
 
-    private static func explained(_ failure: String) -> String {
-        guard failure.hasSuffix("unreachable") else { return failure }
-        return failure + " (pods need nftables on every node: coterie doctor checks it, apt install nftables adds it)"
+    private static func explained(_ error: CoterieError) -> String {
+        guard error.cause == .unreachable else { return error.message }
+        return error.message
+            + " (pods need nftables on every node: coterie doctor checks it, apt install nftables adds it)"
     }
 
     private func connected(_ stream: ByteStream) {

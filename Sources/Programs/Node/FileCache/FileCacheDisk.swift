@@ -83,7 +83,7 @@ final class FileCacheDisk {
         let file: Int32 = open(draft + "/info", O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0o600)
         defer { if file >= 0 { close(file) } }
         guard file >= 0, writeAll(file, info.encoded) == nil, rename(draft, "\(directory)/\(name)") == 0 else {
-            throw CoterieError(.failed, "cannot write \(draft): \(errnoText())")
+            throw writeFailure("cannot write \(draft)")
         }
         entries[name] = Entry(info: info, lastUsed: loop.now)
     }

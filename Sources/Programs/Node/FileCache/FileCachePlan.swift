@@ -1,7 +1,8 @@
 // Decides which entries of a node's file cache go, and whether a job's files fit. Pure.
 //
 // Entries that pods use may take the node's budget for job data once more, like scratch space. Unused ones get only what the stored data
-// leaves of 60 % of it. So the cache never refuses or displaces stored data, and uncollected results never keep a job from its files.
+// leaves of the room for input. So the cache never refuses or displaces stored data, and uncollected results never keep a job from its files.
+import ScatterJobs
 
 struct FileCachePlan {
     struct Entry {
@@ -19,9 +20,6 @@ struct FileCachePlan {
         case doesNotFit(String)
     }
 
-    /// Unused entries leave this much of the disk to stored data and to the output of shards.
-    static let spareBytes = 256 << 20
-
     /// The least recently used first.
     var entries: [Entry]
     var budget: Int
@@ -33,7 +31,8 @@ struct FileCachePlan {
     /// The unused entries that must go, if `incoming` bytes are to be added.
     func evictions(for incoming: Int = 0) -> [String] {
         let total: Int = entries.reduce(incoming) { $0 + $1.bytes }
-        var excess: Int = max(stored + total - budget / 100 * 60, incoming + FileCachePlan.spareBytes - room)
+        let limit: Int = StorageShares(budget: budget, owner: "").fileCacheLimit
+        var excess: Int = max(stored + total - limit, incoming + StorageShares.fileCacheSpareBytes - room)
         var names: [String] = []
         for entry in entries where !entry.isInUse && excess > 0 {
             names.append(entry.name)
@@ -58,7 +57,8 @@ struct FileCachePlan {
         if incoming > available + others {
             return .doesNotFit("the files take \(text(incoming)), and its disk has room for \(text(available))")
         }
-        let isOverShare: Bool = !owner.isEmpty && ofOwner > 0 && ofOwner + needed > budget / 4 * 3
+        let share: Int = StorageShares(budget: budget, owner: owner).ownerLimit
+        let isOverShare: Bool = !owner.isEmpty && ofOwner > 0 && ofOwner + needed > share
         guard incoming > available || others + needed > budget || isOverShare else { return .fits }
         return .mustWait("the files take \(text(needed)), and those of running jobs take the room for them")
     }

@@ -8,13 +8,13 @@ import ScatterJobs
 extension ContentCopies {
     /// What should be released. Cached results stay longer than other spent data, and while a root is copying some, unless a write waits.
     var wishes: [ScatterJobCommand.Reclaim] {
-        var early: [ScatterJobCommand.Reclaim] = disk.wishes(of: node, above: 30)
+        var early: [ScatterJobCommand.Reclaim] = disk.wishes(of: node, above: StorageShares.Percent.releaseSpent)
         guard view.level >= 3, refused.isEmpty, !early.isEmpty else { return early }
         for i in early.indices { early[i].sparesCache = true }
         let isCopying: Bool = view.jobs.running.contains { id in
             view.jobs[id].map { $0.spec.cache && $0.runnableCount < $0.shardCount } ?? false
         }
-        return early + (isCopying ? [] : disk.wishes(of: node, above: 50))
+        return early + (isCopying ? [] : disk.wishes(of: node, above: StorageShares.Percent.releaseCached))
     }
 
     /// Answers with the bytes of the request's blob, or with a ``CacheSource`` if it names none.

@@ -61,8 +61,9 @@ final class ContentCopies {
         switch request.kind {
         case .put:
             guard request.relay.isEmpty else { return await passOn(request) }
-            if let why = disk.refusal(of: request.bytes.count, owner: request.owner, as: request.contentClass) {
-                throw CoterieError(.tooLarge, "\(name): \(why)")
+            let size: Int = request.bytes.count
+            if let shortage = disk.shortages(of: size, owner: request.owner, as: request.contentClass).first {
+                throw CoterieError(.tooLarge, "\(name): \(shortage.reason)").caused(by: shortage.cause)
             }
             guard !request.bytes.isEmpty else { return [0] }
             let isNew: Bool = try await disk.write(
@@ -140,14 +141,17 @@ final class ContentCopies {
         let created: [NodeID] = placed.written.filter { $0.answer == [1] }.map(\.node)
         await discard(Blob(digest: digest, size: blob.size, holders: created), for: job)
         let full = placed.failed.filter { $0.error.code == .tooLarge }
-        if let reason = full.map(\.error.message).min() {
+        if let refusal = full.map(\.error).min(by: { $0.message < $1.message }) {
             let wish = ContentRequest(.makeRoom, Blob(digest: digest, size: blob.size, holders: []), as: contentClass)
             if holders.isEmpty, view.level >= 3 {
                 try await announce(wish, to: full.map(\.node), copies: copies, for: job)
             }
-            let remedies: [String] = view.jobs.remediesForLackOfRoom(of: job.key) + [ContentDisk.remedy(for: reason)]
+            let remedies: [String] =
+                view.jobs.remediesForLackOfRoom(of: job.key) + [StorageShares.remedy(for: refusal.cause)]
             throw CoterieError(
-                .tooLarge, "\(ContentService.noRoom) (\(reason))", hint: remedies.joined(separator: ", or "))
+                .tooLarge, "there is no room for the job's data (\(refusal.message))",
+                hint: remedies.joined(separator: ", or ")
+            ).caused(by: .noRoom)
         }
         let usable: Int = nodes.count - placed.failed.count
         throw CoterieError(
@@ -167,10 +171,12 @@ final class ContentCopies {
             reasons.append(String(decoding: answer, as: UTF8.self))
         }
         guard let reason = reasons.min(), view.members - reasons.count < copies else { return }
+        // The code is `failed`, because earlier clients wait on `tooLarge`.
         throw CoterieError(
-            .failed, "\(InputBlob.neverFits) (\(reason))",
-            hint: "\(ContentDisk.remedy(for: reason)), ship less, or cut the input with --bytes or --lines: --shards "
-                + "stores all of it first, and no shard ends inside a line")
+            .failed, "the job's files and the input that its next shard needs are too large to be stored (\(reason))",
+            hint: "\(StorageShares.remedy(for: nil)), ship less, or cut the input with --bytes or --lines: --shards "
+                + "stores all of it first, and no shard ends inside a line"
+        ).caused(by: .inputNeverFits)
     }
 
     func discard(_ blob: Blob, for job: Job) async {

@@ -14,7 +14,6 @@ import Wire
 final class ContentDisk {
     /// A file that no job names stays for so long, because a commit may be on its way.
     static let patience = TimeSpan.seconds(600)
-    static let diskIsFull = "its disk is nearly full"
 
     private static let listPrefix = ".pieces-"
     /// Below this size, a write takes as long as its syncs.
@@ -43,7 +42,7 @@ final class ContentDisk {
     init(loop: EventLoop, directory: String, budget: Int?) {
         (self.loop, self.directory) = (loop, directory)
         try? makeDirectory(directory, mode: 0o700)
-        self.budget = budget ?? (DiskSpace(of: directory)?.total ?? 0) / 4
+        self.budget = budget ?? StorageShares.defaultBudget(ofFileSystem: DiskSpace(of: directory)?.total ?? 0)
         var blobs: [UInt64: StoredBlob] = [:]
         for name in ContentStore.names(in: directory) {
             guard let key = UInt64(name, radix: 16) else { continue }
@@ -77,42 +76,32 @@ final class ContentDisk {
 
     private var headroom: Int { DiskSpace.headroom(in: directory) }
 
-    /// Why these bytes do not fit; nil if they do.
-    func refusal(of size: Int, owner: String, as contentClass: ContentClass) -> String? {
-        shortages(of: size, owner: owner, as: contentClass).first?.reason
-    }
-
     /// The limits that these bytes would exceed, and by how much.
-    func shortages(of size: Int, owner: String, as contentClass: ContentClass) -> [(bytes: Int, reason: String)] {
+    func shortages(of size: Int, owner: String, as contentClass: ContentClass) -> [StorageShares.Shortage] {
         let own: Int = use(by: owner)
-        // On a disk that is fuller than the budget allows for, too, a large owner leaves room for a small one.
-        let onDisk: Int = size + (100 - contentClass.percent) << 18 + min(own / 8, 16 << 20) - headroom
+        let onDisk: StorageShares.Shortage? = StorageShares.diskShortage(
+            of: size, percent: contentClass.percent, own: own, headroom: headroom)
         let inBudget: [StorageShares.Shortage] = StorageShares(budget: budget, owner: owner)
             .shortages(of: size, percent: contentClass.percent, own: own, all: use(by: nil))
-        return (onDisk > 0 ? [(onDisk, ContentDisk.diskIsFull)] : []) + inBudget.map { ($0.bytes, $0.reason) }
+        return (onDisk.map { [$0] } ?? []) + inBudget
     }
 
     /// Why more input would not fit even if the node had only what this job cannot give up; nil if it would.
     func lastingRefusal(of size: Int, for job: ScatterJob) -> String? {
         let passing: Set<String> = Set(job.passingDigests.map(\.digits))
         let needed: Int = (files[job.key] ?? [:]).reduce(0) { $0 + (passing.contains($1.key) ? 0 : $1.value.size) }
-        let limit: Int = StorageShares(budget: budget, owner: job.owner).limit / 100 * ContentClass.input.percent
+        let limit: Int = StorageShares(budget: budget, owner: job.owner).inputLimit
         return needed + size > limit ? "it has room for \(limit >> 20) MiB of input" : nil
-    }
-
-    /// How to get more room, given a message that ends with the reason for a refusal.
-    static func remedy(for refusal: String) -> String {
-        refusal.hasSuffix(diskIsFull) ? "free space on the nodes' disks" : "raise the agents' --job-storage"
     }
 
     /// What should be released so that writes do not have to wait.
     /// - Parameter percent: the part of each limit that may stay in use.
     func wishes(of node: NodeID, above percent: Int) -> [ScatterJobCommand.Reclaim] {
         let parts: [String?] = [nil] + Set(owners.values).subtracting([""]).sorted()
-        let shortage = (64 << 20) - headroom
+        let headroom: Int = headroom
         return parts.compactMap { owner in
-            let (bytes, limit): (Int, Int) = (use(by: owner), owner == nil ? budget : budget / 4 * 3)
-            let excess = max(bytes - limit / 100 * percent, owner == nil ? shortage : 0)
+            let excess: Int = StorageShares(budget: budget, owner: owner ?? "")
+                .surplus(of: use(by: owner), above: percent, headroom: headroom)
             return excess > 0 ? ScatterJobCommand.Reclaim(node: node, bytes: excess, owner: owner) : nil
         }
     }

@@ -84,10 +84,11 @@ final class ContentKeeper {
         guard reclaim.streams.isEmpty else { return [ScatterJobCommand("", key: 0, .reclaim(reclaim))] }
         let lasting = copies.refused.waiting(on: copies.disk, for: ContentKeeper.mergeRoomTimeout)
         return RoomPlan(node: copies.node, jobs: jobs, refused: lasting.map(\.write)).oversized.map { job in
-            let reason: String = lasting.first { $0.write.key == job.key }?.reason ?? ""
+            let shortage: StorageShares.Shortage? = lasting.first { $0.write.key == job.key }?.shortage
+            let reason: String = shortage?.reason ?? ""
             let why: String =
                 "the job's data does not fit, and a merge needs all results to be stored (\(copies.name): \(reason)); "
-                + "\(ContentDisk.remedy(for: reason)), or delete the job and pipe the output of one without --merge "
+                + "\(StorageShares.remedy(for: shortage?.cause)), or delete the job and pipe the output of one without --merge "
                 + "into the merge command"
             return ScatterJobCommand(job.id, key: job.key, .finish(epoch: job.epoch, JobEnd(.failed, because: why)))
         }
@@ -110,7 +111,7 @@ final class ContentKeeper {
     private func restore(_ blob: Blob, of id: String) async throws(CoterieError) {
         guard let job = copies.view.jobs[id] else { return }
         let bytes: [UInt8] = try await copies.fetch(blob, for: .init(key: job.key, owner: job.owner))
-        if let why = copies.disk.refusal(of: bytes.count, owner: job.owner, as: .next) {
+        if let why = copies.disk.shortages(of: bytes.count, owner: job.owner, as: .next).first?.reason {
             throw CoterieError(.tooLarge, why)
         }
         try await copies.disk.write(bytes, blob.digest, key: job.key, owner: job.owner, isRecorded: true)

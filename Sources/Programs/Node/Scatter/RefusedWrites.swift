@@ -44,12 +44,14 @@ struct RefusedWrites {
 
     /// Those that still do not fit, with the reason.
     /// - Parameter duration: how long they must have been repeated.
-    func waiting(on disk: ContentDisk, for duration: TimeSpan) -> [(write: RoomPlan.RefusedWrite, reason: String)] {
+    func waiting(on disk: ContentDisk, for duration: TimeSpan)
+        -> [(write: RoomPlan.RefusedWrite, shortage: StorageShares.Shortage)]
+    {
         entries.filter { $0.last - $0.since >= duration }.map(\.request).compactMap { request in
             let shortages = disk.shortages(of: request.blob.size, owner: request.owner, as: request.contentClass)
             guard let worst = shortages.max(by: { $0.bytes < $1.bytes }) else { return nil }
             let isNext: Bool = request.contentClass == .next
-            return (RoomPlan.RefusedWrite(key: request.key, shortage: worst.bytes, isNext: isNext), worst.reason)
+            return (RoomPlan.RefusedWrite(key: request.key, shortage: worst.bytes, isNext: isNext), worst)
         }
     }
 }

@@ -75,17 +75,7 @@ extension Operation {
             try await call.client.schedule(.cancelGather(id: call.name), key: call.key)
             return try await call.jobDocument(call.name)
         },
-        Operation(
-            method: "POST", path: "/v1/gathers/{id}/retry", summary: "Run the shards that have no result",
-            body: .json(.object([.optional("leaf", .string), .optional("merge", .string)] + RetryChanges.fields)),
-            response: .json(.job)
-        ) { call in
-            let request = RetryRequest(
-                leaf: call.body.string("leaf"), merge: call.body.string("merge"), files: [],
-                changes: RetryChanges(body: call.body))
-            _ = try await call.withJob { try await call.api.retry($0, request) }
-            return try await call.jobDocument(call.name)
-        },
+        retryFiles, retry,
         Operation(method: "DELETE", path: "/v1/gathers/{id}", summary: "Delete an ended job", response: nothing) {
             call in
             try await call.client.schedule(.forgetGather(id: call.name), key: call.key)
@@ -236,27 +226,6 @@ extension Call {
             try await $0.append(shards, first: parameters.count("first") ?? 0, isLast: parameters.isSet("end"))
         }
         return ["shards": JSONValue(count)]
-    }
-}
-
-extension RetryChanges {
-    /// The names are those of a new job. Null removes a limit.
-    fileprivate static let fields: [Field] = [
-        .optional("memoryBytes", .nullable(.range(1, 1 << 50))),
-        .optional("cpuMilli", .nullable(.range(10, 1_024_000))),
-        .optional("shardTimeout", .nullable(.duration)), .optional("deadline", .nullable(.duration)),
-        .optional("retries", .range(0, 100)), .optional("env", .strings), .optional("setup", .string),
-        .optional("failFast", .boolean), .optional("gpus", .nullable(.range(0, 64))),
-    ]
-
-    fileprivate init(body: JSONValue) {
-        func amount(_ name: String) -> UInt64? { body[name].map { _ in body.number(name) ?? 0 } }
-        func time(_ name: String) -> TimeSpan? { body[name].map { TimeSpan(text: $0.stringValue ?? "") ?? .zero } }
-        self.init()
-        (memoryBytes, cpuMilli, gpus) = (amount("memoryBytes"), amount("cpuMilli"), amount("gpus"))
-        (shardTimeout, deadline, retries) = (time("shardTimeout"), time("deadline"), body.count("retries"))
-        (environment, setup) = (body["env"]?.stringMap ?? [:], body.string("setup"))
-        failFast = body["failFast"].map { $0 == true }
     }
 }
 

@@ -72,3 +72,8 @@ struct ExitCodeList {
     guard let share = Double(text), (0...1).contains(share) else { throw ValidationError("not a share from 0 to 1") }
     return share
 }
+
+/// Zero stands for no limit.
+@Sendable func parseTimeLimit(_ text: String) throws -> TimeSpan {
+    text == "0" || TimeSpan(text: text) == .zero ? .zero : try parsePositiveDuration(text)
+}

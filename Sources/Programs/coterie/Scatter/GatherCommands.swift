@@ -176,7 +176,7 @@ struct GatherWait: ParsableCommand {
             let end = try await follow(id, client, loop) { gather in
                 guard let waiting = gather["waiting"], waiting != said, !Invocation.options.json else { return }
                 said = waiting
-                let obstacles = gather.list("waiting").compactMap(\.stringValue)
+                let obstacles = [WaitReason](inGather: gather)
                 writeError("coterie: \(GatherReport.waiting(obstacles, id: id))")
             }
             Invocation.show(end, human: GatherText.line)

@@ -146,7 +146,7 @@ final class JobRun {
         let out: String = display.flags.out.map { " --out " + shellQuoted($0) } ?? ""
         let limit = Int(clamping: handle.job.spec.resources.memoryBytes)
         let lacksMemory: Bool =
-            limit > 0 && handle.job.failures.contains { $0.error == AttemptOutcome.outOfMemory.text }
+            limit > 0 && handle.job.failures.contains { $0.cause == .outOfMemory }
         let memory: String = lacksMemory ? " --memory \(2 * max(1, limit >> 20))MiB" : ""
         say("finished shards are kept; run the rest with: coterie gather retry \(handle.id)\(memory)\(out)")
     }
@@ -196,7 +196,7 @@ final class JobRun {
     private func showProgress(_ handle: JobHandle, _ notices: WaitNotices) async {
         let began = loop.now
         var (rate, rates): (WorkRate, [String: WorkRate]) = (WorkRate(now: began), [:])
-        var (said, turns): ([String], Int) = ([], 0)
+        var (said, turns): ([WaitReason], Int) = ([], 0)
         while true {
             await loop.sleep(.milliseconds(250))
             guard (try? handle.checkOpen()) != nil, !handle.job.state.isTerminal, !isEnding else { return }
@@ -212,15 +212,15 @@ final class JobRun {
                 line.show(text, more: GatherReport.nodes(job.status.nodes, rates: rates, limit: 12))
             }
             // Only the job's document says why its pods have no node.
-            var obstacles = job.status.waiting.isEmpty ? [] : [job.status.waiting]
+            var obstacles: [WaitReason] = job.status.waits
             let lacksLeaves: Bool = !job.spec.sharesSlots && job.status.running < job.spec.parallel
             if obstacles.isEmpty, job.status.running == 0 || lacksLeaves {
                 guard turns % (job.status.running == 0 ? 4 : 20) == 0,
                     let document = try? await display.client.query(.gather(job.id))
                 else { continue }
-                obstacles = document.list("waiting").compactMap(\.stringValue)
+                obstacles = [WaitReason](inGather: document)
             }
-            obstacles = obstacles.filter(notices.isDue)
+            obstacles = obstacles.filter { notices.isDue($0.cause) }
             if !obstacles.isEmpty, obstacles != said { say(GatherReport.waiting(obstacles, id: job.id)) }
             said = obstacles
         }

@@ -103,7 +103,7 @@ final class ResultPrinter {
         hints += files.hints(job: job.id, isFetched: display.folder != nil)
         if hasMissingProgram, job.failures.isEmpty { hints.append(GatherReport.shippingHint) }
         if job.spec.resources.memoryBytes > 0,
-            job.failures.contains(where: { $0.error.contains("exit code 137") || $0.error.contains("signal 9") })
+            job.failures.contains(where: { $0.cause == .exited(128 + SIGKILL) || $0.cause == .signalled(SIGKILL) })
         {
             hints.append("a shard was killed, probably because it exceeded its memory limit; raise --memory")
         }

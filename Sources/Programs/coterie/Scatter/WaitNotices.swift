@@ -2,7 +2,6 @@
 // time, so a lack of room is reported only when the job makes no progress, and only once.
 import EventLoop
 import Model
-import Protocol
 import ScatterClient
 import ScatterJobs
 
@@ -28,9 +27,9 @@ final class WaitNotices {
         handle.onObstacle = { [self] in obstacleChanged() }
     }
 
-    /// Whether to report this obstacle now. Ask again for as long as it lasts.
-    func isDue(_ obstacle: String) -> Bool {
-        guard obstacle.hasPrefix(ContentService.noRoom) else { return true }
+    /// Whether to report an obstacle with this cause now. Ask again for as long as it lasts.
+    func isDue(_ cause: Cause?) -> Bool {
+        guard cause == .noRoom else { return true }
         let (job, now): (ScatterJob, MonotonicTime) = (handle.job, handle.loop.now)
         let counts: [Int] = [job.input.count, job.settledCount, job.delivered]
         if progress?.counts != counts { progress = (counts, now) }
@@ -51,7 +50,7 @@ final class WaitNotices {
             while !hasReportedRoom, (try? await handle.refresh()) != nil, let obstacle = handle.obstacle {
                 // Each shard that finishes frees its input.
                 let isWorking: Bool = !handle.job.state.isTerminal && handle.job.settledCount < handle.job.shardCount
-                if !isWorking, obstacle.code == .tooLarge, isDue(obstacle.message) {
+                if !isWorking, obstacle.code == .tooLarge, isDue(obstacle.cause) {
                     say("gather \(handle.id) waits: \(obstacle)")
                 }
                 await handle.loop.sleep(.milliseconds(500))

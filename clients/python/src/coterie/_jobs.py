@@ -14,10 +14,10 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import unquote
 
-from ._archive import StrPath, Tree, pack
+from ._archive import StrPath, Tree, pack, project_tree
 from ._errors import CoterieError, JobFailed, JobWarning, log
 from ._job_logs import LogChunk, LogStream, RunningShard
-from ._keywords import FIELDS
+from ._keywords import FIELDS, RETRY_FIELDS, Retrier
 from ._keywords import duration as duration
 from ._output import OutputFolder
 from ._pieces import send
@@ -115,7 +115,7 @@ class ResultStream:
             yield ShardResult(head["shard"], is_done, head["node"], head["exitCode"], head["error"] or "", output, text, files, discarded)
 
 
-class Job:
+class Job(Retrier):
     """A job in the cluster. It needs no client to run; `Cluster.job(id)` finds it again."""
 
     def __init__(self, transport: Transport, id: str) -> None:
@@ -333,29 +333,17 @@ class Job:
                 saved.append(shard)
         return saved
 
-    def retry(
-        self,
-        command: str | None = None,
-        *,
-        memory: int | None = None,
-        cpus: float | None = None,
-        gpus: int | None = None,
-        shard_timeout: float | None = None,
-        deadline: float | None = None,
-        retries: int | None = None,
-        env: Mapping[str, str] | None = None,
-        setup: str | None = None,
-        fail_fast: bool | None = None,
+    def _retry(
+        self, command: str | None, merge: str | None, workdir: StrPath | None, files: Iterable[StrPath], changes: dict[str, Any]
     ) -> None:
-        """Runs the shards that have no result again, optionally with a corrected command or other settings.
-
-        0 removes a limit, and `env` is added to the job's variables.
-        """
-        limits = {"memory": memory, "cpus": cpus, "gpus": gpus, "shard_timeout": shard_timeout, "deadline": deadline}
-        others = {"leaf": command or None, "retries": retries, "env": dict(env) if env else None, "setup": setup, "failFast": fail_fast}
-        body = job_fields({keyword: value or None for keyword, value in limits.items() if value is not None})
-        body |= {name: value for name, value in others.items() if value is not None}
-        self._transport.call("POST", f"{self._path}/retry", body, once=True)
+        given = ((RETRY_FIELDS[keyword], value) for keyword, value in changes.items() if value is not None)
+        body = {name: convert(value) for (name, convert), value in given}
+        body |= {name: value for name, value in {"leaf": command or None, "merge": merge}.items() if value is not None}
+        if tree := project_tree(workdir, files):
+            with pack(tree) as archive:
+                body["archive"] = send(self._transport, self._path, "retry-files", Upload(archive, is_archive=True), {})["archive"]
+        for warning in self._transport.call("POST", f"{self._path}/retry", body, once=True).get("warnings", []):
+            warnings.warn(f"job {self.id}: {warning}", JobWarning, stacklevel=3)
 
     def delete(self) -> None:
         """Removes a job that has ended, with its results."""

@@ -235,3 +235,75 @@ class Submitter(abc.ABC):
 
     @abc.abstractmethod
     def _submit(self, command: str, options: dict[str, Any]) -> Job: ...
+
+
+#: The same as `FIELDS`, for the request that retries a job.
+RETRY_FIELDS: dict[str, tuple[str, Callable[[Any], object]]] = {
+    "memory": ("memoryBytes", lambda value: value if value else None),
+    "cpus": ("cpuMilli", lambda value: round(value * 1000) if value else None),
+    "gpus": ("gpus", lambda value: value if value else None),
+    "retries": ("retries", lambda value: value),
+    "shard_timeout": ("shardTimeout", lambda value: duration(value) if value else None),
+    "deadline": ("deadline", lambda value: duration(value) if value else None),
+    "env": ("env", lambda value: dict(value)),
+    "setup": ("setup", lambda value: value),
+    "fail_fast": ("failFast", lambda value: value),
+    "on": ("nodeSelector", lambda value: dict(value)),
+    "copy_files": ("copyFiles", lambda value: value),
+}
+
+
+class Retrier(abc.ABC):
+    def retry(
+        self,
+        command: str | None = None,
+        *,
+        merge: str | None = None,
+        workdir: StrPath | None = None,
+        files: Iterable[StrPath] = (),
+        memory: int | None = None,
+        cpus: float | None = None,
+        gpus: int | None = None,
+        retries: int | None = None,
+        shard_timeout: float | None = None,
+        deadline: float | None = None,
+        env: Mapping[str, str] | None = None,
+        setup: str | None = None,
+        fail_fast: bool | None = None,
+        on: Mapping[str, str] | None = None,
+        copy_files: bool | None = None,
+    ) -> None:
+        """Runs the shards that have no result again, optionally with a corrected command or other settings.
+
+        `workdir` and `files` replace all files of the job. With `merge` alone, a job that succeeded runs only its merge.
+
+        memory: Memory that a leaf reserves, and may use; 0 for no limit.
+        cpus: Cores that a shard reserves, and may use; 0 for no limit.
+        gpus: Whole GPUs that each shard has to itself; 0 for none.
+        retries: Attempts after the first.
+        shard_timeout: Longest time of one attempt; 0 for no limit.
+        deadline: Longest time of this run; 0 for no limit.
+        env: Variables beside those of the job.
+        setup: Another command that prepares each leaf's directory.
+        fail_fast: Whether to stop at the first shard that fails for good.
+        on: Tags that the leaves' nodes must have, instead of those of the job.
+        copy_files: Whether each leaf gets a plain copy of the shipped files, however large.
+        """
+        self._retry(command, merge, workdir, files, {
+            "memory": memory,
+            "cpus": cpus,
+            "gpus": gpus,
+            "retries": retries,
+            "shard_timeout": shard_timeout,
+            "deadline": deadline,
+            "env": env,
+            "setup": setup,
+            "fail_fast": fail_fast,
+            "on": on,
+            "copy_files": copy_files,
+        })
+
+    @abc.abstractmethod
+    def _retry(
+        self, command: str | None, merge: str | None, workdir: StrPath | None, files: Iterable[StrPath], changes: dict[str, Any]
+    ) -> None: ...

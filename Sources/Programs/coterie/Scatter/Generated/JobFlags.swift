@@ -205,3 +205,15 @@ struct ResultFlags: JobFlags {
         options.propagate = propagate
     }
 }
+
+extension ScatterCommand {
+    static let helpSections: [HelpSection] = [
+        HelpSection(title: "Input", introduction: "", flags: ["--input", "--decompress", "--csv", "--header", "--record-start", "--record-lines", "--null"]),
+        HelpSection(title: "Sharders", introduction: "A sharder says how the work is divided into shards. Without one, the input is cut between records, into at least 64 shards if it has enough. Give at most one, except that --grid can be added to --files or --rows: each file or row then runs once for each combination.", flags: ["--lines", "--bytes", "--shards", "--args", "--files", "--rows", "--file-column", "--index", "--grid"]),
+        HelpSection(title: "Program", introduction: "", flags: ["--leaf", "--to", "--workdir", "--file", "--copy-files", "--here", "--setup", "--cache-setup", "--env", "--shell", "--image", "--template", "--stream-leaf", "--frames"]),
+        HelpSection(title: "Results", introduction: "", flags: ["--merge", "--merge-files", "--output-header", "--unordered", "--out", "--summary", "--cache", "--keep", "--copies"]),
+        HelpSection(title: "Failures", introduction: "", flags: ["--retries", "--ok-exit", "--fail-fast", "--min-success", "--shard-timeout", "--deadline", "--hedge", "--propagate"]),
+        HelpSection(title: "Resources", introduction: "", flags: ["--parallel", "--cpus", "--memory", "--gpus", "--on"]),
+        HelpSection(title: "Job", introduction: "", flags: ["--name", "--detach"]),
+    ]
+}

@@ -1,0 +1,78 @@
+// Why something has failed or waits, as a value. Rules test the cause, so the text beside it can be reworded.
+
+/// The name is stored and sent, so it never changes. A name from a newer release is kept, and equals no cause of this one.
+public struct Cause: Hashable, Sendable {
+    public static let nameBytes: Int = 64
+    /// The log may contain causes from this feature level on.
+    public static let featureLevel: Int = 4
+
+    public let name: String
+
+    public init(name: String) { self.name = name }
+
+    /// No rule tells this cause from others.
+    public static let other = Cause(name: "other")
+
+    // MARK: - Commands and jobs
+
+    public static func exited(_ code: Int32) -> Cause { Cause(name: "exit-\(code)") }
+    public static func signalled(_ number: Int32) -> Cause { Cause(name: "signal-\(number)") }
+    public static let timedOut = Cause(name: "timedOut")
+    public static let cancelled = Cause(name: "cancelled")
+    public static let outOfMemory = Cause(name: "outOfMemory")
+    /// A stream leaf has skipped an answer or added one.
+    public static let misalignedAnswers = Cause(name: "misalignedAnswers")
+    /// The job's client fell silent before it had sent all input.
+    public static let clientGone = Cause(name: "clientGone")
+    /// No node can enforce the limits of the job's leaves.
+    public static let limitsNotEnforceable = Cause(name: "limitsNotEnforceable")
+
+    // MARK: - Room
+
+    /// Too few nodes have room for a write at present.
+    public static let noRoom = Cause(name: "noRoom")
+    /// The input would not fit even if the nodes released all that they can.
+    public static let inputNeverFits = Cause(name: "inputNeverFits")
+    /// A file system, rather than a budget, has no room.
+    public static let diskFull = Cause(name: "diskFull")
+
+    // MARK: - Placing pods
+
+    /// The scheduler has considered every node in vain.
+    public static let noNodeFits = Cause(name: "noNodeFits")
+    /// The pod must run on the node that has the data of its claim.
+    public static let tiedToNode = Cause(name: "tiedToNode")
+    /// The node with the data of the pod's claim has left the cluster.
+    public static let claimLost = Cause(name: "claimLost")
+    public static let nodeDown = Cause(name: "nodeDown")
+    public static let nodeCordoned = Cause(name: "nodeCordoned")
+
+    // MARK: - Other errors
+
+    public static let programNotStarted = Cause(name: "programNotStarted")
+    public static let containerNotRunning = Cause(name: "containerNotRunning")
+    /// There is no route to the host or its network.
+    public static let unreachable = Cause(name: "unreachable")
+    /// No node answers, and the hint suggests starting a local cluster.
+    public static let noNodeAnswers = Cause(name: "noNodeAnswers")
+    public static let invalidGrid = Cause(name: "invalidGrid")
+}
+
+/// Why a pod or a job waits.
+public struct WaitReason: Hashable, Sendable {
+    public var text: String
+    public var cause: Cause
+
+    public init(_ text: String, cause: Cause = .other) {
+        self.text = text
+        self.cause = cause
+    }
+
+    /// Pairs texts with their causes. Older releases recorded none.
+    public static func list(_ texts: [String], causes: [Cause]) -> [WaitReason] {
+        guard causes.count == texts.count else {
+            return texts.map { WaitReason($0, cause: LegacyWording.cause(ofWait: $0)) }
+        }
+        return zip(texts, causes).map { WaitReason($0, cause: $1) }
+    }
+}

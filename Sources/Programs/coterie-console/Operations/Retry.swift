@@ -1,0 +1,50 @@
+// The operations that retry a scatter job. The fields for its options are generated.
+import API
+import Model
+import ScatterClient
+import ScatterJobs
+import Wire
+
+extension Operation {
+    static let retryFiles = Operation(
+        method: "PUT", path: "/v1/gathers/{id}/retry-files", summary: "Store a tar archive for a retry",
+        parameters: [PieceBody.parameter], body: .bytes("application/octet-stream"),
+        response: .json(.object([.required("archive", .string)]))
+    ) { try await $0.storeRetryFiles() }
+
+    static let retry = Operation(
+        method: "POST", path: "/v1/gathers/{id}/retry", summary: "Run the shards that have no result",
+        body: .json(
+            .object(
+                [.optional("leaf", .string), .optional("merge", .string), .optional("archive", .string)]
+                    + RetryChanges.fields)),
+        response: .json(.job)
+    ) { try await $0.retry() }
+}
+
+extension Call {
+    /// The answer lists the blobs, so the retry may go to another node.
+    fileprivate func storeRetryFiles() async throws -> JSONValue {
+        let blobs: [Blob] = try await withJob { handle in
+            let read = try upload(to: handle) { [exchange] () throws(CoterieError) in try await exchange.read() }
+            return try await api.uploadArchive(to: handle, next: read).blobs
+        }
+        return ["archive": .string(Base64.encode(blobs.encoded))]
+    }
+
+    fileprivate func retry() async throws -> JSONValue {
+        var request = RetryRequest(
+            leaf: body.string("leaf"), merge: body.string("merge"), files: [], changes: RetryChanges(body: body))
+        if let archive = body.string("archive") {
+            guard let bytes = Base64.decode(archive), let blobs = try? [Blob](encoded: bytes), !blobs.isEmpty else {
+                throw CoterieError(.badInput, "archive must be what PUT /v1/gathers/\(name)/retry-files has answered")
+            }
+            request.archive = blobs
+        }
+        var warnings: [JSONValue] = []
+        _ = try await withJob { try await api.retry($0, request) { warnings.append(.string($0)) } }
+        let document: JSONValue = try await jobDocument(name)
+        guard !warnings.isEmpty else { return document }
+        return .object((document.objectValue ?? []) + [.init("warnings", .array(warnings))])
+    }
+}

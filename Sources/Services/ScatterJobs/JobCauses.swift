@@ -1,0 +1,83 @@
+// The causes in a job's record and commands. Older releases cannot read a field that they do not know, so causes stay out of the log
+// below their feature level, and reach a follower of the job beside its record.
+import Model
+import Wire
+
+extension Cause: TaggedValue {
+    public static var absent: Cause { Cause(name: "") }
+    public func write(to writer: inout ByteWriter) { writer.cause(self) }
+    public init(reading reader: inout ByteReader) throws(WireError) { self = try reader.cause() }
+}
+
+extension RootStatus {
+    /// Why the root cannot store or fetch data at present; empty if it can.
+    public var waits: [WaitReason] {
+        waiting.isEmpty ? [] : WaitReason.list([waiting], causes: waitingCause.map { [$0] } ?? [])
+    }
+}
+
+extension [GatherFailure] {
+    fileprivate mutating func changeCauses(_ change: (inout Cause?) -> Void) {
+        for index in indices { change(&self[index].recordedCause) }
+    }
+}
+
+extension JobEnd {
+    fileprivate mutating func changeCauses(_ change: (inout Cause?) -> Void) {
+        if var changed = failure {
+            change(&changed.recordedCause)
+            failure = changed
+        }
+        unfinished.changeCauses(change)
+    }
+}
+
+extension ScatterJobCommand {
+    /// Nil if the command has none.
+    public var withoutCauses: ScatterJobCommand? {
+        var hadCause: Bool = false
+        func remove(_ cause: inout Cause?) { if cause.take() != nil { hadCause = true } }
+        var plain: ScatterJobCommand = self
+        switch action {
+        case .commit(var commit):
+            remove(&commit.status.waitingCause)
+            commit.failures.changeCauses(remove)
+            plain.action = .commit(commit)
+        case .finish(let epoch, var end):
+            end.changeCauses(remove)
+            plain.action = .finish(epoch: epoch, end)
+        default: break
+        }
+        return hadCause ? plain : nil
+    }
+}
+
+extension ScatterJob {
+    /// Visits the places for causes, always in the same order.
+    fileprivate mutating func changeCauses(_ change: (inout Cause?) -> Void) {
+        change(&status.waitingCause)
+        failures.changeCauses(change)
+        end.changeCauses(change)
+    }
+}
+
+extension ScatterJobUpdate {
+    /// A node's answer to a follower. The member `causes` also tells it that its commands may have some.
+    public func document(withCauses: Bool) -> JSONValue {
+        var plain: ScatterJobUpdate = self
+        var causes: [JSONValue] = []
+        plain.job.changeCauses { causes.append(JSONValue($0.take()?.name)) }
+        let record: JSONValue = .string(Base64.encode(plain.encoded))
+        return withCauses ? ["update": record, "causes": .array(causes)] : ["update": record]
+    }
+
+    /// Nil if the record cannot be read.
+    public init?(document: JSONValue) {
+        guard let bytes = document["update"]?.stringValue.flatMap({ Base64.decode($0) }),
+            let update = try? ScatterJobUpdate(encoded: bytes)
+        else { return nil }
+        self = update
+        var causes: ArraySlice<JSONValue> = (document["causes"]?.arrayValue ?? [])[...]
+        job.changeCauses { $0 = Cause(document: causes.popFirst()) }
+    }
+}
