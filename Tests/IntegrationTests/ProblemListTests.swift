@@ -183,6 +183,9 @@ extension Integration {
                 try await eventually("the operator sees it", within: 60) {
                     try await cluster.coterie(["gather", "logs", "j"]).stdout.contains("] 5000\n")
                 }
+                try await eventually("the cluster knows that the leaf runs") {
+                    try await cluster.coterie(["get", "pod", "gather-j-leaf-0"]).stdout.contains("Running")
+                }
                 for words in [["gather", "logs", "j"], ["logs", "gather-j-leaf-0"]] {
                     let seen = try await cluster.run(words + ["--address", cluster.nodes[0].address, "--key", key])
                     #expect(seen.code == 5 && seen.stdout.isEmpty && seen.stderr.contains("--allow pods"), "\(seen)")

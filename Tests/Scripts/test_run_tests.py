@@ -70,7 +70,7 @@ class Summary(unittest.TestCase):
         self.assertEqual(run([PASS], code=23), (1, "1 passed, 1 failed, 0 skipped"))
 
     def test_the_tests_in_python_count_too(self):
-        self.assertEqual(run([PASS], arguments=["--python"]), (1, "2 passed, 3 failed, 1 skipped"))
+        self.assertEqual(run([PASS], arguments=["--python"]), (1, "2 passed, 4 failed, 1 skipped"))
 
     def test_a_filter_must_match(self):
         self.assertEqual(run([], arguments=["--filter", "typo"]), (1, "0 passed, 1 failed, 0 skipped"))

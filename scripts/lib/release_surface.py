@@ -141,6 +141,11 @@ def running_node(node: Node) -> Iterator[str]:
         for name, summary, answers in release_http.answered(node.http_port, token):
             yield f"route console {name}: {summary}"
             yield from key_paths(answers, f"json console {name}: ")
+    if has_level(client, 3):
+        # Some keys of a job's events appear only while it has pods, and a quick job may have no event in that time.
+        lasting = client.run("scatter", "--detach", "--index", "1", "--leaf", "sleep 3600").strip()
+        until("an event shows the job's pods", lambda: '"podNodes"' in client.run("--json", "events"))
+        client.run("gather", "cancel", lasting)
     values = {"GATHER": gather, "MANIFEST": str(RELEASES / "level-0.yaml")}
     # Otherwise the tube is gone if its pause ends before it is purged.
     client.run("queue", "put", "paused", stdin="x")
