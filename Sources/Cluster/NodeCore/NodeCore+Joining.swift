@@ -129,6 +129,15 @@ extension NodeCore {
         effects.append(.peerFrame(.removed, [], to: member.id, address: member.address))
     }
 
+    /// A single message can be lost, and gossip may not notice a quick restart. So the leader repeats it while such a node is alive.
+    mutating func remindRemovedMembers() {
+        guard raft?.isLeader ?? false, now >= remindRemovedAfter else { return }
+        remindRemovedAfter = now + NodeCore.reminderInterval
+        for member in membership.members { refuseIfRemoved(member) }
+    }
+
+    private static let reminderInterval: TimeSpan = .seconds(1)
+
     /// Tells a removed node that it was removed. Called when such a node still sends Raft messages, for example to ask
     /// for votes.
     mutating func refuse(removed node: NodeID) {

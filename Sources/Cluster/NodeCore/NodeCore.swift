@@ -77,6 +77,7 @@ public struct NodeCore: Sendable {
     var minute: UInt64?
     /// Earliest time to tell a removed node again that it was removed.
     var tellRemovedAfter = MonotonicTime.zero
+    var remindRemovedAfter: MonotonicTime = .zero
     /// This node's data was given up by the cluster, and the driver was told to end the process.
     var isFenced = false
     /// Another process has this node's id or name. Then this process ends without a word to the members: they would take

@@ -389,6 +389,7 @@ extension NodeCore {
         guard now >= reconciler.nextRun || hasPending else { return }
         reconciler.turnBegins(now: now)
         endOrders()
+        remindRemovedMembers()
         raiseLevel()
         guard tendPodNetwork() else { return reconciler.runSoon(now: now + .milliseconds(10)) }
         for effect in housekeeping() {
