@@ -50,6 +50,8 @@ public struct Raft: Sendable {
     public internal(set) var leader: NodeID?
     /// Index of the last entry known to be committed.
     public internal(set) var commitIndex: UInt64
+    /// The highest commit index that a leader has named. It exceeds ``commitIndex`` while this node lacks entries.
+    public internal(set) var leadersCommitIndex: UInt64 = 0
     /// The newest snapshot stored on this node.
     public internal(set) var snapshot: SnapshotMetadata
     /// Index of the last entry of this node's log that is on stable storage.
@@ -404,6 +406,7 @@ public struct Raft: Sendable {
             if position.index <= commitIndex, log.contradicts(position) {
                 throw .conflictsWithCommitted(index: position.index, from: from)
             }
+            leadersCommitIndex = max(leadersCommitIndex, position.index)
             receiveSnapshotChunk(chunk, from: from)
         case .timeoutNow(let request):
             guard try hearLeader(from, term: request.term) else { return }

@@ -49,12 +49,14 @@ extension NodeCore {
             !peer.state.isPresent
                 && members.contains { $0.state.isPresent && ($0.name == peer.name || $0.address == peer.address) }
         }
+        // A node that still lacks entries would take the data of newer jobs for garbage.
+        let isCurrent: Bool = hasCaughtUp && state.appliedIndex >= raft?.leadersCommitIndex ?? 0
         return ContentView(
             jobs: state.scatter,
             peers: peers.map {
                 .init(id: $0.id, address: $0.address, isAlive: $0.state == .alive, isReplaced: isReplaced($0))
             },
-            members: max(configured.count, alive), isCurrent: hasCaughtUp, configured: configured,
+            members: max(configured.count, alive), isCurrent: isCurrent, configured: configured,
             awaitedNodes: state.scheduling.volumeClaims.awaited?.count ?? 0, level: state.level)
     }
 
