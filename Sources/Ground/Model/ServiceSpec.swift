@@ -54,8 +54,10 @@ public struct ServiceSpec: Hashable, Sendable {
     public var isForLeader: Bool { selector[ServiceSpec.leaderLabel] == "true" }
 
     /// Whether the Service may lead to this pod. Only the selectors of other namespaces than `default` name their namespace.
+    /// No Service leads to a pod that runs under a user's account, since only that user may reach it.
     public func selects(_ pod: PodSpec) -> Bool {
-        !selector.isEmpty && selector[PodSpec.namespaceLabel] ?? PodSpec.defaultNamespace == pod.namespace
+        pod.here == nil && !selector.isEmpty
+            && selector[PodSpec.namespaceLabel] ?? PodSpec.defaultNamespace == pod.namespace
             && selector.allSatisfy {
                 pod.labels[$0.key] == $0.value || $0.key == ServiceSpec.leaderLabel && isForLeader
             }
