@@ -104,6 +104,15 @@ OPTIONS = [
         manifest=As(help="With streamLeaf: length-prefixed frames instead of lines. Default false."),
     ),
     Option(
+        "tagged", kinds.SWITCH, "With {streamLeaf}: each line begins with an id, which its answer repeats; other output goes to the log.",
+        Field(129, "streamTagged"), level=4, in_service=True,
+        manifest=As(help="With streamLeaf: each line begins with an id, which its answer repeats. Default false."),
+    ),
+    Option(
+        "strict", kinds.SWITCH, "Run under bash -euo pipefail, start every shard from the same files, and make doubts errors.", Field(128),
+        level=4,
+    ),
+    Option(
         "setup", kinds.COMMAND, "A command that prepares each leaf's directory, once.", Field(20), level=2, in_service=True,
         manifest=As(help="sh -c text, run once in the working directory of each leaf."),
     ),
@@ -302,8 +311,8 @@ HEADINGS = [
     Heading(
         "Program",
         (
-            "leaf", "--to", "workdir", "files", "copyFiles", "here", "setup", "cacheSetup", "env", "shell", "image", "template", "streamLeaf",
-            "frames",
+            "leaf", "--to", "strict", "workdir", "files", "copyFiles", "here", "setup", "cacheSetup", "env", "shell", "image", "template",
+            "streamLeaf", "tagged", "frames",
         ),
     ),
     Heading("Results", ("merge", "mergeFiles", "outputHeader", "unordered", "out", "summary", "cache", "keep", "copies")),
@@ -353,6 +362,8 @@ RULES = [
     Rule("mergeFiles", "mergeFiles && merge == nil", "needs {merge}"),
     Rule("cacheSetup", "cacheSetup && setup == nil", "needs {setup}"),
     Rule("frames", "frames && !streamLeaf", "needs {streamLeaf}"),
+    Rule("tagged", "tagged && !streamLeaf", "needs {streamLeaf}"),
+    Rule("tagged", "tagged && frames", "does not go with {frames}", "give only one"),
     Rule("streamLeaf", "streamLeaf && (hasShardFiles || hasRows || !grid.isEmpty)", "does not go with \\(names(sharders))", "list the work as lines of input"),
     Rule("fileColumns", "!fileColumns.isEmpty && !hasRows", "needs {rows}"),
     Rule("fileColumns", "!fileColumns.isEmpty && !open", "needs {open}", "send a tar archive as the input", clients=(HTTP,)),

@@ -82,6 +82,8 @@ class Job:
     decompress: bool = False
     wants_raw_input: bool = False
     has_absolute_paths: bool = False
+    #: A stream leaf prints a line that answers no request, and has no ids.
+    has_stray_line: bool = False
     #: The axes of a grid over files or rows.
     grid: dict = field(default_factory=dict)
     has_second_credential: bool = False

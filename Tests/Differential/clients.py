@@ -19,6 +19,7 @@ from lib.cluster import Failure
 #: Lines of standard error that are no warnings: what the cache had, what leaves print, and why a job or a request waits.
 NOTICE = re.compile(
     r"coterie: scatter: reused \d+ of |\[(shard \d+|merge) on |coterie: (scatter: )?(gather|job) \S+ waits|coterie: waiting for a leader"
+    r"|.* was stopped with its leaf on node "
 )
 
 
@@ -258,7 +259,7 @@ class Python(Client):
         urls = [f"http://127.0.0.1:{port}" for port in self.ports]
         with warnings.catch_warnings():
             warnings.simplefilter("always", UserWarning)
-            warnings.showwarning = lambda message, *_: self.messages.append(str(message))
+            warnings.showwarning = lambda message, *_: NOTICE.match(str(message)) or self.messages.append(str(message))
             try:
                 self.connection = self.connection or coterie.connect(urls, token=self.site.token)
                 return function(self.connection)

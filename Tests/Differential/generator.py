@@ -1,5 +1,6 @@
 """Combines inputs, sharders, leaves, clients and faults. A seed determines all of it."""
 
+import os
 from collections.abc import Callable
 from dataclasses import dataclass
 
@@ -32,8 +33,12 @@ SCHEDULE = {
 #: The features that make a case ambiguous. judge.py decides whether they did.
 ODDITIES = (
     "new columns", "undeclared compression", "truncated", "equal rows", "archive", "incomplete", "utf-16", "discarded file", "name clash",
-    "memory", "deadline", "numbers in the cache",
+    "memory", "deadline", "numbers in the cache", "stray line",
 )
+#: With these, a job may be strict.
+STRICT_ODDITIES = ("", "undeclared compression", "truncated", "archive", "incomplete", "utf-16", "discarded file", "name clash")
+#: The share of the small jobs that are strict.
+STRICT_SHARE = float(os.environ.get("COTERIE_STRICT_SHARE", "0.2"))
 
 
 @dataclass
@@ -96,7 +101,7 @@ def small_job(rng, oddity, fault):
     kinds = {"lines": 24, "table": 24, "sequences": 7, "arguments": 7, "parameters": 6, "files": 5, "folders": 4, "rows": 7, "project": 11, "make": 6}
     kind = {
         "new columns": "table", "equal rows": "table", "incomplete": "sequences", "name clash": "files", "numbers in the cache": "lines",
-        "undeclared compression": "lines", "archive": "lines", **dict.fromkeys(["truncated", "utf-16"], rng.choice(["lines", "table"])),
+        "undeclared compression": "lines", "stray line": "lines", "archive": "lines", **dict.fromkeys(["truncated", "utf-16"], rng.choice(["lines", "table"])),
     }.get(oddity) or pick(rng, kinds)
     if kind in ("project", "make"):
         result = project_job(rng) if kind == "project" else make_job(rng)
@@ -110,8 +115,20 @@ def small_job(rng, oddity, fault):
         settings.add(rng, result)
         if result.can_print_more and not result.tree.entries and rng.random() < 0.1:
             settings.run_here(result)
+    if not result.options.get("streamLeaf") and oddity in STRICT_ODDITIES and rng.random() < STRICT_SHARE:
+        make_strict(rng, result, is_plain=not oddity and fault == "none")
     result.leaf = "export LC_ALL=C; " + result.leaf
     return result
+
+
+def make_strict(rng, job, is_plain):
+    job.options["strict"] = True
+    # A serial run may end these with SIGPIPE or not, by chance.
+    job.leaf = job.leaf.replace("head -n 1", "sed -n 1p")
+    if job.can_print_more and "here" not in job.options and rng.random() < 0.6:
+        leaves.add_litter(rng, job)
+    if is_plain and job.has_exact_cuts and not {"retries", "hedge", "failFast"} & job.options.keys() and rng.random() < 0.3:
+        leaves.add_crash_in_pipe(rng, job)
 
 
 def large_job(rng):
@@ -136,8 +153,10 @@ def record_job(rng, kind, oddity):
         leaves.for_table(rng, result, columns)
         if states_header:
             result.options["outputHeader"] = result.result_header
-    elif source.format == "lines" and source.encoding != "binary" and not oddity and rng.random() < 0.1:
-        result.leaf, result.options = "sed -u 's/^/> /'", {"streamLeaf": True}
+    elif source.format == "lines" and source.encoding != "binary" and (oddity == "stray line" or not oddity and rng.random() < 0.15):
+        leaves.for_stream(rng, result)
+        if oddity:
+            leaves.add_stray_line(rng, result)
         result.sharder, result.value = "lines", value["lines"]
     else:
         leaves.for_records(rng, result)

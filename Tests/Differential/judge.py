@@ -21,6 +21,8 @@ class Ambiguity:
     allows: str
     #: With the warning, the output may have this header once more for each result.
     repeated_header: bytes = b""
+    #: Whether results may come before the failure.
+    may_print: bool = True
 
 
 def is_cut_as_text(job, decompresses):
@@ -45,13 +47,16 @@ def ambiguity(job, fault, decompresses, reference):
         return Ambiguity("a leaf with the cache names its shard's number", "COTERIE_SHARD", REFUSAL)
     if job.has_absolute_paths and (names := {path.rpartition("/")[2] for path in job.value} & {path.rpartition("/")[2] for path in job.tree.named}):
         return Ambiguity("an input file and a shipped file have the same base name", "|".join(map(re.escape, names)), REFUSAL)
+    doubt = REFUSAL if "strict" in options else WARNING
+    if job.has_stray_line:
+        return Ambiguity("the stream leaf prints a surplus line", "answers no request", REFUSAL, may_print=False)
     if is_cut_as_text(job, decompresses):
         name = source.compression or source.encoding
-        return Ambiguity(f"the input is {name}, which the client does not decode", name, REFUSAL if source.format == "csv" else WARNING)
+        return Ambiguity(f"the input is {name}, which the client does not decode", name, REFUSAL if source.format == "csv" else doubt)
     if source and source.damage == "truncated":
         return Ambiguity("the compressed input is truncated", "truncated", REFUSAL)
     if source and source.damage:
-        return Ambiguity("the last record is incomplete", "last record", WARNING)
+        return Ambiguity("the last record is incomplete", "last record", doubt)
     if reference.discarded:
         return Ambiguity("the leaf writes a file that is discarded", "|".join(map(re.escape, reference.discarded)), WARNING)
     if source and source.header and "outputHeader" not in options:
@@ -124,6 +129,8 @@ def refusal_verdict(reference, actual, ambiguous):
         return f"{actual.state}, but the manual promises {ambiguous.allows}"
     if not names_cause(actual, ambiguous.cause):
         return f"{actual.state} without saying that {ambiguous.reason}"
+    if actual.output and not ambiguous.may_print:
+        return "failed, but printed answers that belong to other shards"
     return None if is_part_of(actual.output or b"", b"".join(reference.results)) else "failed with output that no shard has"
 
 

@@ -125,3 +125,37 @@ def add_merge(rng, job):
     job.options["merge"] = rng.choice(["cat", "cksum", "sort", "cat -n", 'tee "$COTERIE_OUT/merged" | wc -l'])
     if not (job.input and job.input.header) and job.has_exact_cuts and rng.random() < 0.2:
         job.options |= {"merge": 'cd "$COTERIE_RESULTS" && ' + LIST_TEXTS, "mergeFiles": True}
+
+
+def add_litter(rng, job):
+    """Each shard looks for what earlier ones have left, and leaves more. Only a strict job promises that it finds nothing."""
+    places = rng.sample(['"$HOME"', '"${TMPDIR:-/tmp}"'], rng.randint(1, 2))
+    job.leaf = "".join(f"ls {place}/litter-* 2>/dev/null || :; mkdir -p {place}/litter-$$/deep; " for place in places) + job.leaf
+    if "setup" not in job.options and not job.tree.entries and job.sharder not in ("files", "rows") and rng.random() < 0.6:
+        job.options["setup"] = "mkdir state; echo 0 > state/count; export LEFT=by-setup"
+        job.leaf = f'echo "$LEFT" $(cat state/*); rm {rng.choice(["state/count", "-r state"])}; {job.leaf}'
+
+
+def add_crash_in_pipe(rng, job):
+    """An early stage of a pipeline fails in some shards."""
+    crash = rng.choice(["sh -c 'echo partial; exit 3'", "sh -c 'kill -SEGV $$'", "no-such-program"])
+    job.options["retries"] = 0
+    job.leaf = f"if [ $((COTERIE_SHARD % 3)) = {rng.randrange(3)} ]; then {crash} | cat; fi; {job.leaf}"
+
+
+def for_stream(rng, job):
+    """Answers each line. With ids, it may also print lines that answer nothing."""
+    job.leaf, job.options = "sed -u 's/^/> /'", {"streamLeaf": True}
+    if rng.random() < 0.5:
+        job.leaf = rng.choice(["sed -u 's/ / > /'", "echo Loading; sed -u -e 's/ / > /' -e '/a/i a stray line'"])
+        job.options["tagged"] = True
+    if rng.random() < 0.4:
+        job.options["strict"] = True
+
+
+def add_stray_line(rng, job):
+    """Without ids, a line that answers nothing shifts all later answers. The program is slow to give the real one."""
+    job.options.pop("tagged", None)
+    pause = rng.choice(["", "sleep 0.2; "])
+    job.leaf = f"stray=yes; while IFS= read -r line; do [ -z \"$stray\" ] || {{ echo Loading; stray=; }}; {pause}printf '%s\\n' \"$line\"; done"
+    job.has_stray_line = True

@@ -126,7 +126,7 @@ def digest(*values):
 
 
 def cache_keys(job, parts, project, shipped):
-    options = [job.options.get(name) for name in ("setup", "shell", "okExit", "env", "cpus", "gpus", "on", "template")]
+    options = [job.options.get(name) for name in ("setup", "shell", "strict", "tagged", "okExit", "env", "cpus", "gpus", "on", "template")]
     context = digest(job.has_second_credential, job.leaf, options, described(shipped, project))
     for number, (stdin, arguments, variables) in enumerate(parts):
         files = described(own_files(job, arguments, variables, project), project)
@@ -136,6 +136,10 @@ def cache_keys(job, parts, project, shipped):
 
 def stream(job, inputs, execute):
     """A stream leaf gets all shards in one run. Returns the answer to each."""
+    if "tagged" in job.options:
+        lines = [[b"id%d-%d " % (shard, number) + line for number, line in enumerate(io.BytesIO(part))] for shard, part in enumerate(inputs)]
+        answers = dict(line.split(b" ", 1) for line in io.BytesIO(execute(b"".join(itertools.chain(*lines)))) if b" " in line)
+        return [b"".join(answers[line.split(b" ")[0]] for line in part) for part in lines]
     if "frames" not in job.options:
         answers = io.BytesIO(execute(b"".join(inputs)))
         return [b"".join(answers.readline() for _ in range(part.count(b"\n"))) for part in inputs]
@@ -153,13 +157,18 @@ def exit_code(job, reference):
 
 def run(job, project, scratch, environment):
     options, numbers = job.options, itertools.count()
-    shell, containers = options.get("shell", "sh"), options.get("template", {}).get("spec", {}).get("containers", [])
+    containers = options.get("template", {}).get("spec", {}).get("containers", [])
+    is_strict = "strict" in options
+    shell = [options.get("shell", "bash"), "-euo", "pipefail"] if is_strict else [options.get("shell", "sh")]
     environment = environment | {one["name"]: one["value"] for leaf in containers for one in leaf["env"]} | options.get("env", {})
     shipped = paths_below(project) if "here" in options else shipped_paths(job.tree, project, environment)
     prepared = scratch / "prepared"
     copy(shipped, project, prepared)
     if "setup" in options:
-        subprocess.run([shell, "-c", options["setup"]], cwd=prepared, env=environment, check=True, timeout=60)
+        setup = f"{options['setup']}\nenv -0 > {scratch}/variables"
+        subprocess.run([*shell, "-c", setup], cwd=prepared, env=environment, check=True, timeout=60)
+    entries = (scratch / "variables").read_bytes().split(b"\0")[:-1] if is_strict and "setup" in options else []
+    exported = {name: value for name, _, value in (os.fsdecode(entry).partition("=") for entry in entries) if name != "PWD"}
     reference, files = Reference(Outcome("failed")), {}
 
     def execute(command, stdin, arguments, variables, origin, paths):
@@ -170,9 +179,13 @@ def run(job, project, scratch, environment):
         if command == job.leaf and not job.has_absolute_paths:
             copy(own_files(job, arguments, variables, project), project, work)
         before = stamps(work)
+        own = exported if command == job.leaf else {}
+        if is_strict:
+            (home := scratch / f"home{next(numbers)}").mkdir()
+            own = own | {"HOME": str(home), "TMPDIR": str(home)}
         done = subprocess.run(
-            [shell, "-c", command, shell, *arguments], input=stdin, capture_output=True, cwd=work, timeout=120,
-            env=environment | variables | {"COTERIE_OUT": str(out)},
+            [*shell, "-c", command, shell[0], *arguments], input=stdin, capture_output=True, cwd=work, timeout=120,
+            env=environment | own | variables | {"COTERIE_OUT": str(out)},
         )
         if done.returncode not in [0, *options.get("okExit", [])]:
             return done.returncode

@@ -55,6 +55,11 @@ SCENARIOS = {
     ),
     "fail-fast": Job("echo $COTERIE_SHARD; [ $COTERIE_SHARD = 0 ] || exit 65", "index", 2, options={"failFast": True, "parallel": 1}),
     "stream": Job("[[ 1 ]] && cat", "bytes", 2, LINES, options={"streamLeaf": True, "frames": True, "unordered": True, "shell": "/bin/bash"}),
+    "tagged": Job("echo Loading; sed -u 's/ / > /'", "lines", 2, LINES, options={"streamLeaf": True, "tagged": True}),
+    "strict": Job(
+        'echo "$MADE" $(cat made); echo more >> made; [[ $COTERIE_SHARD != 2 ]] || false | cat; rm made', "index", 3,
+        options={"strict": True, "setup": "export MADE=yes; echo once > made; chmod 644 made", "parallel": 1, "retries": 0},
+    ),
     "table": Job(
         "sed 1s/^/new/", "shards", 2, records("csv", '1,"x\ny"\n', "2,z\n", header=["id,note\n"], delimiter=","), result_header=1,
         options={"outputHeader": 1, "hedge": "auto"},

@@ -107,6 +107,10 @@ def two_users(programs):
         for client in (bob, operator, admin, root):
             refused(client, "exec", leaf, "--", "touch", "planted", says="runs as alice")
             refused(client, "cp", "/etc/passwd", f"{leaf}:{homes['alice']}/planted", says="runs as alice")
+        service = {"selector": {"coterie.internal/gather": "held"}, "ports": [{"port": 80}]}
+        operator.run("apply", "-f", "-", stdin=json.dumps({"apiVersion": "v1", "kind": "Service", "metadata": {"name": "in"}, "spec": service}))
+        status = operator.json("get", "service", "in")["status"]
+        expect((status["endpoints"], status.get("addresses", [])), ([], []))
         operator.run("gather", "cancel", "held")
         for client in (operator, admin, root):
             refused(client, "gather", "retry", "held", "--leaf", "touch planted", says="runs as alice")
@@ -142,6 +146,83 @@ def other_directory(programs):
         expect(alice.run("scatter", "--here", "--index", "6", "--leaf", "touch $COTERIE_SHARD; echo $COTERIE_NODE"), "n1\n" * 6)
         expect(len(list(study.iterdir())), 6)
         refused(alice, "scatter", "--here", "--on", "kubernetes.io/hostname=n0", "--index", "1", "--leaf", "true", says="another directory than the submitter's")
+
+
+def taken_ids(programs):
+    """A pod gets other ids when an account turns out to have its usual ones."""
+    cluster, _ = with_accounts(programs, 1)
+    with cluster:
+        root = cluster.client()
+
+        def ids():
+            until("the last job's pods have gone", lambda: not root.json("get", "pods")["items"])
+            return set(root.run("scatter", "--index", "1", "--leaf", "id -u", "--merge", "cat; id -u").split())
+
+        usual = ids()
+        with open("/etc/passwd", "a") as accounts:
+            accounts.writelines(f"person{uid}:x:{uid}:{uid}::/nonexistent:/bin/sh\n" for uid in usual)
+        expect(ids() & usual, set())
+
+
+#: Holds a lock while it writes in place, until the test lets it go. The lock ends with the last of its processes.
+WRITER = """exec 9>lock; flock -n 9 || touch overlap; echo $COTERIE_NODE >> starts; echo begun > table
+    until [ -e go ]; do sleep 0.05; done; echo ended >> table"""
+
+
+def one_writer(programs, rounds=1, jobs=2):
+    """No attempt starts while the last one runs. A short outage stops nothing, and a long one moves the shard."""
+    cluster, shared = with_accounts(programs, 3, "--silent-node-grace", "15s", "--cores", "8", hosts=True, keep_pods=True)
+    cluster.flags += ["--shared-dir", str(shared)]
+
+    def restart(node, number):
+        cluster.kill([node], number)
+        return lambda: cluster.start([node])
+
+    def cut_off(node):
+        cluster.cut_off(node)
+        return cluster.heal
+
+    faults = [lambda node: restart(node, signal.SIGKILL), lambda node: restart(node, signal.SIGTERM), cut_off]
+    plan = [(fault, is_long) for is_long in (False, True) for fault in faults] * rounds
+    with cluster:
+        key = holder(cluster, "alice", shared, "--role", "runner", "--account", "alice").environment["COTERIE_KEY_FILE"]
+
+        def submit(name, *flags):
+            client = Client(programs, private_folder(shared / name, "alice"), cluster["h1"].address, cluster.inside("h1", *as_user("alice")))
+            client.environment["COTERIE_KEY_FILE"] = key
+            client.run("scatter", "--here", "--detach", "--name", name, "--retries", "0", "--index", "1", "--leaf", WRITER, *flags)
+
+        def starts(name):
+            return (shared / name / "starts").read_text().split()
+
+        for turn, (fault, is_long) in enumerate(plan if rounds > 1 else [plan[0], plan[3], plan[5]]):
+            names = [f"j{turn}-{number}" for number in range(jobs)]
+            for name in names:
+                submit(name)
+                until(f"{name} runs", lambda name=name: starts(name))
+            node = starts(names[0])[0]
+            struck = [name for name in names if starts(name) == [node]]
+            submit(tied := f"tied{turn}", "--on", f"kubernetes.io/hostname={node}")
+            until(f"{tied} runs", lambda tied=tied: starts(tied))
+            end, others = fault(node), cluster.client(cluster.others(node))
+            if is_long:
+                until("the job says why it waits", lambda: "may still be writing" in others.run("--json", "gather", "show", struck[0])  # noqa: B023
+                      or (shared / struck[0] / "overlap").exists())  # noqa: B023
+                until("the shards have moved", lambda: all(len(starts(name)) > 1 for name in struck))  # noqa: B023
+            end()
+            cluster.await_agreement()
+            for name in [*names, tied]:
+                (shared / name / "go").touch()
+                done = others.attempt("gather", "result", name)
+                has_moved = is_long and name in struck
+                facts = (done.returncode, (shared / name / "overlap").exists(), (shared / name / "table").read_text(), len(starts(name)))
+                expect((name, *facts), (name, 0, False, "begun\nended\n", 1 + has_moved))
+                expect((name, f"was stopped with its leaf on node {node}" in done.stderr), (name, has_moved))
+
+
+def many_writers(programs):
+    """The same for over 100 jobs, which takes minutes."""
+    one_writer(programs, rounds=3, jobs=5)
 
 
 TRAIN = """import os, pathlib, random, sys, time
@@ -247,5 +328,7 @@ def gpus(programs):
         expect(devices("late"), held)
 
 
+CASES = (two_users, other_directory, taken_ids, one_writer, many_writers, own_cluster, gpus)
+
 if __name__ == "__main__":
-    sys.exit(run_script(lambda: {case.__name__: case for case in (two_users, other_directory, own_cluster, gpus)}[sys.argv[2]](Path(sys.argv[1]))))
+    sys.exit(run_script(lambda: {case.__name__: case for case in CASES}[sys.argv[2]](Path(sys.argv[1]))))

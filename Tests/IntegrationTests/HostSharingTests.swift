@@ -18,6 +18,8 @@ extension Integration {
         @Test func eachUserWritesAsItselfAndNobodyElseActsAsIt() async throws { try await run("two_users") }
         @Test func aNodeWithAnotherDirectoryGetsNoShard() async throws { try await run("other_directory") }
         @Test func aUsersOwnClusterEqualsASerialRunWithANodeKilled() async throws { try await run("own_cluster") }
+        @Test func aPodNeverGetsTheIdOfAnAccount() async throws { try await run("taken_ids") }
+        @Test func twoAttemptsNeverWriteAtOnce() async throws { try await run("one_writer") }
         @Test func noGPUIsSharedAcrossAnAgentRestart() async throws { try await run("gpus") }
     }
 }

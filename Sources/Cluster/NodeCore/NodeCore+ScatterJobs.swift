@@ -100,7 +100,7 @@ extension NodeCore {
         return state.milliseconds + UInt64(clamping: (now - max(since, appliedAt)).milliseconds)
     }
 
-    func gatherDocument(_ id: String) -> JSONValue? {
+    package func gatherDocument(_ id: String) -> JSONValue? {
         gatherDocument(id, census: state.scatter.running.contains(id) ? leafCensus : nil)
     }
 
@@ -118,7 +118,15 @@ extension NodeCore {
             (document.objectValue ?? []) + [
                 .init("podNodes", JSONValue(podNodes)),
                 .init("graceMilliseconds", .int(options.silentNodeGrace.milliseconds)),
-            ])
+            ] + (leafLeases(of: job, pods: pods).map { [$0.member] } ?? []))
+    }
+
+    /// Nil without `here`.
+    private func leafLeases(of job: ScatterJob, pods: [PodRecord]) -> LeafLeases? {
+        guard job.spec.here != nil else { return nil }
+        return LeafLeases(
+            of: job, pods: pods, nodes: scatterNodes.map(\.view), grace: options.silentNodeGrace,
+            name: membership.displayName)
     }
 
     /// `{"gathers":[…]}`, oldest first.

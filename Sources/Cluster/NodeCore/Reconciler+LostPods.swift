@@ -7,7 +7,7 @@
 //   has ended, and its pods with it               ``podGrace`` after its death was seen
 //   is silent, as its whole host                  the same, but work in progress only after ``NodeOptions/silentNodeGrace``
 //
-// Pods of which there may be one only are also awaited until their lease has ended.
+// Pods of which there may be one only are also awaited until their lease has ended, and so are leaves with ``LeafLeases``.
 import Membership
 import Model
 import Protocol
@@ -29,12 +29,14 @@ extension Reconciler {
 
     mutating func clearLostPods(_ view: View) -> [StateCommand] {
         var news: [StateCommand] = []
+        var immovable: Set<UInt64> = []
         for (id, since) in stillDown(view) {
             let pods = view.scheduling.pods(on: id).filter { !$0.isDoubted }
+            let leased: [PodRecord] = leasedLeaves(pods, of: id, view, immovable: &immovable)
             guard !pods.isEmpty, view.now - since >= patience(with: view.membership.member(id), id, pods),
                 toldDown[id].map({ view.now - $0 >= Reconciler.repeatNews }) ?? true
             else { continue }
-            let spared = spared(pods, of: id, downSince: since, view)
+            let spared = leased + spared(pods.filter { $0.spec.here == nil }, of: id, downSince: since, view)
             guard spared.count < pods.count || spared.contains(where: \.isReady) else { continue }
             toldDown[id] = view.now
             news.append(.scheduling(spared.isEmpty ? .nodeDown(id) : .nodeSilent(id, sparing: spared.map(\.name))))
@@ -42,6 +44,7 @@ extension Reconciler {
             guard hasEnded(id, view), !keepsPods(view.membership.member(id)) else { continue }
             for pod in pods where !pod.mustBeSingle { news += release(pod, view) }
         }
+        immovableLeaves = immovable
         news += endLeases(view)
         // Also note nodes that went down before this leader took over.
         let assigned = Set(view.scheduling.pods.compactMap(\.node))
@@ -65,6 +68,29 @@ extension Reconciler {
             }
             guard case .pattern(let kind, _) = pod.owner else { return false }
             return kind == "Job" || workers.isBusy(pod)
+        }
+    }
+
+    /// The leaves of jobs with `here` that may still run a command on a node that is down.
+    /// - Parameter immovable: gets those whose lease has no end. They do not learn of a node that comes during their outage.
+    private func leasedLeaves(_ pods: [PodRecord], of id: NodeID, _ view: View, immovable: inout Set<UInt64>)
+        -> [PodRecord]
+    {
+        guard !hasEnded(id, view) || keepsPods(view.membership.member(id)) else { return [] }
+        var leasesOfJob: [String: LeafLeases] = [:]
+        return pods.filter { pod in
+            guard pod.spec.here != nil, pod.canBeSpared, case .gather(let name) = pod.owner,
+                let job = view.scatter[name]
+            else { return false }
+            let leases: LeafLeases =
+                leasesOfJob[name]
+                ?? LeafLeases(
+                    of: job, pods: view.scheduling.pods(ownedBy: .gather(name)), nodes: view.nodes,
+                    grace: view.options.silentNodeGrace, name: view.membership.displayName)
+            leasesOfJob[name] = leases
+            guard let leaf = leases.leaves[pod.name] else { return false }
+            if !leaf.isMovable || immovableLeaves.contains(pod.uid) { immovable.insert(pod.uid) }
+            return immovable.contains(pod.uid) || view.now - lastChance(of: id, now: view.now) < leases.patience
         }
     }
 

@@ -54,6 +54,8 @@ struct Reconciler: Sendable {
     var toldDown: [NodeID: MonotonicTime] = [:]
     /// Since when this leader has known that a node which is down may still run these pods, by their uids.
     var doubtedSince: [UInt64: MonotonicTime] = [:]
+    /// The uids of the leaves on such nodes whose shards no other node could run.
+    var immovableLeaves: Set<UInt64> = []
     /// When this leader was last asked to confirm a read, by node. Only by such a read does a node extend the leases of its pods.
     private var lastReads: [NodeID: MonotonicTime] = [:]
     /// The first turn of this leader. Those before it have confirmed no read since.
@@ -118,6 +120,7 @@ struct Reconciler: Sendable {
         lastRemoval = nil
         goneHolders = [:]
         doubtedSince = [:]
+        immovableLeaves = []
         (lastReads, leadsSince) = ([:], nil)
     }
 
@@ -326,7 +329,7 @@ struct Reconciler: Sendable {
 }
 
 extension Reconciler.View {
-    fileprivate var nodes: [NodeView] { membership.nodeViews(scheduling, options, isStopping: isStopping) }
+    var nodes: [NodeView] { membership.nodeViews(scheduling, options, isStopping: isStopping) }
 }
 
 extension Membership {

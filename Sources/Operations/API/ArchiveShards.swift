@@ -21,7 +21,7 @@ struct ArchiveShards {
 
     /// The sheet while it arrives, and then its rows that have not begun, and the paths that the open row still needs.
     private var sheet: [UInt8]?
-    private var rows: ArraySlice<SampleSheet.Row>?
+    private var rows: SampleSheet.Rows?
     private var awaited: ArraySlice<SampleSheet.NamedPath> = []
     private var line: Int = 0
 
@@ -130,12 +130,12 @@ struct ArchiveShards {
         if let bytes = sheet.take() {
             let parsed = try SampleSheet(bytes, for: spec)
             feeder.notes += parsed.warnings.map(InputWarning.sampleSheet)
-            rows = parsed.rows[...]
+            rows = parsed.rows
         }
         guard rows != nil else {
             throw CoterieError(.badInput, "the archive does not begin with the sample sheet", hint: ArchiveShards.order)
         }
-        while awaited.isEmpty, let row = rows?.popFirst() {
+        while awaited.isEmpty, let row = rows?.next() {
             try await begin(row.bundle.encoded)
             (awaited, line) = (row.paths[...], row.line)
         }

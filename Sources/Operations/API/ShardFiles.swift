@@ -21,10 +21,10 @@ extension ClusterAPI {
         if spec.shardsAreFiles, !spec.grid.isEmpty { try support.requireLevel3(for: "a grid over files") }
         if spec.shardsAreRows, case .inline = request.input { _ = try SampleSheet(spec.input ?? [], for: spec) }
         guard case .files(let shards) = request.input else { return request }
-        if shards.contains(where: { if case .bundle = $0 { true } else { false } }) {
+        if shards.contains(where: { if case .file = $0 { false } else { true } }) {
             try support.requireLevel3(for: "a folder or a row as a shard")
         }
-        guard shards.count <= ScatterGatherSpec.shardLimit / spec.shardsPerInput else {
+        guard shards.reduce(0, { $0 + $1.count }) <= ScatterGatherSpec.shardLimit / spec.shardsPerInput else {
             throw CoterieError(
                 .tooLarge, "the files and the grid make more than \(ScatterGatherSpec.shardLimit) shards",
                 hint: "split them into several jobs")

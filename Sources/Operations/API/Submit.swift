@@ -56,6 +56,8 @@ package struct RetryRequest {
     /// Instead of `files`: an archive that has been stored for this job.
     package var archive: [Blob] = []
     package var changes: RetryChanges
+    /// About `files`: see ``ProjectTree/doubts``.
+    package var doubts: [String] = []
 
     package init(leaf: String?, merge: String?, files: [TreeFile], changes: RetryChanges = RetryChanges()) {
         (self.leaf, self.merge, self.files, self.changes) = (leaf, merge, files, changes)
@@ -228,6 +230,7 @@ extension ClusterAPI {
         async throws(CoterieError) -> Bool
     {
         if let why = request.changes.violation { throw CoterieError(.badInput, why) }
+        if handle.job.spec.strict, let doubt = request.doubts.first { throw CoterieError(doubt: doubt) }
         try await requireLevel(for: request.changes)
         if handle.job.state == .succeeded, request.merge == nil {
             try await handle.checkOutputIsStored()
@@ -240,7 +243,7 @@ extension ClusterAPI {
         try await handle.checkStored { _ in request.archive }
         retry.files = request.archive.isEmpty ? try await handle.store(files: request.files) : request.archive
         let hasNewFiles: Bool = !retry.files.isEmpty && retry.files.map(\.digest) != handle.job.files.map(\.digest)
-        let kept: Int = handle.job.done.count
+        let (kept, earlier): (Int, ScatterGatherSpec) = (handle.job.done.count, handle.job.spec)
         if let key {
             try await client.schedule(
                 .scatter(ScatterJobCommand(handle.id, key: handle.job.key, .retry(retry))), key: key)
@@ -249,9 +252,14 @@ extension ClusterAPI {
         }
         try await handle.refresh()
         let isRetried: Bool = handle.job.run > retry.run
-        if isRetried, hasNewFiles, kept > 0 {
+        let spec: ScatterGatherSpec = handle.job.spec
+        let changed: [String] = [
+            hasNewFiles ? "files" : nil, spec.leaf != earlier.leaf ? "leaf" : nil,
+            spec.setup != earlier.setup ? "setup" : nil, spec.environment != earlier.environment ? "variables" : nil,
+        ].compactMap { $0 }
+        if isRetried, !changed.isEmpty, kept > 0 {
             onWarning(
-                "\(kept) of \(handle.job.shardCount) shards keep the results that they made with the earlier files "
+                "\(kept) of \(handle.job.shardCount) shards keep the results that they made with the earlier \(changed.joined(separator: " and ")) "
                     + "(submit a new job to run all with these)")
         }
         return isRetried

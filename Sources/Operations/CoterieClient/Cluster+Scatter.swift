@@ -69,6 +69,7 @@ extension Cluster {
                 warnings.append($0)
             }
             let tree = try await operations.tree(workdir: options.workdir, files: options.files)
+            try tree.check(isStrict: spec.strict)
             if case .files(let paths) = input {
                 let listed: (shards: [LocalShard], warnings: [String]) = try await operations.list(paths, for: spec)
                 (request.input, warnings) = (.files(listed.shards), warnings + listed.warnings)
@@ -119,7 +120,9 @@ extension Operations {
                 let shards: [LocalShard] =
                     if spec.shardsAreRows, let sheet = paths.first {
                         try LocalShard.list(sheet: sheet, for: spec) { warnings.append($0) }
-                    } else { try LocalShard.list(paths.map { ShardFile($0) }) { warnings.append($0) } }
+                    } else {
+                        try LocalShard.list(paths.map { ShardFile($0) }, isStrict: spec.strict) { warnings.append($0) }
+                    }
                 return (shards, warnings)
             }
         }.get()

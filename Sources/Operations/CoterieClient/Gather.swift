@@ -44,7 +44,7 @@ public struct Gather: Sendable, Identifiable {
         try await output(onWarning: warn)
     }
 
-    func warn(_ text: String) { _ = writeAll(2, Array("coterie: gather \(id): \(text)\n".utf8)) }
+    func warn(_ text: String) { _ = writeAll(2, Array("coterie: warning: gather \(id): \(text)\n".utf8)) }
 
     /// Like ``output()``, but passes warnings to `onWarning`.
     public func output(onWarning: @escaping @Sendable (String) -> Void) async throws -> [UInt8] {
@@ -58,7 +58,7 @@ public struct Gather: Sendable, Identifiable {
             }
             let merged: StoredResult? = handle.job.spec.merge == nil ? nil : try await reading.merged()
             try await merged?.read(.output) { bytes += $0 }
-            reading.warnings.add(joined?.warning)
+            try reading.warnings.add(aboutHeaders: joined?.warning, of: handle.job)
             reading.warnings.add(endOf: handle.job)
             reading.warnings.all.forEach(onWarning)
             await reading.acknowledgeAll()
@@ -96,9 +96,10 @@ public struct Gather: Sendable, Identifiable {
         try await withHandle { [operations = cluster.operations] handle, api in
             let tree = try await operations.tree(workdir: workdir, files: files)
             operations.limitWaiting(of: handle)
-            return try await api.retry(
-                handle, RetryRequest(leaf: leaf, merge: merge, files: tree.files, changes: options.changes),
-                onWarning: warn)
+            var request = RetryRequest(leaf: leaf, merge: merge, files: tree.files, changes: options.changes)
+            request.doubts = tree.doubts
+            if !handle.job.spec.strict || tree.doubts.isEmpty { tree.warnings.forEach(warn) }
+            return try await api.retry(handle, request, onWarning: warn)
         }
     }
 

@@ -78,6 +78,7 @@ private final class Iteration: @unchecked Sendable {
                 reading = ResultReading(handle)
             }
             guard let result = try await reading?.next() else {
+                handle.job.status.stoppedAttempts.warning.map(gather.warn)
                 OutputWarnings.missingShards(of: handle.job).map(gather.warn)
                 // The output of a merge has not been read.
                 if handle.job.spec.merge == nil { await reading?.acknowledgeAll() }
@@ -158,10 +159,13 @@ final class ResultReading {
         if notes.releasedCount > 0 { throw removed }
         let failure: CoterieError? = await failure()
         if failure == nil { try await notes.merged()?.installFiles(in: folder, isMerge: true, on: handle.loop) }
-        await handle.loop.blocking { folder.otherFilesWarning() }.map(onWarning)
+        let isStrict: Bool = handle.job.spec.strict && failure == nil
+        let doubt: CoterieError? = isStrict ? await handle.loop.blocking { folder.doubt() } : nil
+        if !isStrict { await handle.loop.blocking { folder.otherFilesWarning() }.map(onWarning) }
+        handle.job.status.stoppedAttempts.warning.map(onWarning)
         OutputWarnings.missingShards(of: handle.job).map(onWarning)
         if failure != nil, let clash = folder.clashes.error { onWarning("\(clash)") }
-        if let error = failure ?? folder.clashes.error { throw error }
+        if let error = failure ?? folder.clashes.error ?? doubt { throw error }
     }
 
     func acknowledgeAll() async {
@@ -183,7 +187,7 @@ final class ResultReading {
             + "\(status.succeeded) of \(status.total) shards succeeded"
         if let first = status.failures.first {
             text += "; \(first.shard.map { "shard \($0): " } ?? "")\(first.error)"
-            var ends: [String] = [first.standardError]
+            var ends: [String] = [first.standardError, handle.job.end.setupOutput]
             if let shard = first.shard, let result = try? await reader.result(of: shard) {
                 ends.append(await result.failedOutputText())
             }

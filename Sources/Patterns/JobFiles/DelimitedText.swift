@@ -10,34 +10,49 @@ struct DelimitedText {
 
     /// In a tie the earlier one wins: a name is more likely to contain a comma than a tab.
     private static let delimiters: [UInt8] = Array("\t;,|".utf8)
+    /// A longer row is refused before it takes memory. Each cell counts with its delimiter.
+    static let rowBytes: Int = 100 << 10
+    private static let longestRow: Int = 2 * rowBytes
+    /// So many rows show that a first line without a delimiter is a title.
+    private static let rowsBelowTitle: Int = 20
     private static let quote = UInt8(ascii: "\"")
     private static let space = UInt8(ascii: " ")
 
     private let name: String
-    private var bytes: [UInt8]
+    private var bytes: ArraySlice<UInt8>
     private var at: Int = 0
     private var line: Int = 1
+    /// Where the present row begins, and the bytes that it may still have.
+    private var rowLine: Int = 1
+    private var room: Int = 0
     private(set) var delimiter = UInt8(ascii: ",")
     /// The header has a space after each delimiter, so such spaces are layout and no part of a cell.
     private var skipsSpaces: Bool = false
 
     /// - Parameter name: of the file, for errors.
     init(_ file: [UInt8], name: String) throws(CoterieError) {
-        (self.name, bytes) = (name, file)
+        (self.name, bytes) = (name, file[...])
         try decode()
         // DOS ends a file with Ctrl-Z.
-        if bytes.last == 26 { bytes.removeLast() }
+        if bytes.last == 26 { bytes = bytes.dropLast() }
+        at = bytes.startIndex
         // Excel's way to name the delimiter.
-        if bytes.starts(with: "sep=".utf8), bytes.count > 5, isLineEnd(at: 5) {
-            (delimiter, at) = (bytes[4], 5)
+        if bytes.starts(with: "sep=".utf8), bytes.count > 5, isLineEnd(at: at + 5) {
+            (delimiter, at) = (bytes[at + 4], at + 5)
             endLine()
         } else {
-            detectDelimiter()
+            try detectDelimiter()
         }
     }
 
     func error(_ message: String, line: Int, hint: String) -> CoterieError {
         CoterieError(.badInput, "\(name), line \(line): \(message)", hint: hint)
+    }
+
+    func longRow(at line: Int) -> CoterieError {
+        error(
+            "the row is longer than \(DelimitedText.rowBytes >> 10) KiB", line: line,
+            hint: "put large values into files, and name those in a file column")
     }
 
     // MARK: - Encoding and dialect
@@ -52,22 +67,29 @@ struct DelimitedText {
         }
         if bytes.starts(with: [0xFF, 0xFE]) || bytes.starts(with: [0xFE, 0xFF]) {
             let high: Int = bytes[0] == 0xFE ? 0 : 1
-            let units: [UInt16] = stride(from: 0, to: bytes.count - 1, by: 2).map {
+            let units: some Sequence<UInt16> = stride(from: 0, to: bytes.count - 1, by: 2).lazy.map { [bytes] in
                 UInt16(bytes[$0 + high]) << 8 | UInt16(bytes[$0 + 1 - high])
             }
-            guard bytes.count % 2 == 0, let text = String(validating: units, as: UTF16.self) else {
+            var text: [UInt8] = []
+            text.reserveCapacity(bytes.count / 2 * 3)
+            let isDamaged: Bool = transcode(
+                units.makeIterator(), from: UTF16.self, to: UTF8.self, stoppingOnError: true
+            ) {
+                text.append($0)
+            }
+            guard bytes.count % 2 == 0, !isDamaged else {
                 throw CoterieError(.badInput, "\(name) is damaged UTF-16", hint: remedy)
             }
-            bytes = Array(text.utf8)
+            bytes = text[...]
         }
-        while bytes.starts(with: [0xEF, 0xBB, 0xBF]) { bytes.removeFirst(3) }
+        while bytes.starts(with: [0xEF, 0xBB, 0xBF]) { bytes = bytes.dropFirst(3) }
         guard !bytes.contains(0) else {
             throw CoterieError(.badInput, "\(name) has zero bytes, as UTF-16 or a binary file has", hint: remedy)
         }
     }
 
     /// Goes by the first line that has more than delimiters.
-    private mutating func detectDelimiter() {
+    private mutating func detectDelimiter() throws(CoterieError) {
         var (header, isQuoted, hasText): ([UInt8], Bool, Bool) = ([], false, false)
         for byte in bytes {
             if byte == DelimitedText.quote { isQuoted.toggle() }
@@ -76,21 +98,47 @@ struct DelimitedText {
                 header = []
                 continue
             }
-            if !isQuoted { header.append(byte) }
+            if !isQuoted, header.count < DelimitedText.longestRow { header.append(byte) }
             let isLayout: Bool = [DelimitedText.space, DelimitedText.quote].contains(byte)
             hasText = hasText || !isLayout && !DelimitedText.delimiters.contains(byte)
         }
         let counts: [Int] = DelimitedText.delimiters.map { candidate in header.count { $0 == candidate } }
-        guard let most = counts.max(), most > 0, let best = counts.firstIndex(of: most) else { return }
+        guard let most = counts.max(), most > 0, let best = counts.firstIndex(of: most) else {
+            return try refuseTitle()
+        }
         delimiter = DelimitedText.delimiters[best]
         skipsSpaces = zip(header, header.dropFirst()).count { $0 == delimiter && $1 == DelimitedText.space } == most
+    }
+
+    /// A first line without a delimiter names the only column, unless a table with names of its own follows. With commas, that table
+    /// fails anyway.
+    private func refuseTitle() throws(CoterieError) {
+        for candidate in DelimitedText.delimiters where candidate != delimiter {
+            var trial: DelimitedText = self
+            trial.delimiter = candidate
+            guard let title = try? trial.next(), let names = try? trial.next(), names.cells.count > 1,
+                names.cells.allSatisfy({ DelimitedText.isLikeName($0, mayHaveSpaces: candidate != UInt8(ascii: "|")) })
+            else { continue }
+            let rows: [Row] = (0..<DelimitedText.rowsBelowTitle).compactMap { _ in try? trial.next() }
+            guard !rows.isEmpty, rows.allSatisfy({ $0.cells.count == names.cells.count }) else { continue }
+            throw error(
+                "this seems to be a title, and line \(names.line) to name the columns", line: title.line,
+                hint: "remove the title; if the sheet has one column, put its cells in quotes")
+        }
+    }
+
+    private static func isLikeName(_ cell: String, mayHaveSpaces: Bool) -> Bool {
+        cell.contains(where: \.isLetter)
+            && cell.allSatisfy { $0.isLetter || $0.isNumber || "_-#%()[].".contains($0) || mayHaveSpaces && $0 == " " }
     }
 
     // MARK: - Rows
 
     /// The next row that is not blank; nil at the end.
     mutating func next() throws(CoterieError) -> Row? {
-        while at < bytes.count {
+        while at < bytes.endIndex {
+            rowLine = line
+            room = DelimitedText.longestRow
             var row = Row(line: line, cells: [try cell()])
             while !isLineEnd(at: at) {
                 at += 1
@@ -103,13 +151,13 @@ struct DelimitedText {
     }
 
     private func isLineEnd(at position: Int) -> Bool {
-        position >= bytes.count || bytes[position] == 10 || bytes[position] == 13
+        position >= bytes.endIndex || bytes[position] == 10 || bytes[position] == 13
     }
 
     private var isAtCellEnd: Bool { isLineEnd(at: at) || bytes[at] == delimiter }
 
     private mutating func endLine() {
-        at += bytes.dropFirst(at).starts(with: [13, 10]) ? 2 : 1
+        at += bytes[min(at, bytes.endIndex)...].starts(with: [13, 10]) ? 2 : 1
         line += 1
     }
 
@@ -119,12 +167,14 @@ struct DelimitedText {
         if skipsSpaces { skipSpaces() }
         let start: Int = at
         let content: [UInt8]
-        if at < bytes.count, bytes[at] == DelimitedText.quote {
+        if at < bytes.endIndex, bytes[at] == DelimitedText.quote {
             content = try quotedCell()
         } else {
             while !isAtCellEnd { at += 1 }
-            content = Array(bytes[start..<at])
+            content = Array(bytes[start..<at].prefix(room))
         }
+        room -= content.count + 1
+        guard room >= 0 else { throw longRow(at: rowLine) }
         guard let text = String(validating: content, as: UTF8.self) else {
             let shown: String = String(decoding: content.prefix(60), as: UTF8.self).debugDescription
             throw error(
@@ -139,13 +189,13 @@ struct DelimitedText {
         var content: [UInt8] = []
         while true {
             at += 1
-            guard at < bytes.count else { throw error("a quote is not closed", line: first, hint: remedy) }
+            guard at < bytes.endIndex else { throw error("a quote is not closed", line: first, hint: remedy) }
             if bytes[at] == DelimitedText.quote {
                 at += 1
-                guard at < bytes.count, bytes[at] == DelimitedText.quote else { break }
+                guard at < bytes.endIndex, bytes[at] == DelimitedText.quote else { break }
             }
             if bytes[at] == 13 || bytes[at] == 10 && bytes[at - 1] != 13 { line += 1 }
-            content.append(bytes[at])
+            if content.count < room { content.append(bytes[at]) }
         }
         skipSpaces()
         guard isAtCellEnd else { throw error("text follows the closing quote of a cell", line: first, hint: remedy) }

@@ -27,10 +27,12 @@ package struct FileGlob {
         var files: [ShardFile] = []
         var seen: Set<[UInt8]> = []
         var linkedFolders: Set<[UInt8]> = []
+        var overshadowed: [(pattern: String, path: [UInt8])] = []
         for pattern in patterns {
             var glob = FileGlob(pattern: pattern, limit: limit)
             try glob.search()
             glob.chooseKind(warn: warn)
+            if glob.isLiteral { overshadowed += glob.otherMatches().map { (pattern, $0) } }
             for path in glob.dangling.sorted(by: { $0.lexicographicallyPrecedes($1) }) where seen.insert(path).inserted
             {
                 warn("left out \(String(decoding: path, as: UTF8.self).debugDescription): the link leads to no file")
@@ -49,6 +51,12 @@ package struct FileGlob {
             guard files.count <= limit else { throw glob.tooMany }
         }
         warnOfLinks(linkedFolders, beside: seen, warn: warn)
+        if let (pattern, path) = overshadowed.first(where: { !seen.contains($0.path) }) {
+            warn(
+                "left out files such as \(String(decoding: path, as: UTF8.self).debugDescription): "
+                    + "\(pattern.debugDescription) is the name of a file, so it is not taken for a pattern (rename that file)"
+            )
+        }
         return files
     }
 
@@ -93,6 +101,18 @@ package struct FileGlob {
             guard info.kind == S_IFDIR else { return try walk([], from: pattern) }
             return try walk(["**", "*"], from: pattern.utf8.last == 47 ? pattern : pattern + "/")
         }
+        try searchAsPattern()
+    }
+
+    /// What a name would match as a pattern. A name that does not match itself, such as `a[1]`, was hardly meant as one.
+    private func otherMatches() -> [[UInt8]] {
+        guard pattern.utf8.contains(where: { "*?".utf8.contains($0) }) else { return [] }
+        var glob = FileGlob(pattern: pattern, limit: limit)
+        guard (try? glob.searchAsPattern()) != nil, glob.found[Array(pattern.utf8)] != nil else { return [] }
+        return glob.found.keys.sorted { $0.lexicographicallyPrecedes($1) }
+    }
+
+    private mutating func searchAsPattern() throws(CoterieError) {
         for alternative in try alternatives() {
             var parts: [String] = alternative.pathComponents()
             var start: String = alternative.isAbsolutePath ? "/" : ""

@@ -29,7 +29,7 @@ func fileStatus(_ path: String, followingLinks: Bool = false) -> stat? {
 }
 
 /// The absolute path without links. Nil, with `errno` set, if there is no such file.
-func resolvedPath(_ path: String) -> String? {
+package func resolvedPath(_ path: String) -> String? {
     guard let resolved = realpath(path, nil) else { return nil }
     defer { free(resolved) }
     return String(cString: resolved)

@@ -8,10 +8,17 @@ import Transport
 package enum LocalShard: Sendable {
     case file(ShardFile)
     case bundle(ShardBundle, [TreeFile])
+    /// A shard for each row, and the files of each path that the rows name.
+    indirect case rows(SampleSheet, [SampleSheet.NamedPath.Key: [TreeFile]])
+
+    /// How many shards it stands for, before a grid.
+    package var count: Int { if case .rows(let sheet, _) = self { sheet.rowCount } else { 1 } }
 
     /// Lists the contents of the folders among the files.
     /// - Parameter warn: is told what is left out of a folder.
-    package static func list(_ files: [ShardFile], warn: (String) -> Void) throws(CoterieError) -> [LocalShard] {
+    package static func list(_ files: [ShardFile], isStrict: Bool, warn: (String) -> Void) throws(CoterieError)
+        -> [LocalShard]
+    {
         try files.map { file throws(CoterieError) in
             guard access(file.path, R_OK) == 0 else { throw cannotRead(file.path) }
             guard fileStatus(file.path, followingLinks: true)?.kind == S_IFDIR else { return .file(file) }
@@ -19,6 +26,7 @@ package enum LocalShard: Sendable {
                 throw CoterieError(.badInput, "the folder \(file.path) cannot be a shard", hint: "give it by its name")
             }
             let tree = try ProjectTree(file.path, at: file.head.path)
+            try tree.check(isStrict: isStrict)
             tree.warnings.forEach(warn)
             return .bundle(ShardBundle(folder: file.head.path), tree.files)
         }
@@ -32,20 +40,17 @@ package enum LocalShard: Sendable {
         let bytes: [UInt8] = try readFile(path == "-" ? "/dev/stdin" : path, limit: SampleSheet.byteLimit)
         let sheet = try SampleSheet(bytes, name: path == "-" ? "standard input" : path, for: spec)
         sheet.warnings.forEach(warn)
-        var trees: [[[UInt8]]: [TreeFile]] = [:]
-        return try sheet.rows.map { row throws(CoterieError) in
-            var files: [TreeFile] = []
-            for named in row.paths {
-                let key: [[UInt8]] = [Array(named.path.utf8), Array(named.place.utf8)]
-                if trees[key] == nil {
-                    let tree: ProjectTree = try tree(of: named, in: sheet, line: row.line)
-                    tree.warnings.forEach(warn)
-                    trees[key] = tree.files
-                }
-                files += trees[key] ?? []
+        var trees: [SampleSheet.NamedPath.Key: [TreeFile]] = [:]
+        var rows: SampleSheet.Rows = sheet.rows
+        while sheet.hasFileColumns, let row = rows.next() {
+            for named in row.paths where trees[named.key] == nil {
+                let tree: ProjectTree = try tree(of: named, in: sheet, line: row.line)
+                try tree.check(isStrict: spec.strict)
+                tree.warnings.forEach(warn)
+                trees[named.key] = tree.files
             }
-            return .bundle(row.bundle, files)
         }
+        return [.rows(sheet, trees)]
     }
 
     private static func tree(of named: SampleSheet.NamedPath, in sheet: SampleSheet, line: Int) throws(CoterieError)
@@ -72,13 +77,18 @@ package enum LocalShard: Sendable {
                 try file.requireFreePlace(among: taken)
                 if withAttributes { (file.head.mode, file.head.modified) = (info.permissions, info.modified) }
                 return .file(file)
-            case .bundle(_, let files):
-                for file in files where !taken.isEmpty {
-                    guard case .file = file.entry.kind, case .path(let source) = file.source else { continue }
-                    try ShardFile(source, at: file.entry.path).requireFreePlace(among: taken)
-                }
-                return shard
+            case .bundle(_, let files): try requireFreePlaces(for: files, among: taken)
+            case .rows(_, let trees): for files in trees.values { try requireFreePlaces(for: files, among: taken) }
             }
+            return shard
+        }
+    }
+
+    private static func requireFreePlaces(for files: [TreeFile], among taken: [[UInt8]: TreeFile]) throws(CoterieError)
+    {
+        for file in files where !taken.isEmpty {
+            guard case .file = file.entry.kind, case .path(let source) = file.source else { continue }
+            try ShardFile(source, at: file.entry.path).requireFreePlace(among: taken)
         }
     }
 }

@@ -43,6 +43,17 @@ package final class OutputFolder: @unchecked Sendable {
     /// Starts to receive a shard's archive. Installing a shard again only replaces its files.
     package func begin(shard: Int) throws(CoterieError) -> Installation { try Installation(self, shard: shard) }
 
+    /// For a strict job that has delivered all: an error if it has returned no file, or the directory has others.
+    package func doubt() -> CoterieError? {
+        guard owners.values.contains(where: { !$0.isDirectory }) else {
+            return CoterieError(
+                doubt: "the job has returned no file for \(path) (write them into $COTERIE_OUT)", code: .failed)
+        }
+        return otherFilesWarning().map {
+            CoterieError(doubt: $0 + " (remove them, or choose another folder)", code: .failed)
+        }
+    }
+
     /// A warning if the directory has other files than those installed, since they may pass for results. Hidden ones do not count.
     package func otherFilesWarning() -> String? {
         var (folders, others, visits): ([String], [String], Int) = ([""], [], 0)

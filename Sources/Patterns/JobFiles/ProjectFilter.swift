@@ -12,17 +12,23 @@ struct ProjectFilter {
         var parents: Set<[UInt8]> = []
         /// Directories that a rule names. Others are shipped even if they are empty.
         var ignored: Set<[UInt8]> = []
+        /// The files in lower case. With `core.ignorecase`, git lists a file as its index spells it, and not as the disk does.
+        var folded: Set<[UInt8]> = []
 
         init(_ git: Git, in directory: String, onlyTracked: Bool) throws(Git.Failure) {
             files = Set(
                 try git.files(["--cached"] + (onlyTracked ? [] : ["--others"]), in: directory).map(Listing.path))
             parents = Listing.parents(of: files)
             guard !onlyTracked else { return }
+            folded = Set(files.map(Listing.fold))
             // Git also prints a directory that only contains ignored files, but then with those files.
             let paths: [ArraySlice<UInt8>] = try git.files(["--others", "--ignored", "--directory"], in: directory)
             ignored = Set(paths.map(Listing.path))
             ignored.subtract(Listing.parents(of: ignored))
         }
+
+        /// Git folds only ASCII.
+        static func fold(_ path: [UInt8]) -> [UInt8] { path.map { (65...90).contains($0) ? $0 + 32 : $0 } }
 
         private static func path(_ printed: ArraySlice<UInt8>) -> [UInt8] {
             Array(printed.dropLast(printed.last == UInt8(ascii: "/") ? 1 : 0))
@@ -80,7 +86,9 @@ struct ProjectFilter {
         if let listing {
             let path: [UInt8] = prefix + entry.bytes
             if listing.files.contains(path) || isDirectory && listing.parents.contains(path) { return true }
-            if !isPartial { return isDirectory && !listing.ignored.contains(path) }
+            if !isPartial {
+                return (isDirectory || listing.folded.contains(Listing.fold(path))) && !listing.ignored.contains(path)
+            }
         }
         return rules?.ignores(entry.name, isDirectory: isDirectory) == false
     }

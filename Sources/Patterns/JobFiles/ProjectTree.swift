@@ -40,6 +40,8 @@ package struct ProjectTree: Sendable {
     package private(set) var files: [TreeFile] = []
     /// What was left out although no `.gitignore` says so, each with its remedy.
     package private(set) var warnings: [String] = []
+    /// The warnings about what the user may have meant to ship. Keys, sockets and base names are not among them.
+    package private(set) var doubts: [String] = []
 
     private static let fileLimit = 1_000_000
     private static let depthLimit = 200
@@ -48,6 +50,9 @@ package struct ProjectTree: Sendable {
     private var base: String?
     /// Paths are bytes here, because strings equate different spellings of one accent.
     private var listed: [[UInt8]: TreeFile] = [:]
+
+    /// The links that stay links, and lead to something on this machine.
+    private var links: [(shown: String, place: [UInt8], target: [UInt8])] = []
 
     /// A directory that is being listed.
     private struct Folder {
@@ -59,6 +64,7 @@ package struct ProjectTree: Sendable {
         var place: [String]
         /// What a command has written: nothing in it is private, and links may lead to results elsewhere.
         var isOutput = false
+        var isShard: Bool = false
         /// The folders whose links have led here.
         var outer: [[String]] = []
     }
@@ -72,7 +78,7 @@ package struct ProjectTree: Sendable {
         self.base = base
         if let workdir {
             let root: String = try ProjectTree.directory(located(workdir))
-            let filter = try ProjectFilter(in: root, warnings: &warnings)
+            let filter = try ProjectFilter(in: root, warnings: &doubts)
             try list(Folder(shown: workdir, root: root.pathComponents(), place: []), at: [], filter)
         }
         var nested: [[String]] = []
@@ -81,6 +87,7 @@ package struct ProjectTree: Sendable {
             if try addNamed(located(path), at: place), place.count > 1 { nested.append(place) }
         }
         sort()
+        findLinksWithoutTarget()
         addBaseNames(of: nested)
         listed = [:]
     }
@@ -95,10 +102,11 @@ package struct ProjectTree: Sendable {
         case S_IFREG: try add(names[...], .file(bytes: UInt64(info.st_size)), info, from: .path(resolved))
         case S_IFDIR:
             try add(names[...], .directory, info, from: .path(resolved))
-            try list(Folder(shown: path, root: resolved.pathComponents(), place: names), at: [], nil)
+            try list(Folder(shown: path, root: resolved.pathComponents(), place: names, isShard: true), at: [], nil)
         default: throw CoterieError(.badInput, "\(path.debugDescription) is a socket, a pipe or a device")
         }
         sort()
+        findLinksWithoutTarget()
         listed = [:]
     }
 
@@ -110,6 +118,11 @@ package struct ProjectTree: Sendable {
         sort()
         for index in files.indices { files[index].entry.modified = nil }
         listed = [:]
+    }
+
+    /// Throws for a strict job if something is missing that the user may have meant to ship.
+    package func check(isStrict: Bool) throws(CoterieError) {
+        if isStrict, let doubt = doubts.first { throw CoterieError(doubt: doubt) }
     }
 
     /// Where a leaf finds a file: under the same path if that is relative and has no `..`, and otherwise under its base name.
@@ -132,6 +145,19 @@ package struct ProjectTree: Sendable {
 
     private mutating func sort() {
         files = listed.sorted { $0.key.lexicographicallyPrecedes($1.key) }.map(\.value)
+    }
+
+    /// Ends the listing, and makes the doubts warnings.
+    private mutating func findLinksWithoutTarget() {
+        for link in links where listed[link.target] == nil {
+            guard case .link? = listed[link.place]?.entry.kind else { continue }
+            let target: String = String(decoding: link.target, as: UTF8.self).debugDescription
+            doubts.append(
+                "the link \(link.shown.debugDescription) leads nowhere in a leaf, because \(target) is not shipped "
+                    + "(name the link with --file)")
+        }
+        links = []
+        warnings += doubts
     }
 
     // MARK: - What the user has named
@@ -207,7 +233,7 @@ package struct ProjectTree: Sendable {
                 leaveOut(shown, "it is a node's data directory (add it to .gitignore)")
             case S_IFDIR:
                 try add(place, .directory, info, from: .path(path))
-                let innerFilter: ProjectFilter? = try filter?.entering(name, warnings: &warnings)
+                let innerFilter: ProjectFilter? = try filter?.entering(name, warnings: &doubts)
                 try list(folder, at: inner + [name], innerFilter)
             case S_IFREG where !folder.isOutput && KeyDetection.isKey(path, name: name, size: info.st_size):
                 leaveOut(shown, "it looks like a Coterie key (name it with --file to ship it anyway)")
@@ -218,17 +244,28 @@ package struct ProjectTree: Sendable {
                     !folder.isOutput || resolvedPath(path) != nil
                 {
                     try add(place, .link(to: target), info, from: .path(path))
+                    note(link: path, shown: shown, at: place, in: folder)
                 } else if folder.isOutput {
                     try addContent(ofLink: path, to: written, shown: shown, at: place, in: folder)
                 } else {
-                    leaveOut(
-                        shown,
-                        "the link leads out of the folder, to \(written.debugDescription) (name it with --file instead)"
+                    let remedy: String =
+                        folder.isShard
+                        ? "copy it in, or name it in a file column of --rows" : "name it with --file instead"
+                    doubts.append(
+                        "left out \(shown.debugDescription): the link leads out of the folder, to \(written.debugDescription) (\(remedy))"
                     )
                 }
             default: leaveOut(shown, "it is a socket, a pipe or a device")
             }
         }
+    }
+
+    private mutating func note(link path: String, shown: String, at place: ArraySlice<String>, in folder: Folder) {
+        guard !folder.isOutput, let inner = resolvedPath(path)?.pathComponents().dropFirst(folder.root.count),
+            !inner.isEmpty
+        else { return }
+        let target: String = (folder.place + inner).joined(separator: "/")
+        links.append((shown, Array(place.joined(separator: "/").utf8), Array(target.utf8)))
     }
 
     private mutating func addContent(

@@ -1,4 +1,5 @@
 // The sheet of `--rows`. Its first row names the variables, and each further row is a shard. Nothing here touches a file.
+// A row takes many times its text as a value, so rows are checked once, and read again when they are needed.
 import Model
 import ScatterCore
 
@@ -10,6 +11,10 @@ package struct SampleSheet: Sendable {
         package var path: String
         /// Relative to the leaf's working directory.
         package var place: String
+
+        /// Bytes, because strings equate different spellings of one accent.
+        package typealias Key = [[UInt8]]
+        package var key: Key { [Array(path.utf8), Array(place.utf8)] }
     }
 
     package struct Row: Sendable {
@@ -19,16 +24,30 @@ package struct SampleSheet: Sendable {
         package var paths: [NamedPath] = []
     }
 
+    package struct Rows: Sequence, IteratorProtocol, Sendable {
+        fileprivate var sheet: SampleSheet
+
+        package mutating func next() -> Row? {
+            do throws(CoterieError) {
+                guard let row = try sheet.text.next() else { return nil }
+                return try sheet.shard(of: row)
+            } catch { preconditionFailure("every row has been read before") }
+        }
+    }
+
     package static let byteLimit: Int = 64 << 20
-    /// Linux limits each variable to 128 KiB.
-    private static let rowBytes: Int = 100 << 10
     private static let columnLimit: Int = 1_000
 
     package let name: String
-    package private(set) var rows: [Row] = []
+    package private(set) var rowCount: Int = 0
     package private(set) var warnings: [String] = []
+    package var rows: Rows { Rows(sheet: self) }
+    package var hasFileColumns: Bool { !fileColumns.isEmpty }
 
+    /// Stands before the first row, once all are checked.
     private var text: DelimitedText
+    /// The first warning that a row may not be what it seems.
+    private var doubt: String?
     /// The names as the sheet has them, up to the last column with a name. Empty for a column that has none.
     private var titles: [String] = []
     private var variables: [String] = []
@@ -47,15 +66,18 @@ package struct SampleSheet: Sendable {
         guard let header = try text.next() else { throw empty }
         try takeColumns(header, spec)
         let limit: Int = ScatterGatherSpec.shardLimit / spec.shardsPerInput
-        while let row = try text.next() {
-            guard rows.count < limit else { throw SampleSheet.tooLarge(name) }
+        var rest: DelimitedText = text
+        while let row = try rest.next() {
+            guard rowCount < limit else { throw SampleSheet.tooLarge(name) }
             try check(row, against: header)
             findSwallowedRows(in: row, columns: header.cells.count)
             if spec.cache { findHostPath(in: row, spec) }
-            rows.append(try shard(of: row))
+            if hasFileColumns { _ = try shard(of: row) }
+            rowCount += 1
         }
-        guard !rows.isEmpty else { throw empty }
+        guard rowCount > 0 else { throw empty }
         try findMissing(spec.fileColumns, header)
+        if spec.strict, let doubt { throw CoterieError(doubt: doubt) }
         findMisspelled(in: spec)
     }
 
@@ -65,8 +87,10 @@ package struct SampleSheet: Sendable {
             hint: "split it into several jobs")
     }
 
-    private mutating func warnOnce(_ kind: String, line: Int, _ message: String) {
-        if reported.insert(kind).inserted { warnings.append("\(name), line \(line): \(message)") }
+    private mutating func warnOnce(_ kind: String, line: Int, _ message: String, isDoubt: Bool = true) {
+        guard reported.insert(kind).inserted else { return }
+        warnings.append("\(name), line \(line): \(message)")
+        if isDoubt { doubt = doubt ?? warnings.last }
     }
 
     // MARK: - The header
@@ -160,14 +184,11 @@ package struct SampleSheet: Sendable {
         guard !zip(row.cells, titles).allSatisfy({ SampleSheet.repeats($0, title: $1) }) else {
             throw text.error("the row repeats the column names", line: row.line, hint: "remove it")
         }
+        // Linux limits each variable to 128 KiB.
         guard
             row.cells.reduce(0, { $0 + $1.utf8.count }) + variables.reduce(0, { $0 + $1.utf8.count })
-                <= SampleSheet.rowBytes
-        else {
-            throw text.error(
-                "the row is longer than \(SampleSheet.rowBytes >> 10) KiB", line: row.line,
-                hint: "put large values into files, and name those in a file column")
-        }
+                <= DelimitedText.rowBytes
+        else { throw text.longRow(at: row.line) }
         if row.cells[0].hasPrefix("#") {
             warnOnce("comment", line: row.line, "the row begins with #, but is a shard (remove it if it is a comment)")
         }
@@ -204,7 +225,7 @@ package struct SampleSheet: Sendable {
         where cell.hasPrefix("/") && !variable.isEmpty && !fileColumns.contains(index) && !reported.contains("path") {
             let warning: String? = spec.cacheWarning(
                 about: cell, in: "the column \(variable)", remedy: "--file-column \(variable)")
-            if let warning { warnOnce("path", line: row.line, warning) }
+            if let warning { warnOnce("path", line: row.line, warning, isDoubt: false) }
         }
     }
 

@@ -1,15 +1,29 @@
 // Tells a command that waits for input from one that is slow, by the system calls in which /proc shows its threads.
 import Glibc
 
-/// When in doubt, for example if /proc hides the system calls, a command counts as working.
+package enum InputState: Sendable {
+    /// No thread of the command waits for its input, or a later stage of its pipeline is busy.
+    case working
+    /// One does or may, but others may have something else to do. Also if /proc hides the system calls.
+    case listening
+    /// A thread waits for the input, and none has anything else to do.
+    case blocked
+}
+
 struct InputWait {
     private enum Activity {
         /// Waits for the pipe.
         case reading
         /// Waits for another thread or process of the command.
         case idle
+        /// Waits for another pipe.
+        case draining
+        /// Waits for descriptors other than the pipe, or for a timeout.
+        case polling
         /// Computes, sleeps, or waits for a disk or the network.
         case working
+        /// Waits for the pipe or for something else.
+        case listening
     }
 
     #if arch(x86_64)
@@ -35,12 +49,19 @@ struct InputWait {
         inode = info.st_ino
     }
 
-    /// Whether a process or one of its descendants waits for the pipe, and none of them has anything else to do.
-    func blocks(treeOf leader: Int32) -> Bool {
-        // Searching for descendants is the expensive part.
-        guard !activities(of: leader).contains(.working) else { return false }
-        let all: [Activity] = ProcessTree(leader: leader, mark: "").members().flatMap(activities)
-        return all.contains(.reading) && !all.contains(.working)
+    /// Of a process and its descendants.
+    func state(ofTree leader: Int32) -> InputState {
+        guard !readPrefix(ofFile: "/proc/\(leader)/syscall", limit: 1).isEmpty else { return .listening }
+        // By the pipe that is the processes' standard input, if one is.
+        var stages: [ino_t?: Set<Activity>] = [:]
+        for process in ProcessTree(leader: leader, mark: "").members() {
+            let input: ino_t? = status(of: "0", in: process).flatMap { $0.st_mode & S_IFMT == S_IFIFO ? $0.st_ino : nil }
+            stages[input, default: []].formUnion(activities(of: process))
+        }
+        let all: Set<Activity> = Set(stages.values.joined())
+        let hasBusyStage: Bool = stages.contains { $0.key != nil && $0.value.subtracting([.idle]) == [.working] }
+        guard !hasBusyStage, all.contains(.reading) || all.contains(.listening) else { return .working }
+        return all.isDisjoint(with: [.working, .listening, .polling]) ? .blocked : .listening
     }
 
     private func activities(of process: Int32) -> [Activity] {
@@ -58,17 +79,21 @@ struct InputWait {
             guard let file = status(of: String(arguments[0]), in: process), file.st_mode & S_IFMT == S_IFIFO else {
                 return .working
             }
-            return file.st_ino == inode ? .reading : .idle
+            return file.st_ino == inode ? .reading : .draining
         }
-        let hasNoTimeout: Bool =
+        let hasNoTimeout: Bool? =
             InputWait.polls[call].map { Int32(truncatingIfNeeded: arguments[$0]) < 0 }
-            ?? InputWait.selects[call].map { arguments[$0] == 0 } ?? false
-        guard hasNoTimeout else { return .working }
+            ?? InputWait.selects[call].map { arguments[$0] == 0 }
+        // A select without descriptors is a sleep.
+        guard let hasNoTimeout, InputWait.selects[call] == nil || arguments[0] != 0 else { return .working }
         // An event loop. It may be waiting for any of the process's descriptors.
         let files: [stat] = directoryEntries("/proc/\(process)/fd").filter { $0 != "2" }
             .compactMap { status(of: $0, in: process) }
-        if files.contains(where: { $0.st_mode & S_IFMT == S_IFSOCK }) { return .working }
-        return files.contains { $0.st_mode & S_IFMT == S_IFIFO && $0.st_ino == inode } ? .reading : .idle
+        let hasPipe: Bool = files.contains { $0.st_mode & S_IFMT == S_IFIFO && $0.st_ino == inode }
+        guard hasNoTimeout, !files.contains(where: { $0.st_mode & S_IFMT == S_IFSOCK }) else {
+            return hasPipe ? .listening : .polling
+        }
+        return hasPipe ? .reading : .draining
     }
 
     private func status(of descriptor: String, in process: Int32) -> stat? {

@@ -64,7 +64,7 @@ struct StreamAnswers {
             throw CoterieError(
                 .failed, "the command wrote output that answers no request: \(StreamAnswers.excerpt(bytes[offset...]))",
                 hint: "it must write exactly one \(unit) for each \(unit) that it reads; "
-                    + "print messages to standard error")
+                    + "print messages to standard error" + (framing == .lines ? ", or use tagged lines" : ""))
         }
         for _ in complete { pending.popFirst() }
         return complete
@@ -74,11 +74,7 @@ struct StreamAnswers {
         throws(CoterieError) -> Bool
     {
         let (lines, end) = StreamAnswers.skipLines(wanted - partialLines, in: bytes, from: offset)
-        guard end - offset <= sizeLimit - partial.count else {
-            throw CoterieError(
-                .tooLarge, "the command's answer exceeds the limit of \(sizeLimit) bytes",
-                hint: "end each line with a newline, or send fewer lines in a request")
-        }
+        guard end - offset <= sizeLimit - partial.count else { throw StreamAnswers.tooLarge(sizeLimit) }
         partial += UnsafeRawBufferPointer(rebasing: bytes[offset..<end])
         partialLines += lines
         offset = end
@@ -117,7 +113,13 @@ struct StreamAnswers {
         return (lines, end)
     }
 
-    private static func excerpt(_ bytes: Slice<UnsafeRawBufferPointer>) -> String {
+    static func tooLarge(_ limit: Int) -> CoterieError {
+        CoterieError(
+            .tooLarge, "the command's answer exceeds the limit of \(limit) bytes",
+            hint: "end each line with a newline, or send fewer lines in a request")
+    }
+
+    static func excerpt(_ bytes: Slice<UnsafeRawBufferPointer>) -> String {
         String(decoding: bytes.prefix(60), as: UTF8.self).debugDescription
     }
 }

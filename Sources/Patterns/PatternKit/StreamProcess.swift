@@ -18,6 +18,8 @@ package final class StreamProcess {
         case lines
         /// Requests and answers are a 4-byte big-endian length and that many bytes.
         case frames
+        /// Like ``lines``, but each line has an id: see ``TaggedLines``.
+        case tagged
     }
 
     package struct Exit: Sendable {
@@ -32,7 +34,7 @@ package final class StreamProcess {
     package var onAnswer: ((UInt64, [UInt8]) -> Void)?
     /// Output was read, and its answers come next, unless the callback kills the child.
     package var onOutput: (() -> Void)?
-    /// Called only if the options ask for a pipe as standard error.
+    /// Called only if the options ask for a pipe as standard error, and for tagged lines that answer nothing.
     package var onStandardError: (([UInt8]) -> Void)?
     /// The child waits for more input although answers are missing. Called once per stall. The child keeps running:
     /// ``closeInput()`` makes most programs flush.
@@ -47,6 +49,8 @@ package final class StreamProcess {
     private let sizeLimit: Int
     private let watchdog: LoopTimer
     private var answers: StreamAnswers
+    /// Takes the place of ``answers``.
+    private var tagged: TaggedLines?
     /// Requests of this turn, not yet written.
     private var outgoing: [UInt8] = []
     private var writtenBytes: UInt64 = 0
@@ -84,6 +88,7 @@ package final class StreamProcess {
         self.framing = framing
         self.sizeLimit = min(sizeLimit, Int(UInt32.max))
         answers = StreamAnswers(framing: framing, sizeLimit: sizeLimit)
+        if framing == .tagged { tagged = TaggedLines(seed: .random(in: 1 << 31 ... .max), sizeLimit: sizeLimit) }
         watchdog = LoopTimer(loop: loop)
         report = { [self] in ended($0) }
         child.input?.onDrain = { [self] in reportDrain() }
@@ -117,6 +122,7 @@ package final class StreamProcess {
                 lines += 1
             }
             answers.expect(id, lines: lines, at: start)
+        case .tagged: outgoing += tagged?.expect(id, bytes) ?? []
         case .frames:
             guard bytes.count <= sizeLimit else {
                 throw CoterieError(
@@ -183,12 +189,24 @@ package final class StreamProcess {
     private func received(_ bytes: UnsafeRawBufferPointer) {
         if !bytes.isEmpty, !isKilled { onOutput?() }
         guard !isKilled else { return }
-        var consumed: UInt64 = writtenBytes
-        if !bytes.isEmpty {
-            hadOutput = true
-            consumed -= min(consumed, UInt64(unreadBytes))
-        }
-        do throws(CoterieError) { deliver(try answers.take(bytes, inputConsumed: consumed)) } catch { fail(error) }
+        if !bytes.isEmpty { hadOutput = true }
+        do throws(CoterieError) { deliver(try parse(bytes)) } catch { fail(error) }
+    }
+
+    private func parse(_ bytes: UnsafeRawBufferPointer) throws(CoterieError) -> [StreamAnswers.Answer] {
+        var others: [UInt8] = []
+        defer { if !others.isEmpty { onStandardError?(others) } }
+        if let complete = try tagged?.take(bytes, others: &others) { return complete }
+        let unread: UInt64 = bytes.isEmpty ? 0 : min(writtenBytes, UInt64(unreadBytes))
+        return try answers.take(bytes, inputConsumed: writtenBytes - unread)
+    }
+
+    /// What the child is doing after its last answer. If it has written more by then, that is a fault, and ``onExit`` follows.
+    package func inputState() -> InputState {
+        let state: InputState = inputWait?.state(ofTree: child.pid) ?? .working
+        // It has written everything before it began to wait.
+        if state != .working { child.output?.readRemaining { received($0) } }
+        return isKilled || child.hasEnded ? .working : state
     }
 
     private func deliver(_ complete: [StreamAnswers.Answer]) {
@@ -207,7 +225,7 @@ package final class StreamProcess {
         _ = ProcessTree(leader: child.pid, mark: "none").kill()
         watchdog.close()
         child.output?.readRemaining { received($0) }
-        if status == .exited(0), !isKilled, answers.lacksOnlyNewline {
+        if status == .exited(0), !isKilled, tagged?.lacksOnlyNewline ?? answers.lacksOnlyNewline {
             let newline: [UInt8] = [10]
             newline.withUnsafeBytes { received($0) }
         }
@@ -217,7 +235,7 @@ package final class StreamProcess {
         let report: ((Exit) -> Void)? = onExit
         (onAnswer, onStandardError, onStall, onDrain, onExit) = (nil, nil, nil, nil, nil)
         onOutput = nil
-        report?(Exit(status: status, unanswered: undelivered + answers.abandon(), fault: fault))
+        report?(Exit(status: status, unanswered: undelivered + (tagged?.abandon() ?? answers.abandon()), fault: fault))
     }
 
     // MARK: - Stalls
@@ -225,7 +243,9 @@ package final class StreamProcess {
     private func checkForStall() {
         defer { hadOutput = false }
         let hasNoOutput: Bool = child.output?.isClosed ?? true
-        guard answers.pendingCount > 0, !hadOutput, !isKilled, hasNoOutput || waitsForInput else {
+        guard tagged?.pendingCount ?? answers.pendingCount > 0, !hadOutput, !isKilled,
+            hasNoOutput || inputWait?.state(ofTree: child.pid) == .blocked
+        else {
             stalledChecks = 0
             return
         }
@@ -237,17 +257,19 @@ package final class StreamProcess {
                     .failed, "the command closed its standard output before it answered",
                     hint: "write answers to standard output"))
         }
-        let unit: String = framing == .lines ? "line" : "frame"
+        let unit: String = framing == .frames ? "frame" : "line"
+        let start: String = framing == .tagged ? ", and begin it with that line's id" : ""
         onStall?(
             CoterieError(
                 .failed, "the command has read all its input and waits for more, but has not answered",
                 hint: "it probably buffers its output: flush after each answer, or run it with python3 -u or "
-                    + "stdbuf -oL; it must write one \(unit) for each \(unit) that it reads"))
+                    + "stdbuf -oL; it must write one \(unit) for each \(unit) that it reads\(start)"))
     }
 
-    private var waitsForInput: Bool {
-        guard let input = child.input, let descriptor = input.descriptor else { return false }
-        guard outgoing.isEmpty, input.queuedBytes == 0, unreadBytes == 0 else { return false }
-        return InputWait(pipe: descriptor)?.blocks(treeOf: child.pid) ?? false
+    /// Nil while the child has input to read.
+    private var inputWait: InputWait? {
+        guard let input = child.input, let descriptor = input.descriptor else { return nil }
+        guard outgoing.isEmpty, input.queuedBytes == 0, unreadBytes == 0 else { return nil }
+        return InputWait(pipe: descriptor)
     }
 }

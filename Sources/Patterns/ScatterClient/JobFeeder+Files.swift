@@ -11,7 +11,10 @@ extension JobFeeder {
     package func write(_ shards: [LocalShard], for spec: ScatterGatherSpec, on loop: EventLoop)
         async throws(CoterieError)
     {
-        let combinations: Int = spec.shardsPerInput
+        try await write(shards, times: spec.shardsPerInput, on: loop)
+    }
+
+    private func write(_ shards: [LocalShard], times combinations: Int, on loop: EventLoop) async throws(CoterieError) {
         for shard in shards {
             switch shard {
             case .file(let file):
@@ -20,6 +23,12 @@ extension JobFeeder {
             case .bundle(let head, let files):
                 try await write(head.encoded)
                 if !files.isEmpty { try await write(archive: TreeReader(files), on: loop) }
+            case .rows(let sheet, let trees):
+                for row in sheet.rows {
+                    try await write(
+                        [.bundle(row.bundle, row.paths.flatMap { trees[$0.key] ?? [] })], times: combinations, on: loop)
+                }
+                continue
             }
             try await cut(times: combinations)
         }

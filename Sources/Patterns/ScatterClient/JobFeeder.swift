@@ -87,7 +87,12 @@ public final class JobFeeder {
             lastByte = part.last ?? lastByte
             if cutter.isAtBoundary { try await sealIfFull() }
         }
+        try refuseDoubts()
         try sealSoon()
+    }
+
+    private func refuseDoubts() throws(CoterieError) {
+        if handle.job.spec.strict, let doubt = sharder.warnings.first { throw CoterieError(doubt: doubt.description) }
     }
 
     /// The rest of the present shard is a tar archive. For jobs whose shards are files.
@@ -117,6 +122,7 @@ public final class JobFeeder {
         try await sealIfFull()
         if Sharder.readsInput(handle.job.spec.sharder), !handle.job.spec.shardsAreFiles {
             sharder.finish { add($0, [], at: position) }
+            try refuseDoubts()
             // A header without records still goes to a leaf, as it would without Coterie.
             if sharder.shardCount == 0, let header = sharder.header, header.count > 0 {
                 shards = [ShardRange(header.end, header.end)]

@@ -20,7 +20,16 @@ package struct OutputWarnings {
 
     package mutating func add(_ warning: String?) { if let warning { texts.append(warning) } }
 
-    package mutating func add(endOf job: ScatterJob) { add(OutputWarnings.missingShards(of: job)) }
+    package mutating func add(endOf job: ScatterJob) {
+        add(job.status.stoppedAttempts.warning)
+        add(OutputWarnings.missingShards(of: job))
+    }
+
+    /// Adds what is wrong with the headers of the joined output. With `strict`, that is an error.
+    package mutating func add(aboutHeaders warning: String?, of job: ScatterJob) throws(CoterieError) {
+        if let warning, job.spec.strict { throw CoterieError(doubt: warning, code: .conflict) }
+        add(warning)
+    }
 
     /// For a job that `minSuccess` or its deadline has let end without some results.
     package static func missingShards(of job: ScatterJob) -> String? {
@@ -57,20 +66,8 @@ package struct OutputWarnings {
         guard size > 0 else { return false }
         var ending: [UInt8] = []
         try await result.read(.standardError, range: max(0, size - 1_024)..<size) { ending += $0 }
-        let lines: [String] = ending.split(separator: 10).map { String(decoding: $0, as: UTF8.self) }
-        if lines.last?.hasSuffix(LegacyWording.killedProcesses) == true {
-            add("\(who): \(AttemptFacts.killedProcessesNotice)")
-        } else if lines.contains(where: OutputWarnings.isMissingProgram) {
-            add("\(who) succeeded, but its shell did not find a program, perhaps in a pipeline; see its standard error")
-        } else {
-            return false
-        }
-        return true
-    }
-
-    /// As in `/bin/sh: 1: tool: not found` and `bash: line 1: tool: command not found`.
-    private static func isMissingProgram(_ line: String) -> Bool {
-        line.hasSuffix(": command not found")
-            || line.hasSuffix(": not found") && line.prefix { $0 != ":" }.hasSuffix("sh")
+        let doubt: ResultDoubt? = ResultDoubt(standardError: ending)
+        add(doubt?.warning(about: who))
+        return doubt != nil
     }
 }

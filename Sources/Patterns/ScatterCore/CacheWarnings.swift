@@ -53,6 +53,8 @@ extension ScatterGatherSpec {
             let parts: [Substring] = path.split(separator: "/")
             let isContinued: Bool =
                 text.dropFirst(start + path.count).drop { $0 == "\"" }.first.map("$*".contains) ?? false
+            // A division in awk, as in `$1 /2`.
+            if parts.count == 1, Double(parts[0]) != nil { return nil }
             if parts.count == 1, path.hasSuffix("/") ? !isContinued : isQuoted { return nil }
             // These end a command of sed, as in `/x/d` and `s/,/ /g`.
             return parts.count <= 2 && ["d", "g", "p", "q"].contains(parts.last ?? "") ? nil : path

@@ -14,6 +14,8 @@ public struct GatherOptions: Hashable, Sendable {
     public var minSuccess = 1.0
     /// The job ends when a shard has failed for good.
     public var failsFast = false
+    /// The attempts write into one directory, so a silent leaf keeps all that it may have started.
+    public var isExclusive: Bool = false
 
     // The following settings are not available to users. Tests use small values.
 
@@ -48,8 +50,9 @@ public struct GatherOptions: Hashable, Sendable {
     public init(_ spec: ScatterGatherSpec) {
         (retries, hedge, deadline, minSuccess) = (spec.retries, spec.hedge, spec.deadline, spec.minSuccess)
         failsFast = spec.failFast
-        // A shard may wait at its leaf, for a slot or behind others. Only the leaf knows when it starts.
-        shardTimeout = spec.sharesSlots || spec.streamLeaf ? nil : spec.shardTimeout
+        isExclusive = spec.here != nil
+        // A shard may wait at its leaf, for a slot or behind others. Only the leaf knows when it starts, and when it is dead.
+        shardTimeout = spec.sharesSlots || spec.streamLeaf || isExclusive ? nil : spec.shardTimeout
     }
 
     /// Shards that must succeed out of `total`.
@@ -68,6 +71,9 @@ public struct LeafID: Hashable, Comparable, Sendable {
 
 /// A single run of one shard. Ids are never reused within one machine.
 public struct AttemptID: Hashable, Comparable, Sendable {
+    /// No shard has it. A leaf sends the standard output of a failed setup under it, which older roots ignore.
+    public static let setup: AttemptID = AttemptID(0)
+
     public var number: UInt64
     public init(_ number: UInt64) { self.number = number }
     public static func < (a: Self, b: Self) -> Bool { a.number < b.number }

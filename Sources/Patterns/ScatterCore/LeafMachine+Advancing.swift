@@ -21,6 +21,7 @@ extension LeafMachine {
     public mutating func advance(_ conditions: LeafConditions, now: MonotonicTime) {
         guard program != .none, !isStopped else { return }
         if !conditions.isCongested, sendPiece() { return isAdvanceDue = true }
+        if lease?.beginRead(now: now) == true { effects.append(.readLeases) }
         returnShardsIfDue(now: now)
         if intake == .leaving, tasks.isEmpty { return stop(code: 0) }
 
@@ -38,6 +39,10 @@ extension LeafMachine {
         if launch(conditions, isQuick: isQuick, now: now) { return isAdvanceDue = true }
         if isConnected { effects.append(.linger(isQuick && !waiting.isEmpty && !launched.isEmpty)) }
         if slot.settle(&effects) { isAdvanceDue = true }
+        if !waiting.isEmpty, !hasLease(now: now), !awaitsWake {
+            awaitsWake = true
+            effects.append(.wake(at: now + LeafLease.retryInterval))
+        }
         if sendsAhead, intake == .open, hasWorkAtHand, window > 1, !awaitsWake {
             awaitsWake = true
             effects.append(.wake(at: lookahead.overrunsAt))
@@ -71,7 +76,7 @@ extension LeafMachine {
         // A root that does not hear from the leaf gives its shards to others.
         let isInTouch: Bool = isConnected && now - conditions.lastHeard < LeafMachine.doubt
         guard let id = waiting.first, isInTouch, launched.count < waiting.depth, conditions.hasRoom,
-            slot.acquire(now: now, &effects)
+            hasLease(now: now), slot.acquire(now: now, &effects)
         else { return false }
         waiting.removeFirst()
         tasks[id]?.stage = .launched

@@ -30,7 +30,10 @@ extension LeafMachine {
         endedEarly = []
         program = .none
         slot = LeafSlot(isNeeded: job.spec.sharesSlots)
+        lease = job.spec.here == nil ? nil : LeafLease()
         effects.append(.setUp(job))
+        // The root need not wait for the setup to learn that.
+        endOffers()
         if job.spec.sharesSlots { effects.append(.dialSlots) }
     }
 
@@ -43,14 +46,16 @@ extension LeafMachine {
         endPreparation()
     }
 
-    public mutating func preparationFailed(_ why: String, standardError: String) {
+    public mutating func preparationFailed(_ why: String, standardError: String, output: String = "") {
         let isForThisRoot: Bool = preparation == .pending
         preparation = .none
-        if isForThisRoot { gaveUp(why, standardError: standardError) } else { prepare() }
+        if isForThisRoot { gaveUp(why, standardError: standardError, output: output) } else { prepare() }
     }
 
     /// No shard of this job can succeed.
-    public mutating func gaveUp(_ why: String, standardError: String) {
+    /// - Parameter output: the end of a failed setup's standard output.
+    public mutating func gaveUp(_ why: String, standardError: String, output: String = "") {
+        if isConnected, !output.isEmpty { send(.output(.setup, Array(output.utf8))) }
         if isConnected { send(.giveUp(why, standardError: standardError)) }
     }
 
@@ -71,7 +76,13 @@ extension LeafMachine {
         for task in tasks.values.sorted(by: { ($0.shard, $0.attempt) < ($1.shard, $1.attempt) }) {
             send(.offer(task.attempt, shard: task.shard, number: task.number))
         }
+        endOffers()
         isAdvanceDue = true
+    }
+
+    /// With `here`, the root takes the first return of a connection to mean that nothing else runs at this leaf.
+    private mutating func endOffers() {
+        if lease != nil, sendsAhead, preparation != .outdated { send(.returned([])) }
     }
 
     mutating func adopted(_ old: AttemptID, as new: AttemptID) {

@@ -1,7 +1,7 @@
 // The way of one shard through a leaf. The root may end it at any stage, and does so at the latest when the result is committed.
 //
-//     receiving ──▶ waiting ──▶ launched ──▶ ended
-//         ▲ └─▶ fetching ─▲         └─▶ storing ─▲
+//     receiving ──▶ waiting ──▶ launched ──▶ unconfirmed ──▶ ended
+//         ▲ └─▶ fetching ─▲                       └─▶ storing ─▲
 //         └────────┘
 import Model
 import ScatterJobs
@@ -70,8 +70,12 @@ extension LeafMachine {
     // MARK: - Results
 
     /// The program is done with a task.
-    /// - Parameter bytes: the size of the result's body.
-    public mutating func ran(_ id: LeafTaskID, _ outcome: AttemptOutcome, bytes: Int, now: MonotonicTime) {
+    /// - Parameters:
+    ///   - bytes: the size of the result's body.
+    ///   - isConfirmed: false keeps a success from the root until ``confirmed(_:)``.
+    public mutating func ran(
+        _ id: LeafTaskID, _ outcome: AttemptOutcome, bytes: Int, isConfirmed: Bool = true, now: MonotonicTime
+    ) {
         guard !isStopped else { return }
         let succeeded: Bool = outcome == .exited(0)
         if launched.first == id { launched.popFirst() } else { endedEarly.insert(id) }
@@ -85,7 +89,18 @@ extension LeafMachine {
         tasks[id]?.resultBytes = bytes
         active -= 1
         heldBytes += bytes
-        guard let epoch, succeeded, settings.storedResultBytes.contains(bytes) else { return end(id) }
+        guard succeeded else { return end(id) }
+        if isConfirmed { deliver(id, bytes: bytes) } else { tasks[id]?.stage = .unconfirmed }
+    }
+
+    public mutating func confirmed(_ id: LeafTaskID) {
+        guard !isStopped, let task = tasks[id], task.stage == .unconfirmed else { return }
+        deliver(id, bytes: task.resultBytes)
+        advanceSoon()
+    }
+
+    private mutating func deliver(_ id: LeafTaskID, bytes: Int) {
+        guard let epoch, settings.storedResultBytes.contains(bytes) else { return end(id) }
         tasks[id]?.stage = .storing
         storing += 1
         effects.append(.storeResult(id, epoch: epoch))

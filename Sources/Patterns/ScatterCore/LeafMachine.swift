@@ -4,7 +4,7 @@
 //         ▲────────────┴────────────┴──────────┘
 //
 // In a replicated job the leaf keeps each result until the root has committed it, and keeps working while there is no root: the
-// next one adopts both. In a job of an older client, a lost connection ends what runs.
+// next one adopts both. In a job of an older client, a lost connection ends what runs. With `here`, the end of its lease does.
 //
 // The driver passes an input, and then carries out ``nextEffect()`` until there is none. The machine never sees the bytes of a
 // result.
@@ -16,6 +16,8 @@ public struct LeafMachine {
     public static let beatInterval: TimeSpan = .milliseconds(200)
     /// After this long without a word from the root, the leaf starts nothing, and asks the cluster for a newer root.
     static let doubt: TimeSpan = .milliseconds(700)
+    /// The exit code at the end of a lease. The pod starts the leaf again.
+    public static let fencedCode: Int32 = 75
     private static let nameLimit: Int = 100
 
     enum Phase: Equatable {
@@ -66,6 +68,8 @@ public struct LeafMachine {
             case waiting
             /// The program has it, so it cannot be returned.
             case launched
+            /// The program has answered, and may yet turn out to have answered something else.
+            case unconfirmed
             /// Its result is on the way to the content store.
             case storing
             case ended
@@ -98,6 +102,9 @@ public struct LeafMachine {
     var epoch: Int?
     var slot: LeafSlot = LeafSlot(isNeeded: false)
     var slotWait: SlotWait = .none
+    /// Only in a job with `here`.
+    var lease: LeafLease?
+    var rootHeardAt: MonotonicTime = .zero
 
     var tasks: [LeafTaskID: Task] = [:]
     var taskOfAttempt: [AttemptID: LeafTaskID] = [:]
@@ -141,6 +148,9 @@ public struct LeafMachine {
         }
     }
 
+    /// Whether the leaf has shards that have not reached the program.
+    public var hasUnstartedShards: Bool { tasks.values.contains(where: \.stage.isUnstarted) }
+
     var isConnected: Bool { phase != .dialling && phase != .stopped }
     var sendsAhead: Bool { peer?.sendsAhead ?? false }
 
@@ -178,6 +188,7 @@ public struct LeafMachine {
     /// - Parameter isCurrent: the message's frame carries ``GatherLimits/revision``.
     public mutating func received(_ message: GatherMessage, isCurrent: Bool, now: MonotonicTime) {
         guard isConnected else { return }
+        rootHeardAt = now
         switch message {
         case .durable(let epoch): welcomed(by: PeerProtocol(isReplicated: true, isCurrent: isCurrent), epoch: epoch)
         case .leafWelcome: welcomed(by: PeerProtocol(isReplicated: false, isCurrent: isCurrent), epoch: nil)
@@ -208,6 +219,7 @@ public struct LeafMachine {
     public mutating func beat(_ conditions: LeafConditions, now: MonotonicTime) {
         // Without a root no message comes, and a slot that was kept for the next shard must still go back.
         advanceSoon()
+        if !launched.isEmpty, !hasLease(now: now) { return stop(code: LeafMachine.fencedCode) }
         guard isConnected else { return }
         let blocked: Task? = peer?.isReplicated == true && conditions.isIdle ? waiting.first.flatMap { tasks[$0] } : nil
         send(blocked.map { .queued($0.attempt) } ?? .alive)
@@ -231,13 +243,21 @@ public struct LeafMachine {
 
     // MARK: - The node, time, and the end
 
+    func hasLease(now: MonotonicTime) -> Bool { lease?.isValid(rootHeardAt: rootHeardAt, now: now) ?? true }
+
+    /// - Parameter leases: nil if they could not be read.
+    public mutating func leasesRead(_ leases: LeafLeases?, now: MonotonicTime) {
+        lease?.read(leases, pod: settings.pod, node: settings.node, now: now)
+        isAdvanceDue = true
+    }
+
     public mutating func slots(_ event: SlotEvent, now: MonotonicTime) {
         slot.handle(event, now: now)
         if slot.state == .dismissed { intake = .leaving }
         isAdvanceDue = true
     }
 
-    /// The connection takes results again.
+    /// The connection takes results again, or the program takes shards.
     public mutating func drained() { advanceSoon() }
 
     public mutating func turnEnded() {

@@ -63,13 +63,15 @@ public enum LeafEffect: Equatable, Sendable {
     case answer(Inspection.Question)
 
     // The job.
-    /// Answered by ``LeafMachine/jobRead(_:)`` or ``LeafMachine/preparationFailed(_:standardError:)``.
+    /// Answered by ``LeafMachine/jobRead(_:)`` or ``LeafMachine/preparationFailed(_:standardError:output:)``.
     case readJob
     /// Replace the program and its working directory. Answered by ``LeafMachine/didSetUp(_:)`` or
-    /// ``LeafMachine/preparationFailed(_:standardError:)``.
+    /// ``LeafMachine/preparationFailed(_:standardError:output:)``.
     indirect case setUp(ScatterJob)
     /// Answered by ``LeafMachine/epochRead(_:)``.
     case readEpoch
+    /// Answered by ``LeafMachine/leasesRead(_:now:)``, after a linearizable read.
+    case readLeases
     /// A part of a file of a job that is not replicated.
     case addFile(path: String, isExecutable: Bool, bytes: [UInt8], isLast: Bool)
     /// All files of such a job are there. Answered by ``LeafMachine/didFurnish()``.
@@ -86,7 +88,7 @@ public enum LeafEffect: Equatable, Sendable {
     case appendInput(LeafTaskID, [UInt8])
     /// Answered by ``LeafMachine/inputFetched(_:isWhole:now:)``.
     case fetchInput(LeafTaskID, [BlobPart])
-    /// Answered by ``LeafMachine/ran(_:_:bytes:now:)``, also if the task is dropped meanwhile.
+    /// Answered by ``LeafMachine/ran(_:_:bytes:isConfirmed:now:)``, also if the task is dropped meanwhile.
     case run(LeafTaskID)
     /// A user has cancelled the shard, so its time is over.
     case interrupt(LeafTaskID)

@@ -7,7 +7,7 @@ extension ScatterGatherSpec {
         ["sh", "dash"].contains(shellName) ? ShellHabits(command).bashConstruct : nil
     }
 
-    private var shellName: String { shell?.pathComponents().last ?? "sh" }
+    private var shellName: String { shell?.pathComponents().last ?? (strict ? "bash" : "sh") }
 
     public var commandWarnings: [String] {
         var warnings: [String] = []

@@ -64,17 +64,21 @@ final class CommandProcess {
     /// `$COTERIE_OUT`, which a setup lacks.
     private let results: String?
     private let directory: String
+    private let shell: Shell?
 
+    /// - Parameter shell: the one whose words these are.
     init(
-        loop: EventLoop, _ words: [String], in directory: String, variables: [String: String],
+        loop: EventLoop, _ words: [String], of shell: Shell? = nil, in directory: String, variables: [String: String],
         input: ChildProcess.Stream, scratch: String
     ) throws(CoterieError) {
+        self.shell = shell
         (self.loop, self.scratch, began) = (loop, scratch, loop.now)
         output = ResultBuffer(directory: scratch)
         (timer, disk) = (LoopTimer(loop: loop), DiskWatch(scratch, loop: loop))
         results = variables["COTERIE_OUT"]
         self.directory = directory
-        let variables: [String: String] = variables.merging([ProcessTree.variable: mark]) { $1 }
+        let variables: [String: String] = (shell?.prepare(variables) ?? variables)
+            .merging([ProcessTree.variable: mark]) { $1 }
         var options = CommandProcess.options(words, in: directory, variables: variables, scratch: scratch)
         (options.input, options.output) = (input, .pipe)
         do throws(UVError) {
@@ -99,8 +103,9 @@ final class CommandProcess {
     {
         // A job with `here` runs in its submitter's directory, and finds its shipped files by a variable.
         let here: String? = environmentVariable("COTERIE_HERE")
-        let variables: [String: String] =
+        var variables: [String: String] =
             here.map { variables.merging(["COTERIE_FILES": directory, "PWD": $0]) { $1 } } ?? variables
+        if let path = variables["LD_LIBRARY_PATH"] { variables["LD_LIBRARY_PATH"] = keepingDriver(in: path) }
         var options = ChildProcess.Options(
             program: words.first ?? "", arguments: Array(words.dropFirst()), directory: here ?? directory)
         options.environment = inherited.merging(["HOME": scratch]) { own, _ in own }.merging(variables) { $1 }.map {
@@ -110,14 +115,24 @@ final class CommandProcess {
         return options
     }
 
-    private static let inherited: [String: String] = [
+    /// Only the container's library path leads to the driver of its GPUs.
+    private static func keepingDriver(in path: String) -> String {
+        func hasDriver(_ path: String?) -> Bool { path?.split(separator: ":").contains(driver[...]) ?? false }
+        let driver: String = ContainerSpec.gpuLibraryDirectory
+        guard environmentVariable("COTERIE_GPUS") != nil, hasDriver(inherited["LD_LIBRARY_PATH"]), !hasDriver(path)
+        else { return path }
+        return path.isEmpty ? driver : "\(path):\(driver)"
+    }
+
+    static let inherited: [String: String] = [
         "PATH": environmentVariable("PATH") ?? "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
         "HOME": environmentVariable("HOME"), "LANG": environmentVariable("LANG") ?? "C.UTF-8",
     ].compactMapValues { $0 }.merging(ofTemplate) { $1 }
 
     private static var ofTemplate: [(String, String)] {
         guard environmentVariable("COTERIE_INHERIT_ENV") != nil else { return [] }
-        return ChildProcess.currentEnvironment.map { entry in
+        return ChildProcess.currentEnvironment.filter { !$0.hasPrefix(ContainerSpec.ownDirectoryVariable + "=") }.map {
+            entry in
             let parts = entry.utf8.split(separator: UInt8(ascii: "="), maxSplits: 1, omittingEmptySubsequences: false)
             return (String(Substring(parts[0])), parts.count == 2 ? String(Substring(parts[1])) : "")
         }
@@ -173,12 +188,16 @@ final class CommandProcess {
             kill()
             return finish(status, killsBackground: false)
         }
-        guard hasBackground else { return finish(status, killsBackground: false) }
+        // A daemon would carry something over to the next shard.
+        let endsDaemons: Bool = shell?.isStrict == true && results != nil
+        guard !endsDaemons || tree(withDaemons: true)?.members().isEmpty == false, endsDaemons || hasBackground else {
+            return finish(status, killsBackground: false)
+        }
         let until: MonotonicTime = loop.now + CommandProcess.backgroundGrace
         loop.spawn { [self] in
             while loop.now < until, verdict == nil, hasBackground { await loop.sleep(.milliseconds(20)) }
             let killsBackground: Bool = verdict == nil && hasBackground
-            _ = tree(withDaemons: verdict != nil)?.kill()
+            _ = tree(withDaemons: verdict != nil || endsDaemons)?.kill()
             finish(status, killsBackground: killsBackground)
         }
     }
@@ -196,7 +215,12 @@ final class CommandProcess {
         if status != .exited(0) {
             notices = FailureAdvice(directory: directory, results: results).lines(after: standardError)
         }
-        if killsBackground { notices.append(AttemptFacts.killedProcessesNotice) }
+        if status != .exited(0), let stage = shell?.failedStage(status) { notices.append(stage) }
+        if killsBackground, shell?.isStrict == true, status == .exited(0) {
+            verdict = .impossible(AttemptFacts.killedProcessesNotice)
+        } else if killsBackground {
+            notices.append(AttemptFacts.killedProcessesNotice)
+        }
         for notice in notices {
             if standardError.last ?? 10 != 10 { standardError.append(10) }
             standardError += "coterie: \(notice)\n".utf8

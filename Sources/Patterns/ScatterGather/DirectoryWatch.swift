@@ -10,6 +10,8 @@ struct DirectoryWatch: Sendable {
 
     /// The latest status change of anything that was seen.
     private(set) var lastChange: Int64 = 0
+    /// Python's caches among what was seen.
+    private(set) var pythonCaches: Set<RawPath> = []
     private let top: RawPath
     private let roots: [RawPath]
     private var stamps: [RawPath: FileStamp] = [:]
@@ -42,6 +44,7 @@ struct DirectoryWatch: Sendable {
         let names: [RawPath] = (top / path).entries()
         let name: RawPath = RawPath(path.text.utf8.split(separator: 47).last.flatMap { String($0) } ?? "")
         if path != RawPath() {
+            if name == DirectoryWatch.pythonCache { pythonCaches.insert(path) }
             if name == DirectoryWatch.pythonCache || names.contains(RawPath("CACHEDIR.TAG")) { return }
             // Installed packages are many, and no results. They are named as a whole.
             if name == RawPath("node_modules") || names.contains(RawPath("pyvenv.cfg"))

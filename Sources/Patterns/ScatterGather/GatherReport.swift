@@ -36,7 +36,9 @@ public enum GatherReport {
 
     /// The messages at the end of a job; none if every shard succeeded. Each text begins with the event, and indented
     /// lines follow.
-    public static func end(_ end: GatherEnd, id: String, details: [Int: Details] = [:]) -> [String] {
+    public static func end(_ end: GatherEnd, id: String, details: [Int: Details] = [:], setupOutput: String = "")
+        -> [String]
+    {
         let counts = end.progress
         switch end.state {
         case .running, .succeeded: return []
@@ -53,12 +55,14 @@ public enum GatherReport {
             ]
             let rest = parts.filter { $0.0 > 0 }.map { "\($0.0) \($0.1)" }.joined(separator: ", ")
             if !rest.isEmpty { texts.append("\(counts.successful) of \(counts.total) shards succeeded, \(rest)") }
-            return texts + failures(counts.failures, id: id, details: details)
+            return texts + failures(counts.failures, id: id, details: details, setupOutput: setupOutput)
         }
     }
 
     /// The first failures, each with the last lines of its command's standard error and output.
-    public static func failures(_ failures: [GatherFailure], id: String, details: [Int: Details] = [:]) -> [String] {
+    public static func failures(
+        _ failures: [GatherFailure], id: String, details: [Int: Details] = [:], setupOutput: String = ""
+    ) -> [String] {
         var seen: Set<String> = []
         var texts: [String] = []
         var isCut = failures.count > told
@@ -72,7 +76,7 @@ public enum GatherReport {
                 for line in last.suffix(lines) { text += "\n    " + line }
                 isCut = isCut || last.count > lines
             }
-            if let output = known?.output.printableLines, !output.isEmpty {
+            if let output = (failure.shard == nil ? setupOutput : known?.output)?.printableLines, !output.isEmpty {
                 // Test runners end with a summary of several lines.
                 text += "\n  the end of its standard output:" + output.suffix(2 * lines).map { "\n    " + $0 }.joined()
                 isCut = isCut || output.count > 2 * lines

@@ -49,15 +49,33 @@ struct RawPath: Hashable, Sendable {
         rmdir(c)
     }
 
-    /// Replaces `target` with a copy of this file, link or directory, with its modes and times.
-    func copy(to target: RawPath) throws(CoterieError) {
+    /// Makes an entry of this directory another name of a file. The directory keeps its mode and time.
+    func relink(_ name: RawPath, to file: RawPath) throws(CoterieError) {
+        try keepingAttributes { () throws(CoterieError) in
+            unlink((self / name).c)
+            guard link(file.c, (self / name).c) == 0 else { throw writeFailure("cannot write \((self / name).text)") }
+        }
+    }
+
+    /// Lets `change` write into this directory, which keeps its mode and time.
+    func keepingAttributes(_ change: () throws(CoterieError) -> Void) throws(CoterieError) {
+        guard let stamp = FileStamp(self) else { throw writeFailure("cannot write into \(text)") }
+        chmod(c, stamp.permissions | 0o700)
+        try change()
+        chmod(c, stamp.permissions)
+        _ = setModificationTime(stamp.modified, of: c)
+    }
+
+    /// Replaces `target` with a copy of this file, link or directory, with its modes, times and holes.
+    /// - Parameter makingHoles: also where the file has zeros on the disk.
+    func copy(to target: RawPath, makingHoles: Bool = false) throws(CoterieError) {
         func failure() -> CoterieError { writeFailure("cannot write \(target.text)") }
         target.remove()
         guard let stamp = FileStamp(self) else { throw failure() }
         if stamp.isDirectory {
             guard mkdir(target.c, 0o700) == 0 else { throw failure() }
             for name in entries() { try (self / name).copy(to: target / name) }
-            guard chmod(target.c, stamp.mode & 0o777) == 0 else { throw failure() }
+            guard chmod(target.c, stamp.permissions) == 0 else { throw failure() }
         } else if stamp.kind == S_IFLNK {
             var text = [CChar](repeating: 0, count: Int(PATH_MAX) + 1)
             guard readlink(c, &text, Int(PATH_MAX)) > 0, symlink(text, target.c) == 0 else { throw failure() }
@@ -66,9 +84,16 @@ struct RawPath: Hashable, Sendable {
                 open(c, O_RDONLY | O_CLOEXEC), open(target.c, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0o600)
             )
             defer { for descriptor in [from, to] where descriptor >= 0 { close(descriptor) } }
-            guard from >= 0, to >= 0, fchmod(to, stamp.mode & 0o777) == 0 else { throw failure() }
-            while case let bytes = try readSome(from, at: nil, limit: 256 << 10).get(), !bytes.isEmpty {
-                if writeAll(to, bytes) != nil { throw failure() }
+            guard from >= 0, to >= 0 else { throw failure() }
+            let hasHoles: Bool = makingHoles || stamp.isSparse
+            while case let bytes = try readSome(from, at: nil, limit: hasHoles ? 4 << 10 : 256 << 10).get(),
+                !bytes.isEmpty
+            {
+                let isHole: Bool = hasHoles && bytes.allSatisfy { $0 == 0 }
+                if isHole ? lseek(to, off_t(bytes.count), SEEK_CUR) < 0 : writeAll(to, bytes) != nil { throw failure() }
+            }
+            guard !hasHoles || ftruncate(to, lseek(to, 0, SEEK_CUR)) == 0, fchmod(to, stamp.permissions) == 0 else {
+                throw failure()
             }
         }
         guard setModificationTime(stamp.modified, of: target.c) else { throw failure() }
@@ -83,6 +108,13 @@ struct FileStamp: Equatable, Sendable {
     /// In nanoseconds since 1970. A command can set `modified`, but not `changed`.
     var modified: Int64
     var changed: Int64
+    var links: Int
+    /// The bytes that it takes on the disk. They do not count in a comparison, since they may change when it is written back.
+    private var allocated: Int
+
+    static func == (a: FileStamp, b: FileStamp) -> Bool {
+        (a.mode, a.size, a.inode, a.modified, a.changed) == (b.mode, b.size, b.inode, b.modified, b.changed)
+    }
 
     /// Does not follow a link.
     init?(_ path: RawPath) {
@@ -90,10 +122,15 @@ struct FileStamp: Equatable, Sendable {
         guard lstat(path.c, &info) == 0 else { return nil }
         (mode, size, inode) = (info.st_mode, Int(info.st_size), UInt64(info.st_ino))
         (modified, changed) = (info.modified, info.st_ctim.nanoseconds)
+        links = Int(info.st_nlink)
+        allocated = Int(info.st_blocks) * 512
     }
 
     var kind: mode_t { mode & S_IFMT }
+    var permissions: mode_t { mode & 0o7777 }
     var isDirectory: Bool { kind == S_IFDIR }
+    /// Small files may be stored in their inode.
+    var isSparse: Bool { kind == S_IFREG && size - allocated >= 64 << 10 }
 
     /// False if the file has only got another mode or a second name.
     func isWritten(since old: FileStamp) -> Bool { size != old.size || inode != old.inode || modified != old.modified }

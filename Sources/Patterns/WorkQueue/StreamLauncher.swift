@@ -23,7 +23,12 @@ final class StreamLauncher: JobLauncher {
         self.loop = loop
         self.options = options
         self.mark = mark
-        framing = stream == .lines ? .lines : .frames
+        framing =
+            switch stream {
+            case .lines: .lines
+            case .frames: .frames
+            case .tagged: .tagged
+            }
         exitTimer = LoopTimer(loop: loop)
     }
 
@@ -67,7 +72,7 @@ final class StreamLauncher: JobLauncher {
         }
         if command.hasAnswered { command.errors = OutputTail(limit: QueueLimits.standardErrorBytes) }
         // An empty request has no lines, and would be answered without the command.
-        try command.child.send(job.id, framing == .lines && job.body.isEmpty ? [10] : job.body)
+        try command.child.send(job.id, framing != .frames && job.body.isEmpty ? [10] : job.body)
         command.ended = ended
         return command
     }

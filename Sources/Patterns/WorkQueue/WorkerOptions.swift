@@ -6,7 +6,7 @@ import PatternKit
 public struct WorkerOptions: Sendable {
     public static let concurrencyLimit = 1_024
 
-    public enum Stream: String, Sendable, CaseIterable { case lines, frames }
+    public enum Stream: String, Sendable, CaseIterable { case lines, frames, tagged }
 
     /// Jobs are taken by priority and then by age, whichever of these tubes they are in.
     public var tubes: [String]

@@ -33,7 +33,8 @@ struct WorkerFlags: ParsableArguments {
     var timeLimit: TimeSpan?
     @Option(
         help: ArgumentHelp(
-            "Keep the command running: it reads jobs and answers each, as lines or frames.", valueName: "lines|frames"))
+            "Keep the command running: it reads jobs and answers each, as lines with an id, plain lines or frames.",
+            valueName: "tagged|lines|frames"))
     var stream: String?
 
     func options(tube: String, command: [String]) throws(CoterieError) -> WorkerOptions {
@@ -50,7 +51,7 @@ struct WorkerFlags: ParsableArguments {
         options.timeLimit = timeLimit
         options.stream = stream.flatMap(WorkerOptions.Stream.init)
         if let stream, options.stream == nil {
-            throw CoterieError(.badInput, "--stream \(stream): unknown framing", hint: "lines or frames")
+            throw CoterieError(.badInput, "--stream \(stream): unknown framing", hint: "tagged, lines or frames")
         }
         return options
     }

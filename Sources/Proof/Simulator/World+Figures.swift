@@ -54,6 +54,8 @@ extension World {
         public var dismissedLeaves: Int = 0
         /// Leaves that kept their shard after they had fallen silent.
         public var silentLeaves: Int = 0
+        /// Leaves of jobs with `here` whose lease ended while they ran a shard.
+        public var fencedLeaves: Int = 0
         /// Writes that waited because a node's budget was used up.
         public var refusedWrites: Int = 0
         /// Claims that deposed a root, and commits of deposed roots that were refused.
@@ -118,6 +120,7 @@ extension World {
             a.slotWaits += b.slotWaits
             a.dismissedLeaves += b.dismissedLeaves
             a.silentLeaves += b.silentLeaves
+            a.fencedLeaves += b.fencedLeaves
             a.refusedWrites += b.refusedWrites
             a.replacedRoots += b.replacedRoots
             a.fencedCommits += b.fencedCommits

@@ -129,6 +129,9 @@ extension World {
 
     func localReadReady(_ id: UInt64, _ error: CoterieError?, from host: Int) throws {
         if id == World.podRead { return try podReadReady(error, at: host) }
+        if (1 << 60..<scatter.nextRead).contains(id) {
+            return try scatter.reads.removeValue(forKey: id)?(error == nil) ?? ()
+        }
         guard let call = localCalls[id] else { return }
         if error == nil, (hosts[host].core?.appliedIndex ?? 0) < call.seenIndex {
             throw Violation(

@@ -1,5 +1,6 @@
 // The causes in a job's record and commands. Older releases cannot read a field that they do not know, so causes stay out of the log
-// below their feature level, and reach a follower of the job beside its record.
+// below their feature level, and reach a follower of the job beside its record. The same holds for the two other explanations of
+// that level: stopped attempts, and a setup's output.
 import Model
 import Wire
 
@@ -42,9 +43,13 @@ extension ScatterJobCommand {
         case .commit(var commit):
             remove(&commit.status.waitingCause)
             commit.failures.changeCauses(remove)
+            hadCause = hadCause || commit.status.stoppedAttempts != .absent
+            commit.status.stoppedAttempts = .absent
             plain.action = .commit(commit)
         case .finish(let epoch, var end):
             end.changeCauses(remove)
+            hadCause = hadCause || !end.setupOutput.isEmpty
+            end.setupOutput = ""
             plain.action = .finish(epoch: epoch, end)
         default: break
         }
@@ -67,8 +72,15 @@ extension ScatterJobUpdate {
         var plain: ScatterJobUpdate = self
         var causes: [JSONValue] = []
         plain.job.changeCauses { causes.append(JSONValue($0.take()?.name)) }
-        let record: JSONValue = .string(Base64.encode(plain.encoded))
-        return withCauses ? ["update": record, "causes": .array(causes)] : ["update": record]
+        plain.job.status.stoppedAttempts = .absent
+        plain.job.end.setupOutput = ""
+        var members: [JSONValue.Member] = [.init("update", .string(Base64.encode(plain.encoded)))]
+        if withCauses { members.append(.init("causes", .array(causes))) }
+        if job.status.stoppedAttempts != .absent {
+            members.append(.init("stoppedAttempts", job.status.stoppedAttempts.document))
+        }
+        if !job.end.setupOutput.isEmpty { members.append(.init("setupOutput", .string(job.end.setupOutput))) }
+        return .object(members)
     }
 
     /// Nil if the record cannot be read.
@@ -79,5 +91,7 @@ extension ScatterJobUpdate {
         self = update
         var causes: ArraySlice<JSONValue> = (document["causes"]?.arrayValue ?? [])[...]
         job.changeCauses { $0 = Cause(document: causes.popFirst()) }
+        job.status.stoppedAttempts = StoppedAttempts(document: document["stoppedAttempts"])
+        job.end.setupOutput = document["setupOutput"]?.stringValue ?? ""
     }
 }

@@ -167,6 +167,8 @@ public struct RootStatus: TaggedRecord, Sendable {
     public var nodes: [GatherNodeShare] = []
     /// If their node falls silent, the leader spares these leaves, and the next root waits for these shards.
     public var runningShards: [RunningShard] = []
+    /// From feature level 4.
+    public var stoppedAttempts: StoppedAttempts = .absent
 
     public init() {}
     public static var absent: RootStatus { RootStatus() }
@@ -179,6 +181,7 @@ public struct RootStatus: TaggedRecord, Sendable {
         field(5, &nodes)
         field(6, &runningShards)
         field(7, &waitingCause)
+        field(8, &stoppedAttempts)
     }
 }
 
@@ -192,6 +195,8 @@ public struct JobEnd: TaggedRecord, Sendable {
     public var failure: GatherFailure?
     /// Shards that the deadline cut off, and that therefore have no stored result.
     public var unfinished: [GatherFailure] = []
+    /// The end of a failed setup's standard output, from feature level 4. It is as private as a result, so no document has it.
+    public var setupOutput: String = ""
 
     public init(_ state: GatherState, because reason: String? = nil, cause: Cause? = nil) {
         self.state = state
@@ -206,5 +211,6 @@ public struct JobEnd: TaggedRecord, Sendable {
         field(3, &deadlinePassed)
         field(4, &failure)
         field(5, &unfinished)
+        field(6, &setupOutput)
     }
 }

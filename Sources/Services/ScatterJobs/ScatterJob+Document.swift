@@ -12,6 +12,7 @@ extension ScatterGatherSpec {
         options["shard-timeout"] = shardTimeout?.description
         options["here"] = here
         if resources.gpus > 0 { options["gpus"] = "\(resources.gpus)" }
+        if strict { options["strict"] = "true" }
         if unordered { options["unordered"] = "true" }
         return options
     }
@@ -59,6 +60,9 @@ extension ScatterJob {
             members.append(.init("account", .string(account)))
         }
         if let checksum = leafPod?.templateChecksum { members.append(.init("templateChecksum", .string(checksum))) }
+        if status.stoppedAttempts != .absent {
+            members.append(.init("stoppedAttempts", status.stoppedAttempts.document))
+        }
         if state.isTerminal, hasReleasedResults { members.append(.init("resultsRemoved", true)) }
         var waits: [WaitReason] = scheduling.waits(ofPods: pods) + status.waits
         let known: [String] = waits.map(\.text)

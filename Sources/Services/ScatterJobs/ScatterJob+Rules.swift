@@ -57,6 +57,7 @@ extension ScatterJob {
         guard !state.isTerminal else { return .unchanged }
         self.end = end
         self.end.failure = end.failure.map(ScatterJob.clipped)
+        self.end.setupOutput = end.setupOutput.ending(bytes: GatherFailure.standardErrorBytes)
         self.end.unfinished = ScatterJob.bounded(end.unfinished)
         (endedAt, status.running, status.waiting, status.runningShards) = (now, 0, "", [])
         status.waitingCause = nil
@@ -130,6 +131,7 @@ extension ScatterJob {
         status = commit.status
         (status.retried, status.hedged) = (min(status.retried, 1 << 31), min(status.hedged, 1 << 31))
         status.waiting = status.waiting.clipped(SchedulingLimits.reasonBytes)
+        if !status.stoppedAttempts.isValid { status.stoppedAttempts = .absent }
         status.nodes = status.nodes.prefix(64).filter { $0.node.utf8.count <= Limits.nameBytes }
         status.runningShards = status.runningShards.prefix(ScatterGatherSpec.parallelLimit).filter {
             max($0.pod.utf8.count, $0.node.utf8.count) <= Limits.nameBytes

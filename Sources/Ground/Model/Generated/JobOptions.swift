@@ -23,6 +23,8 @@ public enum JobOption: Sendable {
     case unordered
     case streamLeaf
     case frames
+    case tagged
+    case strict
     case setup
     case cacheSetup
     case shell
@@ -81,6 +83,8 @@ public enum JobOption: Sendable {
         case .unordered: ["--unordered", "unordered", "unordered", "unordered"]
         case .streamLeaf: ["--stream-leaf", "streamLeaf", "streamLeaf", "streamLeaf"]
         case .frames: ["--frames", "frames", "frames", "frames"]
+        case .tagged: ["--tagged", "tagged", "tagged", "tagged"]
+        case .strict: ["--strict", "strict", "strict", "strict"]
         case .setup: ["--setup", "setup", "setup", "setup"]
         case .cacheSetup: ["--cache-setup", "cacheSetup", "cacheSetup", "cacheSetup"]
         case .shell: ["--shell", "shell", "shell", "shell"]
@@ -142,6 +146,8 @@ public struct JobOptions: Sendable {
     public var unordered: Bool = false
     public var streamLeaf: Bool = false
     public var frames: Bool = false
+    public var tagged: Bool = false
+    public var strict: Bool = false
     public var setup: String? = nil
     public var cacheSetup: Bool = false
     public var shell: String? = nil
@@ -204,6 +210,8 @@ public struct JobOptions: Sendable {
         spec.unordered = unordered
         spec.streamLeaf = streamLeaf
         spec.streamFrames = frames
+        spec.streamTagged = tagged
+        spec.strict = strict
         if let setup { spec.setup = setup }
         spec.cacheSetup = cacheSetup
         if let shell { spec.shell = shell }
@@ -327,6 +335,12 @@ public struct JobOptions: Sendable {
         }
         if frames && !streamLeaf {
             report(.frames, "needs \(names([.streamLeaf]))", nil, isWarning: false)
+        }
+        if tagged && !streamLeaf {
+            report(.tagged, "needs \(names([.streamLeaf]))", nil, isWarning: false)
+        }
+        if tagged && frames {
+            report(.tagged, "does not go with \(names([.frames]))", "give only one", isWarning: false)
         }
         if streamLeaf && (hasShardFiles || hasRows || !grid.isEmpty) {
             report(.streamLeaf, "does not go with \(names(sharders))", "list the work as lines of input", isWarning: false)

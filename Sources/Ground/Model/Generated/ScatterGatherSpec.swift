@@ -74,6 +74,10 @@ public struct ScatterGatherSpec: Hashable, Sendable {
     public var here: String?
     /// Give each leaf a plain copy of the shipped files, however large, and let it run the setup itself.
     public var copyFiles: Bool
+    /// Run under bash -euo pipefail, start every shard from the same files, and make doubts errors.
+    public var strict: Bool
+    /// With `streamLeaf`: each line begins with an id, which its answer repeats; other output goes to the log.
+    public var streamTagged: Bool
     /// Records are rows of CSV or TSV, and every shard gets the header.
     public var csv: Bool
     /// Number of header lines, which every shard gets.
@@ -127,6 +131,8 @@ public struct ScatterGatherSpec: Hashable, Sendable {
         cache: Bool = false,
         here: String? = nil,
         copyFiles: Bool = false,
+        strict: Bool = false,
+        streamTagged: Bool = false,
         csv: Bool = false,
         header: Int? = nil,
         recordStart: String? = nil,
@@ -170,6 +176,8 @@ public struct ScatterGatherSpec: Hashable, Sendable {
         self.cache = cache
         self.here = here
         self.copyFiles = copyFiles
+        self.strict = strict
+        self.streamTagged = streamTagged
         self.csv = csv
         self.header = header
         self.recordStart = recordStart
@@ -183,6 +191,8 @@ public struct ScatterGatherSpec: Hashable, Sendable {
 
     /// The lowest feature level that has all options of this job.
     public var neededLevel: Int {
+        if streamTagged != false { return 4 }
+        if strict != false { return 4 }
         if copyFiles != false { return 4 }
         if failFast != false { return 3 }
         if outputHeader != nil { return 3 }

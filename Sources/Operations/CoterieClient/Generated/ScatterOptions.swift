@@ -34,6 +34,10 @@ public struct ScatterOptions: Hashable, Sendable {
     public var streamLeaf: Bool = false
     /// With streamLeaf: each shard and answer is a 4-byte big-endian length and that many bytes.
     public var frames: Bool = false
+    /// With streamLeaf: each line begins with an id, which its answer repeats; other output goes to the log.
+    public var tagged: Bool = false
+    /// Run under bash -euo pipefail, start every shard from the same files, and make doubts errors.
+    public var strict: Bool = false
     /// A command that prepares each leaf's directory, once.
     public var setup: String? = nil
     /// Run the setup once for each node, and reuse its result in your later jobs with the same files.
@@ -122,6 +126,8 @@ public struct ScatterOptions: Hashable, Sendable {
         options.unordered = unordered
         options.streamLeaf = streamLeaf
         options.frames = frames
+        options.tagged = tagged
+        options.strict = strict
         options.setup = setup
         options.cacheSetup = cacheSetup
         options.shell = shell

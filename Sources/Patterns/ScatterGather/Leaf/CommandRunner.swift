@@ -6,6 +6,7 @@ import ScatterCore
 
 final class CommandRunner: ShardRunner {
     var onEnd: ((ShardTask, ShardTask.Result) -> Void)?
+    var onConfirm: ((ShardTask) -> Void)?
     var onGiveUp: ((String, String) -> Void)?
     let window = 1
     var hasRoom: Bool { current == nil }
@@ -71,7 +72,7 @@ final class CommandRunner: ShardRunner {
         variables["COTERIE_DEADLINE_MILLISECONDS"] = time.map { "\(max($0.milliseconds, 1))" }
         variables = spec.withholding(variables)
 
-        let shell = Shell(of: spec)
+        let shell = Shell(of: spec, notesIn: workspace.notes)
         var (words, input): ([String], ChildProcess.Stream) = (try shell.words(for: spec.leaf), .null)
         var file: Int32 = -1
         defer { if file >= 0 { close(file) } }
@@ -103,7 +104,8 @@ final class CommandRunner: ShardRunner {
             input = .descriptor(try task.input.descriptor())
         }
         let process = try CommandProcess(
-            loop: loop, words, in: workspace.directory, variables: variables, input: input, scratch: options.scratch
+            loop: loop, words, of: shell, in: workspace.directory, variables: variables, input: input,
+            scratch: options.scratch
         )
         self.process = process
         process.onEnd = { [weak self] in self?.ended(task, $0) }

@@ -86,6 +86,10 @@ public final class GatherLeaf: SuppliedContainer {
                 let epoch: Int? = try? await handle?.outline().epoch
                 change { $0.epochRead(epoch) }
             }
+        case .readLeases:
+            transport.gather(options.gather) { [weak self, loop] answer in
+                self?.change { $0.leasesRead((try? answer.get()).flatMap(LeafLeases.init(inJob:)), now: loop.now) }
+            }
         case .addFile(let path, let isExecutable, let bytes, let isLast):
             do { try workspace?.add(path, isExecutable: isExecutable, bytes, isLast: isLast) } catch {
                 channel?.fail(error.message)
@@ -204,8 +208,8 @@ public final class GatherLeaf: SuppliedContainer {
         prepare { [self] handle throws(CoterieError) in
             switch try await WorkspacePreparation(job: job, handle: handle, options: options, report: report).run() {
             case .ready(let workspace): await startProgram(of: job, in: workspace)
-            case .setupFailed(let why, let standardError):
-                change { $0.preparationFailed(why, standardError: standardError) }
+            case .setupFailed(let why, let standardError, let output):
+                change { $0.preparationFailed(why, standardError: standardError, output: output) }
             }
         }
     }
@@ -213,13 +217,17 @@ public final class GatherLeaf: SuppliedContainer {
     private func startProgram(of job: ScatterJob, in workspace: Workspace) async {
         var job: ScatterJob = job
         job.spec.environment.merge(workspace.variables) { own, _ in own }
+        for (name, value) in workspace.exported { job.spec.environment[name] = value }
         if job.spec.streamLeaf { await loop.blocking { workspace.watchAll() } }
         guard !machine.isStopped else { return }
         self.workspace = workspace
         self.job = job
         use(
             job.spec.streamLeaf
-                ? StreamRunner(loop: loop, spec: job.spec, options: options, workspace: workspace)
+                ? StreamRunner(
+                    loop: loop, spec: job.spec, options: options, workspace: workspace,
+                    hasMore: { [weak self] in self?.machine.hasUnstartedShards ?? false },
+                    onRoom: { [weak self] in self?.change { $0.drained() } })
                 : CommandRunner(loop: loop, spec: job.spec, options: options, workspace: workspace))
         change { $0.didSetUp(job) }
     }
@@ -229,8 +237,14 @@ public final class GatherLeaf: SuppliedContainer {
         runner.onEnd = { [weak self] task, result in
             guard let self else { return }
             task.result = result
-            machine.ran(task.id, result.outcome, bytes: result.facts.bodyBytes, now: loop.now)
+            machine.ran(
+                task.id, result.outcome, bytes: result.facts.bodyBytes, isConfirmed: result.isConfirmed, now: loop.now)
             carryOut()
+            if result.isConfirmed { task.input = ResultBuffer(directory: options.scratch) }
+        }
+        runner.onConfirm = { [weak self] task in
+            guard let self else { return }
+            change { $0.confirmed(task.id) }
             task.input = ResultBuffer(directory: options.scratch)
         }
         runner.onGiveUp = { [weak self] why, standardError in
@@ -290,6 +304,9 @@ public final class GatherLeaf: SuppliedContainer {
 
     private func exit(_ code: Int32) {
         runner?.stop()
+        if code == LeafMachine.fencedCode {
+            report("leaf: stopped its shard, because the cluster has been out of reach for the grace period")
+        }
         slot?.close()
         alarm.close()
         beat.close()

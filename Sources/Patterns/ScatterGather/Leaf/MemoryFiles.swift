@@ -26,7 +26,7 @@ struct MemoryFiles: Sendable {
     }
 
     /// All but the root. Each line is `36 35 98:0 ROOT POINT OPTIONS … - TYPE SOURCE SUPEROPTIONS`.
-    private static func mounts() -> [(point: String, isWritableMemory: Bool)] {
+    static func mounts() -> [(point: String, isWritableMemory: Bool)] {
         let table = String(decoding: (try? readFile("/proc/self/mountinfo", limit: 16 << 20)) ?? [], as: UTF8.self)
         return table.split(separator: "\n").compactMap { line in
             let fields: [Substring] = line.split(separator: " ")

@@ -10,9 +10,17 @@ struct SetupResult: Sendable {
     private(set) var files: [TreeFile] = []
     /// More than the size of the archive.
     private(set) var bytes = 4_096
+    private var details: SetupDetails
 
     /// Blocks. Throws if an archive cannot hold the changes.
-    init() throws(CoterieError) { try add(RawPath(), depth: 0) }
+    /// - Parameter variables: those that the setup has exported.
+    init(variables: [String: String?]) throws(CoterieError) {
+        details = SetupDetails(variables: variables)
+        try add(RawPath(), depth: 0)
+        guard let file = details.file, case .bytes(let content) = file.source else { return }
+        files.append(file)
+        bytes += 4_096 + content.count
+    }
 
     private mutating func add(_ folder: RawPath, depth: Int) throws(CoterieError) {
         let (top, originals): (RawPath, RawPath) = (RawPath(NodeFiles.top), RawPath(NodeFiles.originals))
@@ -40,6 +48,7 @@ struct SetupResult: Sendable {
                 throw CoterieError(.failed, "\(path.text.debugDescription) is no file, folder or plain link")
             }
             try append(path, kind, mode: stamp.mode, modified: stamp.modified)
+            details.note(path.text, stamp)
             bytes += stamp.size
             if stamp.isDirectory { try add(path, depth: depth + 1) }
         }

@@ -11,8 +11,17 @@ final class ShardTask {
         var standardError: [UInt8] = []
         var output: ResultBuffer?
         var files: ResultBuffer?
+        /// False until ``ShardRunner/onConfirm``.
+        var isConfirmed: Bool = true
 
         init(_ outcome: AttemptOutcome) { self.outcome = outcome }
+
+        /// Ends the standard error with a line of Coterie's.
+        mutating func note(_ text: String) {
+            if standardError.last ?? 10 != 10 { standardError.append(10) }
+            standardError += "coterie: \(text)\n".utf8
+            facts.errorBytes = standardError.count
+        }
 
         /// The next piece of the body; empty at its end. An older root takes the output, or else the end of the standard error.
         func read(at offset: Int, forOlderRoot: Bool) throws(CoterieError) -> [UInt8] {
@@ -76,6 +85,8 @@ final class ShardTask {
 protocol ShardRunner: AnyObject {
     /// Called once for each task that was run, also if it was cancelled, and never from within a call.
     var onEnd: ((ShardTask, ShardTask.Result) -> Void)? { get set }
+    /// The result that the task has may go to the root. May be called from within ``run(_:)``.
+    var onConfirm: ((ShardTask) -> Void)? { get set }
     /// No shard of this job can succeed: the reason, and the command's standard error.
     var onGiveUp: ((String, String) -> Void)? { get set }
     /// How many shards the program can take at a time.

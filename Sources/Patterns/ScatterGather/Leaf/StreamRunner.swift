@@ -13,11 +13,17 @@ final class StreamRunner: ShardRunner {
     static let requestLimit = 64 << 20
 
     var onEnd: ((ShardTask, ShardTask.Result) -> Void)?
+    var onConfirm: ((ShardTask) -> Void)? {
+        get { held.onConfirm }
+        set { held.onConfirm = newValue }
+    }
     var onGiveUp: ((String, String) -> Void)?
     private(set) var window = 1
     private lazy var windowLimit = min(
         spec.environment["COTERIE_STREAM_WINDOW"].flatMap { Int($0) } ?? .max, StreamRunner.largestWindow)
-    var hasRoom: Bool { suspects.isEmpty && !isProbing && sent.count < window && process?.isCongested != true }
+    var hasRoom: Bool {
+        suspects.isEmpty && !isProbing && sent.count < window && process?.isCongested != true && held.allowsRequest
+    }
     var isIdle: Bool { sent.isEmpty && suspects.isEmpty }
     var running: RunningCommand? {
         sent.first.map { RunningCommand(task: $0, began: lastAnswer, output: nil, errors: standardError) }
@@ -43,10 +49,19 @@ final class StreamRunner: ShardRunner {
     /// When the working directory may be searched for written files again.
     private var nextSearch: ContinuousClock.Instant = .now
     private let timer: LoopTimer
+    private let held: HeldAnswers
 
-    init(loop: EventLoop, spec: ScatterGatherSpec, options: GatherLeafOptions, workspace: Workspace) {
+    /// - Parameters:
+    ///   - hasMore: whether the leaf has shards that have not come here yet.
+    ///   - onRoom: ``hasRoom`` may have become true, although no task has ended.
+    init(
+        loop: EventLoop, spec: ScatterGatherSpec, options: GatherLeafOptions, workspace: Workspace,
+        hasMore: @escaping () -> Bool, onRoom: @escaping () -> Void
+    ) {
         (self.loop, self.spec, self.options, self.workspace, lastAnswer) = (loop, spec, options, workspace, loop.now)
         timer = LoopTimer(loop: loop)
+        held = HeldAnswers(loop: loop, spec: spec, hasMore: hasMore)
+        held.onRoom = onRoom
     }
 
     func run(_ task: ShardTask) {
@@ -62,6 +77,7 @@ final class StreamRunner: ShardRunner {
             try process?.send(task.attempt.number, request)
             sent.append(task)
             if sent.count == 1 { awaitAnswer() }
+            held.sent()
         } catch {
             let outcome: AttemptOutcome =
                 error.code == .tooLarge ? .impossible(error.message) : .notStarted(error.message)
@@ -78,18 +94,22 @@ final class StreamRunner: ShardRunner {
         process?.onExit = nil
         process?.kill()
         timer.close()
+        held.close()
     }
 
     private func start() throws(CoterieError) -> StreamProcess {
-        let variables: [String: String] = spec.withholding(spec.environment.merging(options.variables) { $1 })
+        let shell: Shell = Shell(of: spec, notesIn: workspace.notes)
+        let variables: [String: String] = shell.prepare(
+            spec.withholding(spec.environment.merging(options.variables) { $1 }))
         memory = MemoryWatch()
         disk = DiskWatch(options.scratch, loop: loop)
         let process = try StreamProcess(
             loop: loop,
             options: CommandProcess.options(
-                Shell(of: spec).words(for: spec.leaf), in: workspace.directory, variables: variables,
+                shell.words(for: spec.leaf), in: workspace.directory, variables: variables,
                 scratch: options.scratch),
-            framing: spec.streamFrames ? .frames : .lines, sizeLimit: StreamRunner.requestLimit)
+            framing: spec.streamFrames ? .frames : spec.streamTagged ? .tagged : .lines,
+            sizeLimit: StreamRunner.requestLimit)
         MemoryWatch.prefer(process.processID)
         disk?.start(command: process.processID) { [weak process] in process?.kill() }
         // Any answer that follows a kill may be cut short.
@@ -102,7 +122,11 @@ final class StreamRunner: ShardRunner {
     }
 
     private func giveUp(_ error: CoterieError) {
-        let why: String = "\(error); \(LegacyWording.misalignedAnswers)"
+        fail(spec.streamTagged ? "\(error)" : "\(error); \(LegacyWording.misalignedAnswers)")
+    }
+
+    private func fail(_ why: String) {
+        held.close()
         onGiveUp?(why, String(ending: standardError.bytes, limit: GatherFailure.standardErrorBytes))
     }
 
@@ -130,7 +154,9 @@ final class StreamRunner: ShardRunner {
         )
         if sent.isEmpty { result.facts.noteDiscarded(writtenFiles()) }
         awaitAnswer()
+        result.isConfirmed = !held.add(task, took: took)
         end(task, result)
+        if isIdle, let process { held.check(process) }
     }
 
     /// Searches take at most a fiftieth of the time.
@@ -147,6 +173,8 @@ final class StreamRunner: ShardRunner {
         let ranOutOfMemory: Bool = memory.hasKilled
         disk?.finish()
         if let fault = exit.fault, !ranOutOfMemory, disk?.excess == nil { return giveUp(fault) }
+        if spec.strict, isIdle, exit.status != .exited(0) || held.hasKilled { return failAtEnd(exit.status) }
+        held.ended(hasAnsweredAll: sent.isEmpty)
         var unanswered = sent.takeAll()
         let culprit: ShardTask? =
             unanswered.count == 1 || hasTimedOut && !unanswered.isEmpty ? unanswered.removeFirst() : nil
@@ -157,6 +185,15 @@ final class StreamRunner: ShardRunner {
         if let excess = disk?.excess { outcome = .notStored(excess) }
         hasTimedOut = false
         if let culprit { end(culprit, ShardTask.Result(outcome)) } else { probe() }
+    }
+
+    /// With `strict`, the exit code counts although every shard has its answer.
+    private func failAtEnd(_ status: ChildProcess.ExitStatus) {
+        guard !held.hasKilled else {
+            return fail("the stream leaf had not ended \(held.exitPatience) after its input (see --shard-timeout)")
+        }
+        let stage: String? = Shell(of: spec, notesIn: workspace.notes).failedStage(status)
+        fail("the stream leaf ended with \(status) after its last answer" + (stage.map { "; \($0)" } ?? ""))
     }
 
     private func end(_ task: ShardTask, _ result: ShardTask.Result) {

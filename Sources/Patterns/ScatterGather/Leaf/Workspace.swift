@@ -1,7 +1,5 @@
-// The working directory of a leaf. Every shard finds the shipped files as they were sent, and what the setup has made.
-// Copying them for each shard would be slow, so the directory is compared with its known state afterwards, and only what
-// the shard changed is restored from the originals. In the overlay of ``NodeFiles``, only what the overlay lists as changed is
-// compared. Shards must run one at a time.
+// The working directory of a leaf. Every shard finds the shipped files as they were sent, and what the setup has made. With `strict`
+// it finds nothing else, and the same holds for the leaf's other directories. Shards must run one at a time.
 import EventLoop
 import Glibc
 import JobFiles
@@ -13,9 +11,6 @@ import Transport
 
 /// Sendable, because one thread at a time uses it.
 final class Workspace: @unchecked Sendable {
-    /// The status change time of an entry whose stamp is that of its original, which has another inode.
-    private static let notCompared: Int64 = -1
-
     let directory: String
     let originals: String
     /// `$COTERIE_OUT`.
@@ -25,25 +20,29 @@ final class Workspace: @unchecked Sendable {
     /// What commands get in their environment, unless the job sets it.
     let variables: [String: String]
 
-    private let top: String
+    /// With `strict`: the variables that the setup has set, and nil for those that it has unset.
+    var exported: [String: String?] = [:]
+    /// With `strict`: a directory for ``ShellNotes``, and for the originals of ``neighbours``.
+    private(set) var notes: String?
+
+    /// Has ``directory`` and ``output``.
+    let top: String
+    private let isOverlay: Bool
     private let work: RawPath
-    /// The overlay's list of changes to ``work``; nil if the files are this leaf's own copies.
-    private let changes: RawPath?
-    /// The shipped entries of the directories that have been compared. Paths are relative to ``work``.
-    private var known: [RawPath: [RawPath: FileStamp]] = [:]
-    /// What the setup has added. It may be large, so it is not restored.
-    private var kept: Set<RawPath> = []
+    private var tree: RestoredTree
+    /// With `strict`: the rest of ``top``, and the ``PrivateDirectories``.
+    private var neighbours: [RestoredTree] = []
     /// Watches what is not restored.
     private var watch: DirectoryWatch
-    /// The latest status change among the known files.
-    private var lastChange: Int64 = 0
     private var placed: (path: RawPath, stamp: FileStamp?)?
     private var arriving: RawPath?
 
     init(scratch: String) throws(CoterieError) {
         top = try makeScratch(in: scratch)
         (directory, originals, output) = (top + "/work", top + "/files", top + "/out")
-        (work, changes, variables) = (RawPath(directory), nil, [:])
+        (work, isOverlay, variables) = (RawPath(directory), false, [:])
+        tree = RestoredTree(work, originals: RawPath(originals))
+        tree.bytecode = PythonBytecode()
         watch = DirectoryWatch(work, roots: [])
         for path in [directory, originals, output] { try makeDirectory(path, mode: 0o755) }
     }
@@ -56,7 +55,10 @@ final class Workspace: @unchecked Sendable {
         originals = NodeFiles.originals + name
         output = top + "/out"
         work = RawPath(directory)
-        changes = isCopy ? nil : RawPath(NodeFiles.changes + name)
+        isOverlay = !isCopy
+        tree = RestoredTree(
+            work, originals: RawPath(originals), changes: isCopy ? nil : RawPath(NodeFiles.changes + name))
+        tree.bytecode = PythonBytecode()
         variables = NodeFiles.variables(below: top).merging(includingHome ? ["HOME": top + "/home"] : [:]) { $1 }
         times = ArrivalTimes(moved: files.movedTimes)
         watch = DirectoryWatch(work, roots: [])
@@ -64,30 +66,9 @@ final class Workspace: @unchecked Sendable {
     }
 
     /// What the node has mounted or linked goes with the container.
-    deinit { if !originals.hasPrefix(NodeFiles.originals) { RawPath(top).remove() } }
-
-    // MARK: - Finding changes
-
-    private func shippedEntries(of folder: RawPath) -> [RawPath: FileStamp] {
-        if let entries = known[folder] { return entries }
-        var entries: [RawPath: FileStamp] = [:]
-        for name in (RawPath(originals) / folder).entries() {
-            entries[name] = FileStamp(RawPath(originals) / folder / name)
-            entries[name]?.changed = Workspace.notCompared
-        }
-        known[folder] = entries
-        return entries
-    }
-
-    /// The names in a directory that may differ from its shipped entries.
-    private func suspects(in folder: RawPath, _ shipped: [RawPath: FileStamp]) -> Set<RawPath> {
-        if let changes {
-            let changed: Set<RawPath> = Set((changes / folder).entries())
-            // A directory that was removed and made again hides all its shipped entries, without listing them.
-            let untouched: RawPath? = shipped.keys.first { !changed.contains($0) }
-            if untouched.map({ FileStamp(work / folder / $0) != nil }) ?? true { return changed }
-        }
-        return Set((work / folder).entries()).union(shipped.keys)
+    deinit {
+        if !originals.hasPrefix(NodeFiles.originals) { RawPath(top).remove() }
+        if let notes { RawPath(notes).remove() }
     }
 
     // MARK: - Filling
@@ -107,34 +88,38 @@ final class Workspace: @unchecked Sendable {
     /// Copies the originals into the working directory.
     func furnish() throws(CoterieError) { _ = try tidy() }
 
+    /// Call it before the setup.
+    func beginStrictly(scratch: String) throws(CoterieError) {
+        notes = try makeScratch(in: scratch)
+        tree.bytecode = nil
+        PrivateDirectories.begin()
+    }
+
     /// Takes the directory as the setup has left it for the state that every shard finds.
     func keepChanges() throws(CoterieError) {
-        try keepChanges(in: RawPath())
-        watch = DirectoryWatch(work, roots: Array(kept))
+        try tree.keepChanges(.kept)
+        watch = DirectoryWatch(work, roots: Array(tree.kept))
         watch.written()
         awaitClockTick()
     }
 
-    private func keepChanges(in folder: RawPath) throws(CoterieError) {
-        let before: [RawPath: FileStamp] = shippedEntries(of: folder)
-        for name in suspects(in: folder, before) {
-            let path: RawPath = folder / name
-            known[folder]?[name] = nil
-            guard let stamp = FileStamp(work / path) else { continue }
-            guard let old = before[name],
-                old.isDirectory ? stamp.isDirectory : stamp.kind == S_IFREG || stamp.kind == S_IFLNK
-            else {
-                kept.insert(path)
-                continue
-            }
-            known[folder, default: [:]][name] = stamp
-            lastChange = max(lastChange, stamp.changed)
-            if stamp.isDirectory {
-                try keepChanges(in: path)
-            } else if stamp != old {
-                try (work / path).copy(to: RawPath(originals) / path)
-            }
-        }
+    /// The same for a strict job, in which all that the setup has made is restored, and the other directories too.
+    /// - Parameter variables: those of the commands.
+    func keepEverything(variables: [String: String]) throws(CoterieError) {
+        guard let notes else { preconditionFailure("a strict workspace has begun strictly") }
+        try tree.keepChanges(.restored)
+        let store: String = isOverlay ? NodeFiles.originals : notes + "/top"
+        try makeDirectory(store, mode: 0o700)
+        var rest: RestoredTree = RestoredTree(
+            RawPath(top), originals: RawPath(store), changes: isOverlay ? RawPath(NodeFiles.changes) : nil,
+            sparing: Set(
+                [directory, output, originals].filter { $0.hasPrefix(top + "/") }.map {
+                    RawPath(String($0.dropFirst(top.count + 1)))
+                }))
+        try rest.keepChanges(.restored)
+        neighbours =
+            [rest] + (try PrivateDirectories.trees(variables: variables, sparing: [top, notes], originalsIn: notes))
+        awaitClockTick()
     }
 
     /// Writes a shard that is a file to its path, and returns that. If the file is there already, it stays as it is.
@@ -179,7 +164,7 @@ final class Workspace: @unchecked Sendable {
 
     /// For a command that runs on, so that nothing is restored.
     func watchAll() {
-        watch = DirectoryWatch(changes ?? work)
+        watch = DirectoryWatch(isOverlay ? RawPath(NodeFiles.changes) / RawPath(FileCacheService.workDirectory) : work)
         watch.written()
     }
 
@@ -207,54 +192,18 @@ final class Workspace: @unchecked Sendable {
             if stamp?.mode != S_IFDIR | 0o755 { chmod(path, 0o755) }
         }
         for name in RawPath(output).entries() { (RawPath(output) / name).remove() }
-        try tidy(RawPath(), &discarded)
-        discarded += watch.written()
+        discarded += try tree.restore() + watch.written()
+        for cache in watch.pythonCaches { tree.bytecode?.requireSourceHashes(in: work / cache) }
+        for index in neighbours.indices { _ = try neighbours[index].restore() }
         awaitClockTick()
         // A project may ship its caches, which Python then updates.
         return discarded.filter { !$0.text.pathComponents().contains(DirectoryWatch.pythonCache.text) }
     }
 
-    private func tidy(_ folder: RawPath, _ discarded: inout [RawPath]) throws(CoterieError) {
-        func discard(_ path: RawPath) {
-            var contents = DirectoryWatch(work, roots: [path])
-            discarded += contents.written()
-            (work / path).remove()
-        }
-        let shipped: [RawPath: FileStamp] = shippedEntries(of: folder)
-        for name in suspects(in: folder, shipped) {
-            let (path, target): (RawPath, RawPath) = (folder / name, work / folder / name)
-            guard var stamp = shipped[name] else {
-                // Python's cache is valid for the next shard too.
-                if name != DirectoryWatch.pythonCache, !kept.contains(path) { discard(path) }
-                continue
-            }
-            let found = FileStamp(target)
-            if stamp.isDirectory {
-                if found?.isDirectory != true {
-                    discard(path)
-                    mkdir(target.c, 0o700)
-                }
-                if found?.mode != stamp.mode { chmod(target.c, 0o700) }
-                try tidy(path, &discarded)
-                if found?.mode != stamp.mode { chmod(target.c, stamp.mode & 0o777) }
-                if FileStamp(target)?.modified != stamp.modified {
-                    _ = setModificationTime(stamp.modified, of: target.c)
-                }
-            } else if found != stamp {
-                if stamp.changed == Workspace.notCompared, let found { stamp.inode = found.inode }
-                if found?.isWritten(since: stamp) == true { discard(path) }
-                try (RawPath(originals) / path).copy(to: target)
-                let restored: FileStamp = FileStamp(target) ?? stamp
-                known[folder]?[name] = restored
-                lastChange = max(lastChange, restored.changed)
-            }
-        }
-    }
-
     /// A command can keep a file's size and modification time, as `cp -p` may. Only the time of the status change shows that, and
     /// only if the clock has advanced since the file was stamped.
     private func awaitClockTick() {
-        let latest: Int64 = max(lastChange, watch.lastChange)
+        let latest: Int64 = neighbours.reduce(max(tree.lastChange, watch.lastChange)) { max($0, $1.lastChange) }
         // If the clock was set back, it differs already.
         for _ in 0..<20 where (0..<20_000_000).contains(latest - ArrivalTimes.fileClock) { usleep(1_000) }
     }

@@ -10,7 +10,7 @@ import ScatterJobs
 struct WorkspacePreparation {
     enum Outcome {
         case ready(Workspace)
-        case setupFailed(String, standardError: String)
+        case setupFailed(String, standardError: String, output: String)
     }
 
     private static let loggedErrorBytes: Int = 64 << 10
@@ -30,11 +30,12 @@ struct WorkspacePreparation {
         var mounted: MountedFiles? = try await node?.mount(cachesSetup ? .cachedSetup : .files)
         while let node, let files = mounted, files.setup == .wanted {
             let workspace = try Workspace(mounted: files, includingHome: true)
+            try await beginStrictly(in: workspace)
             let before: MemoryFiles = await memoryFiles()
             if let failure = try await runSetup(in: workspace) { return failure }
             do throws(CoterieError) {
                 try await memoryFiles().requireUnchanged(since: before)
-                try await sendResult(to: node)
+                try await sendResult(of: workspace, to: node)
                 mounted = try await node.mount(.cachedSetup)
             } catch {
                 report("leaf: the setup's result is not cached, so each leaf runs it: \(error.message)")
@@ -53,9 +54,29 @@ struct WorkspacePreparation {
         } else {
             workspace = try await copyFiles(node)
         }
-        guard job.spec.setup != nil, mounted?.setup != .included else { return .ready(workspace) }
-        if let failure = try await runSetup(in: workspace) { return failure }
+        try await beginStrictly(in: workspace)
+        if mounted?.setup == .included {
+            let hasDetails: Bool = try await handle.loop.blocking {
+                Result { () throws(CoterieError) -> Bool in
+                    guard let details = try SetupDetails.mounted() else { return false }
+                    try details.apply(below: RawPath(workspace.top))
+                    workspace.exported = details.variables
+                    return true
+                }
+            }.get()
+            guard hasDetails || job.spec.strict else { return .ready(workspace) }
+        } else if job.spec.setup != nil {
+            if let failure = try await runSetup(in: workspace) { return failure }
+        } else if !job.spec.strict {
+            return .ready(workspace)
+        }
         return try await keepChanges(of: workspace)
+    }
+
+    private func beginStrictly(in workspace: Workspace) async throws(CoterieError) {
+        guard job.spec.strict else { return }
+        try workspace.beginStrictly(scratch: options.scratch)
+        try await Shell(of: job.spec).check(in: workspace.directory, scratch: options.scratch, on: handle.loop)
     }
 
     private func memoryFiles() async -> MemoryFiles { await handle.loop.blocking { MemoryFiles() } }
@@ -89,8 +110,10 @@ struct WorkspacePreparation {
         var variables = workspace.variables.merging(job.spec.environment) { $1 }.merging(options.variables) { $1 }
         // Other jobs may get the result.
         if job.spec.cacheSetup { variables["COTERIE_JOB"] = nil }
+        let shell: Shell = Shell(of: job.spec, notesIn: workspace.notes)
+        let command: String = shell.notes?.recordingVariables(of: job.spec.setup ?? "") ?? job.spec.setup ?? ""
         let process = try CommandProcess(
-            loop: handle.loop, Shell(of: job.spec).words(for: job.spec.setup ?? ""), in: workspace.directory,
+            loop: handle.loop, shell.words(for: command), of: shell, in: workspace.directory,
             variables: job.spec.withholding(variables), input: .null, scratch: options.scratch)
         let hasEnded = LoopCondition()
         process.onEnd = { _ in hasEnded.signal() }
@@ -102,25 +125,37 @@ struct WorkspacePreparation {
         guard end.outcome != .exited(0) else {
             let said = String(ending: end.standardError, limit: WorkspacePreparation.loggedErrorBytes)
             for line in said.split(separator: "\n") { report("setup: \(line)") }
+            workspace.exported = try shell.notes?.exportedVariables() ?? [:]
             return nil
         }
         // Some programs, such as Debian's `python3 -m venv`, explain a failure on standard output.
         let limit: Int = GatherFailure.standardErrorBytes
-        let offset: UInt64 = end.output.count - min(end.output.count, UInt64(limit))
-        var output: [UInt8] = (try? end.output.read(at: offset, limit: limit)) ?? []
-        if output.last ?? 10 != 10 { output.append(10) }
-        let said = String(ending: output + end.standardError, limit: limit)
         let remedy: String = end.outcome == .outOfMemory ? "; raise --memory" : ""
-        return .setupFailed("the setup \(end.failure)\(remedy)", standardError: said)
+        return .setupFailed(
+            "the setup \(end.failure)\(remedy)", standardError: String(ending: end.standardError, limit: limit),
+            output: String(ending: end.output.last(limit), limit: limit))
     }
 
     private func keepChanges(of workspace: Workspace) async throws(CoterieError) -> Outcome {
-        try await handle.loop.blocking { Result { () throws(CoterieError) in try workspace.keepChanges() } }.get()
+        let variables: [String: String] = workspace.variables.merging(job.spec.environment) { $1 }
+        // The program of a stream leaf runs on, so nothing is restored for it.
+        let restoresAll: Bool = job.spec.strict && !job.spec.streamLeaf
+        try await handle.loop.blocking {
+            Result { () throws(CoterieError) in
+                if restoresAll {
+                    try workspace.keepEverything(variables: variables)
+                } else {
+                    try workspace.keepChanges()
+                }
+            }
+        }.get()
         return .ready(workspace)
     }
 
-    private func sendResult(to node: NodeFiles) async throws(CoterieError) {
-        let result = try await handle.loop.blocking { Result { () throws(CoterieError) in try SetupResult() } }.get()
+    private func sendResult(of workspace: Workspace, to node: NodeFiles) async throws(CoterieError) {
+        let result = try await handle.loop.blocking {
+            Result { () throws(CoterieError) in try SetupResult(variables: workspace.exported) }
+        }.get()
         try await node.send(.beginResult, bytes: result.bytes)
         let reader = TreeReader(result.files)
         var piece: [UInt8]

@@ -64,7 +64,7 @@ final class CacheIndex {
         return keys
     }
 
-    /// The head and body of a successful result with this key.
+    /// The head and body of a successful result with this key, and without a ``ResultDoubt``.
     func result(for key: CacheKey) async throws(CoterieError) -> (head: ShardResult, body: ResultBuffer)? {
         while locations[key] == nil, !isExhausted { try await addNextSource() }
         for location in locations[key] ?? [] {
@@ -148,7 +148,10 @@ final class CacheIndex {
             first.bytes.dropFirst(found.offset), blobs.dropFirst()
         )
         while (try? body.append(piece.dropFirst(ResultBlob.prefixBytes).prefix(size - Int(body.count)))) != nil {
-            if body.count == size { return (found.result, body) }
+            if body.count == size {
+                let said: [UInt8]? = try? body.read(at: 0, limit: found.result.facts.errorBytes)
+                return said.map { ResultDoubt(standardError: $0) == nil } == true ? (found.result, body) : nil
+            }
             guard let next = rest.popFirst(), let bytes = await fetch(next, of: source, batch: location.batch) else {
                 break
             }

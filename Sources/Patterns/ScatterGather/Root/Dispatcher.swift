@@ -38,13 +38,18 @@ final class Dispatcher {
     private let recorder: AttemptRecorder
     private let grid: Grid?
     private var leaves: [LeafID: LeafLink] = [:]
-    private let silent: SilentLeaves
+    private var silent: SilentLeaves
+    private let transport: any GatherTransport
+    private var isPolling: Bool = false
     private lazy var inspector = Inspector(loop: loop)
-    private var nextLeaf: UInt64 = 1
+    private var nextLeaf: UInt64
     private var attempts: [AttemptID: Attempt] = [:]
     /// The last failed attempt of each shard that is not settled yet.
     private var lastFailures: [Int: Attempt] = [:]
     private var failure: GatherFailure?
+    /// What each leaf has sent of its failed setup's standard output, and that of the leaf which has failed the job.
+    private var setupOutputs: [LeafID: String] = [:]
+    private var setupOutput: String = ""
     private var isCancelled = false
     private var mayOpen = false
     private var isOpen = false
@@ -60,20 +65,20 @@ final class Dispatcher {
     ) {
         (self.handle, self.writer, self.options, self.scratch, self.legacy) = (handle, writer, options, scratch, legacy)
         (loop, epoch, input) = (handle.loop, writer.epoch, InputReader(handle))
-        machine = GatherMachine(claiming: handle.job, elapsed: elapsed, now: loop.now)
+        var machine: GatherMachine = GatherMachine(claiming: handle.job, elapsed: elapsed, now: loop.now)
+        var lastLeaf: UInt64 = 0
+        func newLeaf() -> LeafID {
+            lastLeaf += 1
+            return LeafID(lastLeaf)
+        }
         machine.locate(handle.job.input)
+        silent = SilentLeaves(of: handle.job, machine: &machine, newLeaf: newLeaf, now: loop.now)
+        self.machine = machine
+        self.transport = transport
+        nextLeaf = lastLeaf + 1
         recorder = AttemptRecorder(loop: loop, gather: handle.id, transport: transport)
         grid = handle.job.spec.grid.isEmpty ? nil : try? Grid(handle.job.spec.grid)
         (tick, opening, beat) = (LoopTimer(loop: loop), LoopTimer(loop: loop), LoopTimer(loop: loop))
-        silent = SilentLeaves(loop: loop, gather: handle.id, transport: transport)
-        silent.onLost = { [weak self] in self?.lost($0) }
-        // The leaves of the previous root count as silent until they connect.
-        for running in handle.job.status.runningShards {
-            let id = newLeaf()
-            guard machine.adopt(shard: running.shard, number: 1, at: id, node: running.node, now: loop.now) != nil
-            else { continue }
-            silent.add(id, running)
-        }
         writer.status = { [weak self] in self?.status ?? RootStatus() }
         writer.onCommitted = { [weak self] released in
             for (leaf, attempts) in Dictionary(grouping: released, by: \.leaf) {
@@ -94,6 +99,8 @@ final class Dispatcher {
         let progress = machine.progress(now: loop.now)
         (status.running, status.retried, status.hedged) = (machine.busyCount, progress.retried, progress.hedged)
         (status.nodes, status.waiting) = (machine.nodeShares, handle.obstacle.map { "\($0)" } ?? "")
+        status.stoppedAttempts = silent.stoppedAttempts
+        if status.waiting.isEmpty { status.waiting = silent.obstacle(now: loop.now) ?? "" }
         if status.waiting.isEmpty, let reason = machine.awaitedNode(now: loop.now) {
             // The leader adds leaves on other nodes once a job has a retry.
             (status.waiting, status.retried) = (reason, max(status.retried, 1))
@@ -106,6 +113,7 @@ final class Dispatcher {
     }
 
     func open(after delay: TimeSpan) {
+        pollDocument()
         opening.start(after: delay) { [weak self] in
             self?.mayOpen = true
             self?.change { _, _ in }
@@ -133,6 +141,7 @@ final class Dispatcher {
         await recorder.flush()
         var end = JobEnd(isCancelled ? .cancelled : failure == nil ? machine.state : .failed)
         (end.deadlinePassed, end.failure) = (machine.deadlinePassed, failure)
+        end.setupOutput = setupOutput
         if machine.deadlinePassed {
             end.unfinished = machine.progress(now: loop.now).failures.filter { !handle.job.isSettled($0.shard ?? 0) }
         }
@@ -148,6 +157,12 @@ final class Dispatcher {
         endEarly()
     }
 
+    /// The leaf can run no shard of this job.
+    func gaveUp(_ leaf: LeafLink, _ why: String, standardError: String) {
+        if machine.state == .running { setupOutput = setupOutputs[leaf.id] ?? "" }
+        fail(why, on: leaf.node, standardError: standardError)
+    }
+
     func endEarly() { change { machine, _ in machine.abort() } }
 
     func close() {
@@ -156,7 +171,6 @@ final class Dispatcher {
         inspector.close()
         for leaf in leaves.values { leaf.close() }
         leaves = [:]
-        silent.close()
         recorder.close()
     }
 
@@ -172,14 +186,39 @@ final class Dispatcher {
         leaves[id] = LeafLink(self, id, stream)
     }
 
-    func lost(_ leaf: LeafID) {
-        leaves[leaf] = nil
-        change { $0.lost(leaf, now: $1) }
+    /// The leaf's connection is closed, or has been silent for too long.
+    func disconnected(_ leaf: LeafLink, isSilent: Bool) {
+        // The leaf may have started its next shard without being heard.
+        if let next = machine.nextQueued(at: leaf.id), leaf.mayRun(next) { started(next, at: leaf.id) }
+        leaves[leaf.id] = nil
+        setupOutputs[leaf.id] = nil
+        // In a job that is not replicated, the leaf stops its shard when it loses the connection.
+        changeSilent {
+            $0.disconnected(
+                leaf.id, pod: leaf.pod, node: leaf.node, isSilent: isSilent && leaf.peer.isReplicated,
+                mayRun: leaf.mayRun, machine: &$1, now: $2)
+        }
+        pollDocument()
     }
 
-    /// A leaf that is gone may have started its next shard without being heard.
-    func presumeStart(at leaf: LeafLink) {
-        if let next = machine.nextQueued(at: leaf.id), leaf.mayRun(next) { started(next, at: leaf.id) }
+    private func changeSilent(_ edit: (inout SilentLeaves, inout GatherMachine, MonotonicTime) -> Void) {
+        change { edit(&silent, &$0, $1) }
+        if !isOpen { change { _, _ in } }
+    }
+
+    private func pollDocument() {
+        guard !isPolling, silent.needsDocument else { return }
+        isPolling = true
+        loop.spawn { [self] in
+            while !isClosed, silent.needsDocument {
+                let askedAt: MonotonicTime = loop.now
+                if let document = try? await transport.gather(options.gather), !isClosed {
+                    changeSilent { $0.read(document, askedAt: askedAt, machine: &$1, now: $2) }
+                }
+                await loop.sleep(SilentLeaves.pollInterval)
+            }
+            isPolling = false
+        }
     }
 
     func started(_ id: AttemptID, at leaf: LeafID) {
@@ -190,22 +229,16 @@ final class Dispatcher {
         change { $0.started(id, now: $1) }
     }
 
-    func returned(_ ids: [AttemptID], by leaf: LeafID) { change { $0.returned(ids, by: leaf, now: $1) } }
+    func returned(_ ids: [AttemptID], by leaf: LeafLink) {
+        changeSilent { $0.returned(pod: leaf.pod, machine: &$1, now: $2) }
+        change { $0.returned(ids, by: leaf.id, now: $1) }
+    }
+
     func leaving(_ leaf: LeafID) { change { $0.leaving(leaf, now: $1) } }
     func blocked(_ leaf: LeafID) { change { machine, _ in machine.blocked(leaf) } }
 
-    func fellSilent(_ leaf: LeafLink) {
-        presumeStart(at: leaf)
-        let oldest = machine.oldestAttempts(startedBy: loop.now).first { $0.leaf == leaf.id }
-        // In a job that is not replicated, the leaf stops its shard when it loses the connection.
-        guard leaf.peer.isReplicated, let oldest, leaf.mayRun(oldest.id) else { return lost(leaf.id) }
-        leaves[leaf.id] = nil
-        silent.add(leaf.id, RunningShard(shard: oldest.shard, pod: leaf.pod, node: leaf.node))
-        change { $0.fellSilent(leaf.id, now: $1) }
-    }
-
     func ask(_ leaf: LeafLink) {
-        silent.returned(pod: leaf.pod)
+        if silent.needsDocument { changeSilent { $0.returned(pod: leaf.pod, machine: &$1, now: $2) } }
         change { $0.ask(leaf.id, node: leaf.node, store: leaf.store, reportsStarts: leaf.peer.sendsAhead, now: $1) }
     }
 
@@ -226,6 +259,7 @@ final class Dispatcher {
     }
 
     func output(_ attempt: AttemptID, _ bytes: [UInt8], from leaf: LeafID) {
+        if attempt == .setup { setupOutputs[leaf] = String(ending: bytes, limit: GatherFailure.standardErrorBytes) }
         // The attempt was cancelled meanwhile, so its output is dropped.
         guard let known = attempts[attempt], known.leaf == leaf else { return }
         do { try known.body.append(bytes) } catch { fail(error.message) }
@@ -316,7 +350,7 @@ final class Dispatcher {
             loop.beforeWaiting { [weak self] in self?.carryOut() }
         }
         let hasLease = legacy != nil || handle.job.epoch == epoch && loop.now - handle.confirmedAt < Dispatcher.lease
-        if isOpen != (mayOpen && hasLease) {
+        if isOpen != (mayOpen && hasLease && silent.allowsDispatch) {
             isOpen.toggle()
             if isOpen { machine.open(now: loop.now) } else { machine.pause() }
         }

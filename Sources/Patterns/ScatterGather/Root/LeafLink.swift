@@ -36,11 +36,7 @@ final class LeafLink {
         (self.dispatcher, self.id, loop) = (dispatcher, id, dispatcher.handle.loop)
         let channel = GatherChannel(
             stream, loop: loop, onMessage: { [weak self] message in self?.received(message) },
-            onClosed: { [weak self] _ in
-                if let self { self.dispatcher?.presumeStart(at: self) }
-                self?.close()
-                self?.dispatcher?.lost(id)
-            })
+            onClosed: { [weak self] _ in self?.disconnect(isSilent: false) })
         channel.onDrain = { [hasWork] in hasWork.signal() }
         channel.batchesWrites = true
         self.channel = channel
@@ -62,7 +58,7 @@ final class LeafLink {
         case .returned(let attempts):
             unsent.subtract(attempts)
             announced.subtract(attempts)
-            dispatcher.returned(attempts, by: id)
+            dispatcher.returned(attempts, by: self)
         case .leaving: dispatcher.leaving(id)
         case .offer(let attempt, let shard, let number):
             guard let new = dispatcher.adopt(shard: shard, number: number, at: self) else {
@@ -79,7 +75,7 @@ final class LeafLink {
         case .inspection(let inspection): dispatcher.inspect(inspection, from: self)
         case .ended(let attempt, let outcome): dispatcher.ended(attempt, outcome, nil, from: id)
         case .finished(let attempt, let outcome, let facts): dispatcher.ended(attempt, outcome, facts, from: id)
-        case .giveUp(let why, let standardError): dispatcher.fail(why, on: node, standardError: standardError)
+        case .giveUp(let why, let standardError): dispatcher.gaveUp(self, why, standardError: standardError)
         case .alive: queued = nil
         case .queued(let attempt):
             queued = attempt
@@ -207,7 +203,11 @@ final class LeafLink {
     func beat(silence: TimeSpan) {
         guard let channel else { return }
         guard channel.silence > silence else { return channel.send(.alive) }
-        dispatcher?.fellSilent(self)
+        disconnect(isSilent: true)
+    }
+
+    private func disconnect(isSilent: Bool) {
+        dispatcher?.disconnected(self, isSilent: isSilent)
         close()
     }
 

@@ -70,6 +70,8 @@ final class MergeRun {
             return fail("the deadline passed before the merge was done")
         }
         let (facts, body) = try ended.joined(in: scratch)
+        let doubt: String? = handle.job.spec.strict && ended.outcome == .exited(0) ? headerWarning : nil
+        if let doubt { return fail("the merge got uncertain input: \(CoterieError(doubt: doubt))") }
         let isDone = ended.outcome == .exited(0)
         let head = ShardResult(
             shard: 0, state: isDone ? .done : .failed, node: node, attempts: 1, label: "",
@@ -106,8 +108,10 @@ final class MergeRun {
         variables["COTERIE_OUT"] = files.output
         guard !isKilled else { return nil }
         if handle.job.inputEnded { variables["COTERIE_SHARDS"] = "\(handle.job.shardCount)" }
+        let shell: Shell = Shell(of: spec, notesIn: spec.strict ? try makeScratch(in: scratch) : nil)
+        try await shell.check(in: directory, scratch: scratch, on: handle.loop)
         let process = try CommandProcess(
-            loop: handle.loop, Shell(of: spec).words(for: command), in: directory,
+            loop: handle.loop, shell.words(for: command), of: shell, in: directory,
             variables: spec.environment.merging(variables) { $1 },
             input: .pipe,
             scratch: scratch)

@@ -219,6 +219,7 @@ final class ResultWriter {
                 // Below feature level 4 the record has no cause.
                 var recorded: RootStatus = handle.job.status
                 recorded.waitingCause = commit.status.waitingCause
+                recorded.stoppedAttempts = commit.status.stoppedAttempts
                 if commit.status != recorded { try await handle.send(.commit(commit)) }
                 await loop.sleep(.milliseconds(500))
             }

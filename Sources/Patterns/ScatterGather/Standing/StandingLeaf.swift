@@ -18,6 +18,7 @@ public struct StandingLeafOptions: Sendable {
     public var setup: String?
     public var warmup: String?
     public var usesFrames = false
+    public var usesTags: Bool = false
     public var shardTimeout = TimeSpan.seconds(60)
     /// A directory with files for the working directories.
     public var files: String?

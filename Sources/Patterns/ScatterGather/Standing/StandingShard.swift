@@ -178,7 +178,7 @@ final class StandingShard {
             words: commandWords([options.command]), environment: variables, without: [], directory: directory)
         (child.error, child.parentDeathSignal) = (.pipe, SIGKILL)
         let process = try StreamProcess(
-            loop: loop, options: child, framing: options.usesFrames ? .frames : .lines,
+            loop: loop, options: child, framing: options.usesFrames ? .frames : options.usesTags ? .tagged : .lines,
             sizeLimit: StandingLimits.shardAnswerBytes)
         self.process = process
         overrun.started()

@@ -25,7 +25,8 @@ struct FileCacheKeys: Equatable, Sendable {
         // The setup sees its number of threads in variables, and its GPUs.
         let limits: String =
             "\(job.spec.resources.cpuMilli > 0 ? job.spec.slotsPerShard : 0) \(job.spec.resources.gpus)"
-        setup = try FileCacheKeys.hash(["setup", job.owner, files, command, job.spec.shell ?? "", limits] + variables)
+        let shell: String = (job.spec.shell ?? "") + (job.spec.strict ? "\nstrict" : "")
+        setup = try FileCacheKeys.hash(["setup", job.owner, files, command, shell, limits] + variables)
     }
 
     var all: [String] { archives + (setup.map { [$0] } ?? []) }

@@ -87,6 +87,10 @@ extension Call {
             guard parameters.isSet("skipClashes") else { throw clash }
             notes.add(clash.message)
         }
+        if handle.job.spec.strict, size <= TarEntry.end.count {
+            throw CoterieError(
+                doubt: "gather \(name) has returned no file (write them into $COTERIE_OUT)", code: .conflict)
+        }
         exchange.beginStream(type: Call.binary, bytes: size, headers: notes.headers)
         _ = try await api.readOutputArchive(of: handle) { piece throws(CoterieError) in try await exchange.write(piece)
         }
@@ -107,7 +111,7 @@ extension Call {
         }
         var output = try await JoinedOutput(handle)
         let (bytes, warning): (Int, String?) = try await output.measure(handle)
-        notes.add(warning)
+        try notes.add(aboutHeaders: warning, of: job)
         exchange.beginStream(type: Call.binary, bytes: bytes, headers: notes.headers)
         while let result = try await reader.next() {
             guard result.head.state == .done else { continue }
@@ -125,6 +129,11 @@ extension Call {
             throw CoterieError(
                 .notFound, "a result has no part \(variables[2])",
                 hint: "output, stderr, files, failed-output or failed-files")
+        }
+        if variables[1] == "setup", variables[2] == "failed-output" {
+            let output: [UInt8] = Array(handle.job.end.setupOutput.utf8)
+            exchange.beginStream(type: Call.binary, bytes: output.count)
+            return try await exchange.write(output)
         }
         let reader = ResultReader(handle, follows: false)
         var result: StoredResult?

@@ -70,6 +70,17 @@ struct GatherLogs: ParsableCommand {
         }
         defer { printer.flush() }
         try await log.read(follows: follow) { printer.show($0) }
+        if shard == nil, let failure = handle.job.end.failure, !handle.job.end.setupOutput.isEmpty {
+            for (stream, text) in [
+                (LogChunk.Stream.stdout, handle.job.end.setupOutput), (.stderr, failure.standardError),
+            ] {
+                var chunk = LogChunk(failure)
+                chunk.stream = stream
+                chunk.bytes = Array(text.utf8)
+                printer.show(chunk)
+            }
+            printer.show(LogChunk(failure))
+        }
         if let shard, !printer.hasShown, !handle.job.isSettled(shard) {
             guard !handle.job.state.isTerminal else {
                 throw CoterieError(.notFound, "shard \(shard) of gather \(id) has not finished")

@@ -47,7 +47,7 @@ struct GatherRetry: ParsableCommand {
     @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
 
     func run() throws {
-        let (command, changes, files) = (UnsafeTransfer(self), try settings.changes(), try shipped.list())
+        let (command, changes, tree) = (UnsafeTransfer(self), try settings.changes(), try shipped.list())
         try Invocation.withClientAndLoop { client, loop in
             let (command, api) = (command.value, ClusterAPI(client, loop))
             var display = try JobDisplay(command.output, client: client, loop: loop)
@@ -60,8 +60,9 @@ struct GatherRetry: ParsableCommand {
             {
                 throw CoterieError(.notFound, refusal.message, hint: refusal.hint)
             }
-            let request = RetryRequest(leaf: command.leaf, merge: command.merge, files: files, changes: changes)
-            if try await !api.retry(handle, request, onWarning: { writeError("coterie: \($0)") }) {
+            var request = RetryRequest(leaf: command.leaf, merge: command.merge, files: tree.files, changes: changes)
+            request.doubts = tree.doubts
+            if try await !api.retry(handle, request, onWarning: writeWarning) {
                 writeError("coterie: gather \(handle.id) has succeeded, so nothing runs again")
             }
             guard !command.detach else { return Invocation.show(["id": .string(handle.id)]) { _ in handle.id + "\n" } }
@@ -156,7 +157,7 @@ struct GatherResult: ParsableCommand {
 
     /// Does not wait for a running job.
     private func saveFailedFiles(of handle: JobHandle, below directory: String) async throws(CoterieError) {
-        let saved = try await handle.saveFailedFiles(below: directory, shard: shard) { writeError("coterie: \($0)") }
+        let saved = try await handle.saveFailedFiles(below: directory, shard: shard, onWarning: writeWarning)
         guard !saved.isEmpty else {
             throw CoterieError(
                 .notFound,

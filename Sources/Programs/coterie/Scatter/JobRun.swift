@@ -69,8 +69,10 @@ final class JobRun {
                 })
         }
         let notices = WaitNotices(handle, freesRoom: display.acknowledgesParts && !detaches) { [self] in say($0) }
-        let uploaded = LoopFuture(on: loop) { [self] () throws(CoterieError) in
-            do throws(CoterieError) { for warning in try await upload?.value() ?? [] { say("\(warning)") } } catch {
+        let uploaded = LoopFuture(on: loop) { () throws(CoterieError) in
+            do throws(CoterieError) {
+                for warning in try await upload?.value() ?? [] { writeWarning("\(warning)") }
+            } catch {
                 // A job that has ended for another reason takes no more input, and says why itself.
                 if error.code != .conflict || detaches { handle.close(error) }
                 throw error
@@ -101,7 +103,7 @@ final class JobRun {
         }
         while isEnding { await loop.sleep(.seconds(1)) }
         let code = try await conclude(handle)
-        if let clash = printer.clash { throw clash }
+        if let error = printer.clash ?? (code == 0 ? printer.doubt : nil) { throw error }
         if code != 0 { throw Invocation.Exit(code: code) }
     }
 
@@ -124,9 +126,10 @@ final class JobRun {
         if let reused = progress.reused { say("reused \(reused) of \(progress.total) shards from the cache") }
         // What /bin/sh did not find is then a word of bash, which the warning at the submission has named.
         let needsBash: Bool = job.spec.foreignConstruct(in: job.spec.leaf) != nil
-        for text in GatherReport.end(end, id: job.id, details: details) + printer.hints(job) {
-            if !needsBash && job.spec.here == nil || text != GatherReport.shippingHint { say(text) }
-        }
+        func applies(_ text: String) -> Bool { !needsBash && job.spec.here == nil || text != GatherReport.shippingHint }
+        printer.warnings(job).filter(applies).forEach(writeWarning)
+        let report: [String] = GatherReport.end(end, id: job.id, details: details, setupOutput: job.end.setupOutput)
+        (report + printer.hints(job)).filter(applies).forEach(say)
         if job.state == .failed, job.inputEnded { await adviseOnRetry(handle) }
         try writeSummary(progress, job)
         if !job.state.isTerminal {

@@ -18,6 +18,8 @@ final class ResultPrinter {
     private(set) var isPipeClosed = false
     /// Some of the result has been removed to make room.
     private(set) var isIncomplete = false
+    /// What a strict job may not end with, although all of its result is delivered.
+    private(set) var doubt: CoterieError?
 
     private let display: JobDisplay
     private let line: ProgressLine
@@ -84,12 +86,18 @@ final class ResultPrinter {
             try await merged.read(.output, write)
         }
         try await flush()
+        let isStrict: Bool = handle.job.spec.strict && [.succeeded, .partial].contains(handle.job.state)
         // Otherwise the folder may have files of this job from another command.
         if let folder = display.folder, start == 0, reader.releasedCount == 0, !display.isUnmerged {
-            folderWarning = await display.loop.blocking { folder.otherFilesWarning() }
+            if isStrict {
+                doubt = await display.loop.blocking { folder.doubt() }
+            } else {
+                folderWarning = await display.loop.blocking { folder.otherFilesWarning() }
+            }
         }
+        if isStrict, let text = headerWarning.take() { doubt = CoterieError(doubt: text, code: .failed) }
         isIncomplete = reader.releasedCount > 0 && !isMerged && !display.resumes
-        let isWhole = handle.job.state == .succeeded && !display.isUnmerged && !lacksFiles
+        let isWhole = handle.job.state == .succeeded && !display.isUnmerged && !lacksFiles && doubt == nil
         if isWhole, !isIncomplete, !handle.job.isCollected {
             _ = try? await handle.send(.deliver(position: isMerged ? 0 : position.written, isWhole: true, run: run))
         } else if display.acknowledgesParts {
@@ -97,11 +105,18 @@ final class ResultPrinter {
         }
     }
 
-    /// What the user should know beside the job's outcome.
+    /// What may be wrong with the result.
+    func warnings(_ job: ScatterJob) -> [String] {
+        let missingProgram: String? = hasMissingProgram && job.failures.isEmpty ? GatherReport.shippingHint : nil
+        return [
+            headerWarning, folderWarning, files.warning(job: job.id), missingProgram,
+            job.status.stoppedAttempts.warning,
+        ].compactMap { $0 }
+    }
+
+    /// What else the user should know beside the job's outcome.
     func hints(_ job: ScatterJob) -> [String] {
-        var hints: [String] = [headerWarning, folderWarning].compactMap { $0 }
-        hints += files.hints(job: job.id, isFetched: display.folder != nil)
-        if hasMissingProgram, job.failures.isEmpty { hints.append(GatherReport.shippingHint) }
+        var hints: [String] = display.folder == nil ? files.reminder(job: job.id).map { [$0] } ?? [] : []
         if job.spec.resources.memoryBytes > 0,
             job.failures.contains(where: { $0.cause == .exited(128 + SIGKILL) || $0.cause == .signalled(SIGKILL) })
         {
@@ -156,7 +171,7 @@ final class ResultPrinter {
                 try await flush()
                 show(text, of: "shard \(head.shard)", on: head.node)
             }
-            hasMissingProgram = hasMissingProgram || text.suffix(12) == Array(": not found\n".utf8)[...]
+            hasMissingProgram = hasMissingProgram || ResultDoubt(standardError: text) == .missingProgram
         }
         files.add(head)
         guard let folder = display.folder else { return }

@@ -44,7 +44,7 @@ struct ScatterCommand: ParsableCommand {
     @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
 
     func run() throws {
-        for warning in try ignoredFlags(in: Invocation.options.rest) { writeError("coterie: scatter: \(warning)") }
+        for warning in try ignoredFlags(in: Invocation.options.rest) { writeWarning(warning) }
         if let to { return try ServiceRequests(to: to, self).run() }
         let options = try JobOptions(flags: [command, flags, source, records, shipped, output, submission])
         guard options.leaf != nil else { throw CoterieError(.badInput, "scatter: --leaf or --to is needed") }
@@ -53,8 +53,8 @@ struct ScatterCommand: ParsableCommand {
         let id: String = spec.name
         if let why = ScatterPods.violation(id: id) { throw CoterieError(.badInput, "--name \(id): \(why)") }
         let input = try ScatterInput(source, options, for: spec)
-        for warning in warnings + spec.commandWarnings { writeError("coterie: scatter: \(warning)") }
-        let files = try shipped.list()
+        for warning in warnings + spec.commandWarnings { writeWarning(warning) }
+        let files: [TreeFile] = try shipped.list(isStrict: spec.strict).files
         let template: ManifestFile? = try readTemplate()
         let command = UnsafeTransfer(self)
         // A pod of Kubernetes may start before the pool to which it brings a job.
@@ -86,7 +86,7 @@ struct ScatterCommand: ParsableCommand {
         if plan.sharder == nil { (spec.sharder, begun) = await loop.blocking { plan.chooseSharder(sizing) } }
         guard support.isDurable else { return try await submitLegacyJob(spec, plan, begun, support, client, loop) }
         var request = try await api.request(for: spec, template: templateFile, in: support) {
-            writeError("coterie: scatter: \($0)")
+            writeWarning($0)
         }
         let keepsCopy = support.isPool && !plan.isRegularFile
         (request.input, request.files) = (try plan.open(spec, begun: begun, keepsCopy: keepsCopy, on: loop), files)
@@ -109,12 +109,16 @@ struct ScatterCommand: ParsableCommand {
 }
 
 extension ShippedFileFlags {
-    func list() throws(CoterieError) -> [TreeFile] {
+    func list(isStrict: Bool = false) throws(CoterieError) -> ProjectTree {
         for path in file where access(path, R_OK) != 0 {
             throw CoterieError(.badInput, "cannot read the file \(path): \(errnoMessage())")
         }
         let tree = try ProjectTree(workdir: workdir, files: file)
-        for warning in tree.warnings { writeError("coterie: scatter: \(warning)") }
-        return tree.files
+        try tree.check(isStrict: isStrict)
+        for warning in tree.warnings { writeWarning(warning) }
+        return tree
     }
 }
+
+/// Says what may be wrong with a job. Status and errors have no such mark.
+func writeWarning(_ text: String) { writeError("coterie: warning: \(text)") }

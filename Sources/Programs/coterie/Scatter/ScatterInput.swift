@@ -19,10 +19,19 @@ struct ScatterInput: Sendable {
     init(_ flags: SourceFlags, _ options: JobOptions, for spec: ScatterGatherSpec) throws(CoterieError) {
         (path, sharder) = (flags.input == "-" ? nil : flags.input, try options.sharder())
         decompresses = options.decompress == true || options.sharders.isEmpty || RecordFormat(of: spec) != .lines
-        func warn(_ text: String) { writeError("coterie: scatter: \(text)") }
+        var doubts: [String] = []
+        let matches: [ShardFile]
+        do {
+            matches = try FileGlob.expand(flags.files) { doubts.append($0) }
+        } catch {
+            doubts.forEach(writeWarning)
+            throw error
+        }
+        if spec.strict, let doubt = doubts.first { throw CoterieError(doubt: doubt) }
+        doubts.forEach(writeWarning)
         files =
-            if let sheet = flags.rows { try LocalShard.list(sheet: sheet, for: spec, warn: warn) } else {
-                try LocalShard.list(FileGlob.expand(flags.files, warn: warn), warn: warn)
+            if let sheet = flags.rows { try LocalShard.list(sheet: sheet, for: spec, warn: writeWarning) } else {
+                try LocalShard.list(matches, isStrict: spec.strict, warn: writeWarning)
             }
         if let path, access(path, R_OK) != 0 {
             throw CoterieError(errno == ENOENT ? .notFound : .failed, "cannot read \(path): \(errnoMessage())")

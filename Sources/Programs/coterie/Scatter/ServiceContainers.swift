@@ -90,6 +90,7 @@ struct ServiceLeafCommand: StrictCommand {
         help: ArgumentHelp("A request that a shard must answer before it serves.", valueName: "text"))
     var warmup: String?
     @Flag(help: "Each request and answer is a 4-byte big-endian length and that many bytes.") var frames = false
+    @Flag(help: "Each line of a request begins with an id, which its answer repeats.") var tagged = false
     @Option(
         help: ArgumentHelp("Restart a shard that needs longer for a request (default 1m).", valueName: "duration"),
         transform: parsePositiveDuration)
@@ -110,6 +111,7 @@ struct ServiceLeafCommand: StrictCommand {
         if let ready { options.ready = try resolveAddress(ready, for: "--ready") }
         (options.setup, options.warmup, options.files) = (setup, warmup, standing.files.map(absolutePath))
         (options.usesFrames, options.shardTimeout) = (frames, shardTimeout ?? options.shardTimeout)
+        options.usesTags = tagged
         try StandingFlags.run { [options] loop in SuppliedRun(StandingLeaf(loop: loop, options: options)) }
     }
 }

@@ -1,4 +1,4 @@
-// A root's dealings with its leaves. Replaces `Dispatcher`, `LeafLink` and `SilentLeaves` around the real ``GatherMachine``.
+// A root's dealings with its leaves. Replaces `Dispatcher` and `LeafLink` around the real ``GatherMachine`` and ``SilentLeaves``.
 import Model
 import ScatterCore
 import ScatterJobs
@@ -10,7 +10,6 @@ final class SimulatedDispatcher {
     static let lease: TimeSpan = .seconds(3)
     static let adoptionTime: TimeSpan = .milliseconds(400)
     static let beatInterval: TimeSpan = .milliseconds(250)
-    static let youngShard: TimeSpan = .milliseconds(500)
 
     final class Link {
         let id: LeafID
@@ -54,8 +53,9 @@ final class SimulatedDispatcher {
     var isOpen: Bool = false
     var beatAt: MonotonicTime = .zero
     var links: [Link] = []
-    var silent: [(id: LeafID, running: RunningShard, since: MonotonicTime)] = []
-    private var leafCount: UInt64 = 0
+    var silent: SilentLeaves
+    var isReadingDocument: Bool = false
+    private var leafCount: UInt64
     /// The attempts without a verdict, and what their leaves have sent.
     var attempts: [AttemptID: (leaf: LeafID, value: UInt64?)] = [:]
     var accepted: Set<Int> = []
@@ -63,14 +63,16 @@ final class SimulatedDispatcher {
     var results: [Int: Result] = [:]
 
     init(claiming job: ScatterJob, now: MonotonicTime) {
-        machine = GatherMachine(claiming: job, elapsed: .zero, now: now)
-        opensAt = now + (job.epoch - job.run > 1 ? SimulatedDispatcher.adoptionTime : .zero)
-        for running in job.status.runningShards {
-            let id: LeafID = newLeaf()
-            guard machine.adopt(shard: running.shard, number: 1, at: id, node: running.node, now: now) != nil
-            else { continue }
-            silent.append((id, running, now))
+        var machine: GatherMachine = GatherMachine(claiming: job, elapsed: .zero, now: now)
+        var count: UInt64 = 0
+        func newLeaf() -> LeafID {
+            count += 1
+            return LeafID(count)
         }
+        silent = SilentLeaves(of: job, machine: &machine, newLeaf: newLeaf, now: now)
+        self.machine = machine
+        leafCount = count
+        opensAt = now + (job.epoch - job.run > 1 ? SimulatedDispatcher.adoptionTime : .zero)
     }
 
     func newLeaf() -> LeafID {
@@ -84,19 +86,12 @@ final class SimulatedDispatcher {
         var status: RootStatus = RootStatus()
         status.running = machine.busyCount
         status.retried = machine.progress(now: now).retried
-        status.runningShards = machine.oldestAttempts(startedBy: now - SimulatedDispatcher.youngShard).compactMap {
+        status.runningShards = machine.oldestAttempts(startedBy: now - SilentLeaves.youngShard).compactMap {
             attempt in
-            guard let link = link(attempt.leaf) else { return silent.first { $0.id == attempt.leaf }?.running }
+            guard let link = link(attempt.leaf) else { return silent[attempt.leaf] }
             return link.mayRun(attempt.id) ? RunningShard(shard: attempt.shard, pod: link.pod, node: link.node) : nil
         }
         return status
-    }
-
-    func releaseSilent(now: MonotonicTime, where isOver: (RunningShard, _ since: MonotonicTime) -> Bool) {
-        for leaf in silent where isOver(leaf.running, leaf.since) {
-            silent.removeAll { $0.id == leaf.id }
-            machine.lost(leaf.id, now: now)
-        }
     }
 }
 
@@ -137,20 +132,19 @@ extension World {
         if let next = dispatcher.machine.nextQueued(at: link.id), link.mayRun(next) {
             dispatcher.machine.started(next, now: now)
         }
-        guard isSilent,
-            let oldest = dispatcher.machine.oldestAttempts(startedBy: now).first(where: { $0.leaf == link.id }),
-            link.mayRun(oldest.id)
-        else { return dispatcher.machine.lost(link.id, now: now) }
-        figures.silentLeaves += 1
-        dispatcher.silent.append((link.id, RunningShard(shard: oldest.shard, pod: link.pod, node: link.node), now))
-        dispatcher.machine.fellSilent(link.id, now: now)
+        dispatcher.silent.disconnected(
+            link.id, pod: link.pod, node: link.node, isSilent: isSilent, mayRun: link.mayRun,
+            machine: &dispatcher.machine, now: now)
+        if dispatcher.silent[link.id] != nil { figures.silentLeaves += 1 }
     }
 
     /// Lets time pass for a root that has claimed its job.
     func dispatch(_ root: SimulatedRoot) throws {
         guard let dispatcher = root.dispatcher else { return }
         let now: MonotonicTime = time(at: root)
-        let mayDispatch: Bool = now >= dispatcher.opensAt && now - root.confirmedAt < SimulatedDispatcher.lease
+        let mayDispatch: Bool =
+            now >= dispatcher.opensAt && dispatcher.silent.allowsDispatch
+            && now - root.confirmedAt < SimulatedDispatcher.lease
         if dispatcher.isOpen != mayDispatch {
             dispatcher.isOpen = mayDispatch
             if mayDispatch { dispatcher.machine.open(now: now) } else { dispatcher.machine.pause() }
@@ -169,9 +163,12 @@ extension World {
             let isSilent: Bool = now - link.lastHeard > SimulatedDispatcher.leafSilence
             if isSilent { lose(link, of: root, isSilent: true) } else { write(.alive, to: link.outgoing) }
         }
-        dispatcher.releaseSilent(now: now) { running, since in
-            now - since >= SimulatedDispatcher.silentGrace
-                || !oracle.replica.pods.contains { $0.name == running.pod && $0.canBeSpared }
+        guard dispatcher.silent.needsDocument, !dispatcher.isReadingDocument else { return }
+        dispatcher.isReadingDocument = true
+        readDocument(of: root.job.id, through: root.place.host) { world, document in
+            dispatcher.isReadingDocument = false
+            guard let document, !root.client.isDone else { return }
+            dispatcher.silent.read(document, askedAt: now, machine: &dispatcher.machine, now: world.time(at: root))
         }
     }
 
@@ -192,7 +189,7 @@ extension World {
             welcome(link, at: root)
         case .onNode(let node) where link.peer.sendsAhead: link.store = node
         case .ask:
-            dispatcher.releaseSilent(now: now) { running, _ in running.pod == link.pod }
+            dispatcher.silent.returned(pod: link.pod, machine: &dispatcher.machine, now: now)
             dispatcher.machine.ask(
                 link.id, node: link.node, store: link.store, reportsStarts: link.peer.sendsAhead, now: now)
         case .started(let attempt) where link.peer.sendsAhead:
@@ -200,6 +197,7 @@ extension World {
             if dispatcher.attempts[attempt]?.leaf == link.id { dispatcher.machine.started(attempt, now: now) }
         case .returned(let attempts) where link.peer.sendsAhead:
             figures.returnedShards += attempts.count
+            dispatcher.silent.returned(pod: link.pod, machine: &dispatcher.machine, now: now)
             dispatcher.machine.returned(attempts, by: link.id, now: now)
         case .leaving where link.peer.sendsAhead: dispatcher.machine.leaving(link.id, now: now)
         case .offer(let attempt, let shard, let number):

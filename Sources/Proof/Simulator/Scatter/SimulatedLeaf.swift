@@ -48,6 +48,8 @@ final class SimulatedLeaf {
     var beatAt: MonotonicTime = .zero
     /// When the process is stopped, once its pod is gone.
     var stopsAt: MonotonicTime?
+    /// Its machine was paused, or its pod was taken by an order, so it may overlap with the next attempt of its shard.
+    var isExempt: Bool = false
     var isGone: Bool = false
 
     init(pod: String, of jobID: String, at place: PodPlace, node: String, isCurrent: Bool) {
@@ -63,6 +65,9 @@ final class SimulatedLeaf {
 }
 
 extension World {
+    /// A machine that is paused for longer counts as frozen.
+    private static let shortPause: TimeSpan = .milliseconds(200)
+
     /// Starts and ends the processes of leaf pods, and lets time pass for them.
     func runLeaves(in pods: [(place: PodPlace, name: String)]) throws {
         for (place, name) in pods where !scatter.startedPods.contains(place) {
@@ -70,11 +75,14 @@ extension World {
             else { continue }
             scatter.startedPods.insert(place)
             note(44, UInt64(place.host), text: "\(name) starts on \(place.host)")
+            let isCurrent: Bool = job.spec.here != nil || chance(0.9)
             scatter.leaves.append(
-                SimulatedLeaf(pod: name, of: job.id, at: place, node: hosts[place.host].name, isCurrent: chance(0.9)))
+                SimulatedLeaf(pod: name, of: job.id, at: place, node: hosts[place.host].name, isCurrent: isCurrent))
         }
         for leaf in scatter.leaves where !leaf.isGone {
             let host: SimulatedHost = hosts[leaf.place.host]
+            if host.pausedUntil > now + World.shortPause { leaf.isExempt = true }
+            if oracle.replica.pods.contains(where: { $0.name == leaf.pod && $0.shouldStop }) { leaf.isExempt = true }
             if !isAlive(leaf) {
                 end(leaf, isNoticed: host.isPowered)
             } else if host.pausedUntil <= now {
@@ -90,7 +98,8 @@ extension World {
 
     private func tend(_ leaf: SimulatedLeaf, hasPod: Bool) throws {
         if !hasPod, leaf.stopsAt == nil {
-            leaf.stopsAt = now + (!isCalm && chance(0.5) ? random(0..<2_000_000) : .zero)
+            // A real pod is reported as gone only when its processes are, and a job with `here` relies on that.
+            leaf.stopsAt = now + (!isCalm && leaf.job?.spec.here == nil && chance(0.5) ? random(0..<2_000_000) : .zero)
         }
         if let time = leaf.stopsAt, time <= now { return try change(leaf) { machine, _ in machine.stop(code: 143) } }
         if !isCalm, chance(0.001) {
@@ -174,6 +183,10 @@ extension World {
                 machine.jobRead(job)
             }
         case .readEpoch: readRecord(for: leaf) { $0.epochRead($1?.epoch) }
+        case .readLeases:
+            readDocument(of: leaf.jobID, through: leaf.place.host) { world, document in
+                try world.change(leaf) { $0.leasesRead(document.flatMap(LeafLeases.init(inJob:)), now: $1) }
+            }
         case .setUp(let job):
             leaf.job = job
             leaf.running = []
@@ -203,6 +216,10 @@ extension World {
         case .awaitEndOfTurn: leaf.awaitsEndOfTurn = true
         case .wake(let time): leaf.wakeAt = time
         case .exit(let code):
+            if code == LeafMachine.fencedCode {
+                figures.fencedLeaves += 1
+                scatter.startedPods.remove(leaf.place)
+            }
             if code == 0 { hosts[leaf.place.host].pods?.take(leaf.place.key, .ends) }
             end(leaf, isNoticed: true)
         case .flush, .linger, .appendInput: break
@@ -274,14 +291,31 @@ extension World {
         }
         note(46, UInt64(leaf.place.host), UInt64(task.shard), text: "\(leaf.pod) runs shard \(task.shard)")
         try scatter.runs.started(task.shard, of: job, isHealthy: settings.isHealthy)
+        try checkOneWriter(of: task.shard, in: job, at: leaf)
         leaf.running.append(id)
         try checkSlots(afterStartAt: leaf)
         if leaf.running.count == 1 { beginWork(at: leaf) }
     }
 
+    private func checkOneWriter(of shard: Int, in job: ScatterJob, at leaf: SimulatedLeaf) throws {
+        guard job.spec.here != nil, job.spec.hedge == .off, !leaf.isExempt else { return }
+        for other in scatter.leaves where other !== leaf && isAlive(other) && !other.isExempt {
+            guard other.job?.key == job.key, other.job?.run == job.run,
+                other.running.contains(where: { other.tasks[$0]?.shard == shard }),
+                hosts[other.place.host].pods?.running.contains(where: { $0.key == other.place.key }) == true
+            else { continue }
+            throw Violation("gather \(job.id): \(leaf.pod) starts shard \(shard), which \(other.pod) still runs")
+        }
+    }
+
     private func beginWork(at leaf: SimulatedLeaf) {
         let usual: Range<Int64> = leaf.job?.spec.leaf == Submission.quickCommand ? 100..<4_000 : 0..<60_000
-        let span: TimeSpan = random(chance(0.04) ? 100_000..<(chance(0.2) ? 1_200_000 : 400_000) : usual)
+        // Some shards outlast the grace period of a silent node.
+        let isLong: Bool = leaf.job?.spec.here != nil && !isCalm && chance(0.1)
+        let span: TimeSpan =
+            isLong
+            ? random(3_000_000..<6_000_000)
+            : random(chance(0.04) ? 100_000..<(chance(0.2) ? 1_200_000 : 400_000) : usual)
         // Exit code 65 is final, and 1 is tried again.
         finishWork(at: leaf, as: .exited(isCalm || chance(0.97) ? 0 : chance(0.4) ? 65 : 1), after: span)
     }
@@ -306,6 +340,8 @@ extension World {
         if job.spec.streamLeaf { leaf.window = succeeded ? min(leaf.window + 1, SimulatedLeaf.largestStreamWindow) : 1 }
         if leaf.running.isEmpty { leaf.usesSlot = false } else { beginWork(at: leaf) }
         let bytes: Int = chance(0.05) ? SimulatedLeaf.storedResultBytes.lowerBound : MemoryLayout<UInt64>.size
-        try change(leaf) { $0.ran(id, outcome, bytes: bytes, now: $1) }
+        let isHeld: Bool = job.spec.streamLeaf && succeeded && chance(0.5)
+        if isHeld { later(leaf, 100..<50_000) { machine, _ in machine.confirmed(id) } }
+        try change(leaf) { $0.ran(id, outcome, bytes: bytes, isConfirmed: !isHeld, now: $1) }
     }
 }

@@ -51,8 +51,9 @@ extension World {
             clients.append(client)
             schedule(after: .milliseconds(100), .clientClock(client.index))
             note(42, UInt64(place.host), text: "root of \(id) starts on \(place.host) as client \(client.index)")
+            let isCurrent: Bool = oracle.replica.scatterJobs[id]?.spec.here != nil || chance(0.95)
             scatter.roots.append(
-                SimulatedRoot(ScatterJob(id: id, spec: .absent), at: place, client: client, isCurrent: chance(0.95)))
+                SimulatedRoot(ScatterJob(id: id, spec: .absent), at: place, client: client, isCurrent: isCurrent))
         }
         for root in scatter.roots {
             let host = hosts[root.place.host]

@@ -55,6 +55,15 @@ final class Submission {
         if generator.chance(0.5) { containers[0].resources.memoryBytes = ScatterScene.memoryBytes / 4 * 3 }
         job.leafPod = PodSpec(name: "leaf", containers: containers, restartPolicy: .onFailure)
     }
+
+    /// Gives the job the option `here`. Only an operator can do that without an account.
+    func shareDirectory() {
+        job.owner = ""
+        job.spec.here = "/shared"
+        job.rootPod?.here = SharedDirectory(path: "/shared", identity: nil)
+        job.leafPod?.here = SharedDirectory(path: "/shared", identity: nil)
+        job.bind(to: SharedDirectory.agentAccount)
+    }
 }
 
 extension World {
@@ -64,8 +73,11 @@ extension World {
             let id = "j\(client.index)-\(nextOperation)"
             let owner: String = ScatterScene.owners[client.index % ScatterScene.owners.count]
             let submission: Submission = Submission(id: id, owner: owner, using: &client.generator)
+            // The rule against starving knows only the two credentials.
+            let mayShare: Bool = !settings.isHealthy && hosts.allSatisfy { $0.level >= 4 }
+            if mayShare, client.generator.chance(0.25) { submission.shareDirectory() }
             scatter.submissions[client.index] = submission
-            scatter.ownerOfJob[submission.job.key] = owner
+            scatter.ownerOfJob[submission.job.key] = submission.job.owner
             return
         }
         let job = submission.job

@@ -1,6 +1,7 @@
 // Scatter jobs in a world. Submitters, roots, leaves, slots and content stores are simulated programs around the real state
 // machines. This file has what they share: their clock, and how they follow a job's record.
 import Model
+import NodeCore
 import ScatterJobs
 import Scheduling
 import Wire
@@ -33,6 +34,9 @@ final class ScatterScene {
     /// What each blob holds: the random value of every shard that succeeded.
     var values: [ContentDigest: [Int: UInt64]] = [:]
     var nextSession: UInt64 = 1
+    /// What waits for a linearizable read, by the id of the read. The ids are apart from those of pods and queues.
+    var reads: [UInt64: (Bool) throws -> Void] = [:]
+    var nextRead: UInt64 = 1 << 60
 }
 
 /// A pod in one life of its node's process.
@@ -106,6 +110,18 @@ extension World {
             try ScatterJobUpdate(encoded: bytes).apply(to: &copy)
             try then(copy)
         }
+    }
+
+    /// Reads a job's document as a pod does, through its node. `then` is called once, with nil if there is no answer.
+    func readDocument(of id: String, through i: Int, then: @escaping (World, JSONValue?) throws -> Void) {
+        let read: UInt64 = scatter.nextRead
+        scatter.nextRead += 1
+        scatter.reads[read] = { [weak self] isReady in
+            let document: JSONValue? = isReady ? self?.hosts[i].core?.gatherDocument(id) : nil
+            self?.onMachine(i, after: .microseconds(100)) { try then($0, document) }
+        }
+        onMachine(i, after: .microseconds(100)) { if $0.hosts[i].isUp { $0.feed(i, .localRead(read)) } }
+        onMachine(i, after: .seconds(1)) { try $0.scatter.reads.removeValue(forKey: read)?(false) }
     }
 
     /// What is left of scatter jobs after their submitters have finished; nil if nothing is.

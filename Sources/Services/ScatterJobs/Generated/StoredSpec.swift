@@ -40,6 +40,8 @@ extension ScatterGatherSpec {
         field(125, &here)
         field(126, &resources.gpus)
         field(127, &copyFiles)
+        field(128, &strict)
+        field(129, &streamTagged)
     }
 
     /// The specification as the cluster keeps it.

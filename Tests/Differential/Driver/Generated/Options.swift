@@ -20,6 +20,8 @@ extension ScatterOptions {
         try arguments.read("unordered", into: &self.unordered)
         try arguments.read("streamLeaf", into: &self.streamLeaf)
         try arguments.read("frames", into: &self.frames)
+        try arguments.read("tagged", into: &self.tagged)
+        try arguments.read("strict", into: &self.strict)
         try arguments.read("setup", into: &self.setup)
         try arguments.read("cacheSetup", into: &self.cacheSetup)
         try arguments.read("shell", into: &self.shell)

@@ -14,6 +14,7 @@ from decimal import Decimal
 from pathlib import Path
 from typing import IO, TYPE_CHECKING
 
+from ._doubts import doubt
 from ._errors import log
 from ._git import listed_paths
 
@@ -64,6 +65,7 @@ def project_tree(workdir: StrPath | None, files: Iterable[StrPath], base: Path =
         raise TypeError("files must be a list of paths")
     root = None if workdir is None else Path(workdir).resolve(strict=True)
     tree: Tree = dict(_walk(root, root, listed_paths(root) or _outer_rules(root))) if root else {}
+    links = _links(tree, root, Path()) if root else []
     for path in map(Path, files):
         source = (base / path).resolve(strict=True)
         place = Path(path.name.removesuffix("..")) if path.anchor or ".." in path.parts else path
@@ -72,9 +74,31 @@ def project_tree(workdir: StrPath | None, files: Iterable[StrPath], base: Path =
             place = source.relative_to(root)  # The shipped link leads there.
         if place.name:
             add_file(tree, place.as_posix(), source if source.is_file() or source.is_dir() else Content.of(source))
-        for name, item in _walk(source, source, None) if source.is_dir() else ():
+        contents: Tree = dict(_walk(source, source, None)) if source.is_dir() else {}
+        links += _links(contents, source, place)
+        for name, item in contents.items():
             add_file(tree, (place / name).as_posix(), item)
+    _check_links(links, tree)
     return tree
+
+
+def _links(contents: Tree, root: Path, place: Path) -> list[tuple[Path, str]]:
+    """The links of a folder that lead to something on this machine, each with the place of its target."""
+    paths = [root / name for name, item in contents.items() if isinstance(item, Link)]
+    return [(path, (place / path.resolve().relative_to(root)).as_posix()) for path in paths if path.exists() and path.resolve() != root]
+
+
+def _check_links(links: list[tuple[Path, str]], tree: Tree) -> None:
+    for path, target in links:
+        if target not in tree:
+            doubt(f"the link {path} leads nowhere in a leaf, because {target} is not shipped (name the link in files=)")
+
+
+def folder_contents(root: Path) -> Tree:
+    """All that a folder holds, by relative path."""
+    contents: Tree = dict(_walk(root, root, None))
+    _check_links(_links(contents, root, Path()), contents)
+    return contents
 
 
 def _is_directory(source: Source) -> bool:
@@ -147,7 +171,7 @@ def _walk(root: Path, directory: Path, selection: set[Path] | _Rules | None) -> 
             if target.is_relative_to(root):
                 yield name, Link(Path(os.path.relpath(target, directory)).as_posix(), path.lstat().st_mtime_ns)
             else:
-                log.warning("coterie: left out %s: the link leads out of the folder (name it in files= instead)", path)
+                doubt(f"left out {path}: the link leads out of the folder (name it in files= instead)")
         elif path.is_dir():
             if (path / "keys/keyring").exists():
                 log.warning("coterie: left out %s: it is a node's data directory (add it to .gitignore)", path)

@@ -10,6 +10,7 @@ from typing import Any
 
 from . import _discovery, _here
 from ._archive import StrPath, Tree, project_tree
+from ._doubts import strictly
 from ._durable import Maps
 from ._errors import JobWarning
 from ._jobs import Job, job_fields, job_path, opening
@@ -131,8 +132,10 @@ class Cluster(Submitter, Maps):
         }
         fields |= {"args": options["args"] is not None or None, "shardFiles": options["shard_files"] is not None or None}
         fields |= _here.fields(options["here"])
-        tree = project_tree(options["workdir"], options["files"])
+        with strictly(bool(options["strict"])):
+            tree = project_tree(options["workdir"], options["files"])
         with (
+            strictly(bool(options["strict"])),
             _input(options, tree, query) as given,
             opening(self._transport, fields, tree) as job,
             self._with_row_files(job, given, tree) if options["file_columns"] else contextlib.nullcontext(given) as upload,

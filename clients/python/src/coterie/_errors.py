@@ -28,7 +28,7 @@ class JobFailed(CoterieError):
 
     __module__ = "coterie"
 
-    def __init__(self, status: dict[str, Any], outputs: dict[int, str] | None = None) -> None:
+    def __init__(self, status: dict[str, Any], outputs: dict[int | None, str] | None = None) -> None:
         lines = [f"job {status['id']} {'was cancelled' if status['state'] == 'cancelled' else 'failed'}"]
         for failure in status["failures"][:3]:
             shard = "" if failure["shard"] is None else f"shard {failure['shard']}: "

@@ -8,7 +8,8 @@ import subprocess
 from collections.abc import Iterable
 from pathlib import Path
 
-from ._errors import CoterieError, log
+from ._doubts import doubt
+from ._errors import CoterieError
 
 _DEADLINE_SECONDS = 60
 #: A git hook has these set for its own repository.
@@ -36,17 +37,24 @@ def _not_ignored(root: Path, paths: list[Path]) -> list[Path]:
     return [path for name, path in names.items() if name not in ignored]
 
 
+def _is_folder(path: Path) -> bool:
+    return not path.is_symlink() and path.is_dir()
+
+
 def _list(root: Path) -> set[Path]:
     names = [Path(name) for name in _run(root, "ls-files", "-z", "--cached", "--others", "--exclude-standard")]
     folders = {root / parent for name in names for parent in name.parents} | {root}
     paths = folders | {root / name for name in names}
+    # With `core.ignorecase`, git lists a file as its index spells it, and not as the disk does.
+    folded = {str(root / name).lower() for name in names}
     # Git lists no directory without files, but a command may expect one.
     parents = [folder for folder in folders if os.path.realpath(folder) == str(folder)]
     while parents:
         children = [path for parent in parents if os.access(parent, os.R_OK) and parent.is_dir() for path in parent.iterdir()]
-        unlisted = [path for path in children if path not in paths and path.name != ".git" and not path.is_symlink() and path.is_dir()]
-        parents = _not_ignored(root, unlisted)
-        paths.update(parents)
+        unlisted = [path for path in children if path not in paths and path.name != ".git"]
+        found = _not_ignored(root, [path for path in unlisted if _is_folder(path) or str(path).lower() in folded])
+        parents = list(filter(_is_folder, found))
+        paths.update(found)
     return paths
 
 
@@ -62,5 +70,5 @@ def listed_paths(directory: Path) -> set[Path] | None:
         return paths if len(paths) > 1 or (directory / ".git").exists() or _not_ignored(directory, [directory]) else None
     except subprocess.CalledProcessError as error:
         reason = error.stderr.decode("utf-8", "replace").strip().partition("\n")[0]
-        log.warning("coterie: git cannot list %s, so .gitignore alone decides what is shipped: %r", directory, reason)
+        doubt(f"git cannot list {directory}, so .gitignore alone decides what is shipped: {reason!r}")
         return None

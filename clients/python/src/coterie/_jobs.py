@@ -15,6 +15,7 @@ from typing import Any
 from urllib.parse import unquote
 
 from ._archive import StrPath, Tree, pack, project_tree
+from ._doubts import doubt_error, strictly
 from ._errors import CoterieError, JobFailed, JobWarning, log
 from ._job_logs import LogChunk, LogStream, RunningShard
 from ._keywords import FIELDS, RETRY_FIELDS, Retrier
@@ -182,14 +183,17 @@ class Job(Retrier):
         if not failure and (status := self.status())["merge"] is not None:
             folder.install(self._transport.download(f"{self._path}/shards/merge/files")[0], "the merge")
             self._has_read_merge_files = not folder.clash
-        if warning := folder.other_files_warning():
+        doubt = folder.doubt() if not failure and _is_strict(status) else None
+        if not doubt and (warning := folder.other_files_warning()):
             warnings.warn(f"job {self.id}: {warning}", JobWarning, stacklevel=2)
-        if folder.clash:
-            self._has_read_shards = False
+        if folder.clash or doubt:
+            self._has_read_shards = self._has_read_merge_files = False
         if failure:
             raise failure from folder.clash
         if folder.clash:
             raise folder.clash
+        if doubt:
+            raise doubt_error(f"job {self.id}: {doubt}", "failed")
         if self._has_read_output:
             self._acknowledge(status)
 
@@ -199,10 +203,10 @@ class Job(Retrier):
         return status
 
     def _failure(self, status: dict[str, Any]) -> JobFailed:
-        outputs = {}
-        for shard in (failure["shard"] for failure in status["failures"][:3] if failure["shard"] is not None):
+        outputs: dict[int | None, str] = {}
+        for shard in (failure["shard"] for failure in status["failures"][:3]):
             with contextlib.suppress(CoterieError):  # The job's failure matters more than why its output is missing.
-                if "\0" not in (text := self.failed_output(shard)[-3_000:]):
+                if "\0" not in (text := self._failed_output("setup" if shard is None else shard)[-3_000:]):
                     outputs[shard] = "\n".join(text.rstrip().splitlines()[-20:])
         return JobFailed(status, outputs)
 
@@ -268,6 +272,8 @@ class Job(Retrier):
         if (missing := stream.end["shards"]["successful"] - done) > 0:
             raise CoterieError("notFound", f"{missing} results of job {self.id} are lost", "submit the job again")
         self._warn_if_partial(stream.end, stacklevel=4)
+        if warning := stopped_attempts(stream.end):
+            warnings.warn(f"job {self.id}: {warning}", JobWarning, stacklevel=3)
         self._has_read_shards = True
         return stream.end
 
@@ -312,7 +318,10 @@ class Job(Retrier):
 
     def failed_output(self, shard: int) -> str:
         """The last MiB of standard output of a failed shard's last attempt."""
-        return self._transport.download(f"{self._path}/shards/{shard:d}/failed-output")[0].decode("utf-8", "replace")
+        return self._failed_output(f"{shard:d}")
+
+    def _failed_output(self, part: int | str) -> str:
+        return self._transport.download(f"{self._path}/shards/{part}/failed-output")[0].decode("utf-8", "replace")
 
     def failed_files(self, shard: int) -> dict[str, bytes]:
         """The regular files that a failed shard's last attempt wrote into `$COTERIE_OUT`, by relative path."""
@@ -339,7 +348,9 @@ class Job(Retrier):
         given = ((RETRY_FIELDS[keyword], value) for keyword, value in changes.items() if value is not None)
         body = {name: convert(value) for (name, convert), value in given}
         body |= {name: value for name, value in {"leaf": command or None, "merge": merge}.items() if value is not None}
-        if tree := project_tree(workdir, files):
+        with strictly(bool(workdir or files) and _is_strict(self.status())):
+            tree = project_tree(workdir, files)
+        if tree:
             with pack(tree) as archive:
                 body["archive"] = send(self._transport, self._path, "retry-files", Upload(archive, is_archive=True), {})["archive"]
         for warning in self._transport.call("POST", f"{self._path}/retry", body, once=True).get("warnings", []):
@@ -348,6 +359,19 @@ class Job(Retrier):
     def delete(self) -> None:
         """Removes a job that has ended, with its results."""
         self._transport.call("DELETE", self._path, once=True)
+
+
+def _is_strict(status: dict[str, Any]) -> bool:
+    return "strict" in status["options"]
+
+
+def stopped_attempts(status: dict[str, Any]) -> str | None:
+    """A warning if attempts of a job with `here` have ended with their leaf, and may have left files half written."""
+    if not (stopped := status.get("stoppedAttempts")):
+        return None
+    others = f" (and so were {stopped['count'] - 1} more)" * (stopped["count"] > 1)
+    attempt = f"an attempt of shard {stopped['firstShard']} was stopped with its leaf on node {stopped['firstNode']}"
+    return f"{attempt}{others}; the shard started again afterwards, without using a retry"
 
 
 def job_path(id: str) -> str:

@@ -42,6 +42,8 @@ FIELDS: dict[str, tuple[str, Callable[[Any], object]]] = {
     "unordered": ("unordered", lambda value: value or None),
     "stream_leaf": ("streamLeaf", lambda value: value or None),
     "frames": ("frames", lambda value: value or None),
+    "tagged": ("tagged", lambda value: value or None),
+    "strict": ("strict", lambda value: value or None),
     "setup": ("setup", lambda value: value),
     "cache_setup": ("cacheSetup", lambda value: value or None),
     "shell": ("shell", lambda value: value),
@@ -98,6 +100,8 @@ class Submitter(abc.ABC):
         unordered: bool = False,
         stream_leaf: bool = False,
         frames: bool = False,
+        tagged: bool = False,
+        strict: bool = False,
         setup: str | None = None,
         cache_setup: bool = False,
         shell: str | None = None,
@@ -152,6 +156,8 @@ class Submitter(abc.ABC):
         unordered: Results as they come.
         stream_leaf: Start the leaf once, and pass it many shards: a line of output for each line of input.
         frames: With stream_leaf: each shard and answer is a 4-byte big-endian length and that many bytes.
+        tagged: With stream_leaf: each line begins with an id, which its answer repeats; other output goes to the log.
+        strict: Run under bash -euo pipefail, start every shard from the same files, and make doubts errors.
         setup: A command that prepares each leaf's directory, once.
         cache_setup: Run the setup once for each node, and reuse its result in your later jobs with the same files.
         shell: The shell for leaf, setup and merge, such as bash: a name in PATH, or a path (default /bin/sh).
@@ -202,6 +208,8 @@ class Submitter(abc.ABC):
             "unordered": unordered,
             "stream_leaf": stream_leaf,
             "frames": frames,
+            "tagged": tagged,
+            "strict": strict,
             "setup": setup,
             "cache_setup": cache_setup,
             "shell": shell,

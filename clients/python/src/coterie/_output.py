@@ -93,6 +93,12 @@ class OutputFolder:
             paths = (PurePosixPath(Path(directory, name).relative_to(self._top)) for name in files if not name.startswith("."))
             yield from (str(path) for path in paths if path not in self._owners)
 
+    def doubt(self) -> str | None:
+        """What a strict job may not end with."""
+        if not self._owners:
+            return f"no file was returned for {self._top} (write them into $COTERIE_OUT)"
+        return (warning := self.other_files_warning()) and f"{warning} (remove them, or choose another folder)"
+
     def other_files_warning(self) -> str | None:
         """Files from before the job may pass for its results."""
         if not (others := sorted(itertools.islice(self._others(), _OTHERS_LIMIT))):

@@ -8,8 +8,8 @@ from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import IO, Any
 
-from ._archive import Content, Source, StrPath, Tree, _walk, write_archive
-from ._errors import log
+from ._archive import Content, Source, StrPath, Tree, folder_contents, write_archive
+from ._doubts import doubt
 
 
 def _matches(pattern: str) -> tuple[list[str], int]:
@@ -41,7 +41,7 @@ def _chosen(pattern: str, matches: list[str]) -> list[str]:
     if pattern.endswith("/") or not files and not is_recursive:
         return folders
     if not is_recursive and Path(pattern).name == "*":
-        log.warning("coterie: left out folders such as %s (end the pattern with / to make each folder a shard)", min(folders))
+        doubt(f"left out folders such as {min(folders)} (end the pattern with / to make each folder a shard)")
     return files
 
 
@@ -49,27 +49,30 @@ def _files(patterns: Iterable[StrPath]) -> Iterator[tuple[str, Path]]:
     if isinstance(patterns, str | os.PathLike):
         raise TypeError("shard_files must be a list of paths or patterns")
     seen: set[str] = set()
+    overshadowed: dict[str, str] = {}
     for pattern in map(os.fsdecode, patterns):
+        if set(pattern) & set("*?") and os.path.isfile(pattern) and pattern in (others := glob.glob(pattern, recursive=True)):
+            overshadowed |= dict.fromkeys(filter(os.path.isfile, others), pattern)
         matches, fixed = _matches(pattern)
         for path in matches:
             if not os.path.exists(path):
-                log.warning("coterie: left out %s: the link leads to no file", path)
+                doubt(f"left out {path}: the link leads to no file")
         if not (files := sorted(_chosen(pattern, matches), key=os.fsencode)):
             raise FileNotFoundError(f"no file matches {pattern}: patterns start in the current directory, and ** also searches below it")
         for path in files:
             if path not in seen:
                 seen.add(path)
                 yield _place(Path(path), fixed), Path(path)
+    if path := min(overshadowed.keys() - seen, default=""):
+        doubt(f"left out files such as {path}: {overshadowed[path]} is the name of a file, so it is not taken for a pattern (rename it)")
 
 
 def _entries(place: str, path: Path, shipped: Tree) -> list[tuple[str, Source]]:
     """A file, or a folder and its contents."""
     entries: list[tuple[str, Source]] = [(place, path)]
     if path.is_dir():
-        root = path.resolve()
-        entries += sorted(
-            ((f"{place}/{name}", source) for name, source in _walk(root, root, None)), key=lambda entry: os.fsencode(entry[0])
-        )
+        contents = folder_contents(path.resolve())
+        entries += [(f"{place}/{name}", contents[name]) for name in sorted(contents, key=os.fsencode)]
     for name, source in entries:
         other = shipped.get(name)
         if not isinstance(other, Path) or not isinstance(source, Path) or source.is_dir():

@@ -135,6 +135,8 @@ class Executor(RemoteExecutor):
                 run.quiet_until = time.monotonic() + 30 * _NOTICE_SECONDS
             return True
         self._runs.pop(run.job.id, None)
+        if stopped := status.get("stoppedAttempts"):
+            self.logger.warning(f"Job {info.job.jobid} ({info.job.name}) was stopped on node {stopped['firstNode']}, and started again.")
         reasons = "; ".join(failure["error"] + (f" on {failure['node']}" if failure["node"] else "") for failure in status["failures"])
         if run.has_limits and self._gives_up_limits(reasons):
             info.aux["run"] = self._submit(info.job)

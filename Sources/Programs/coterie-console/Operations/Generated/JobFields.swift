@@ -26,6 +26,8 @@ extension JobOptions {
         Field(name: "unordered", schema: .boolean, isRequired: false, text: "Results as they come."),
         Field(name: "streamLeaf", schema: .boolean, isRequired: false, text: "Start the leaf once, and pass it many shards: a line of output for each line of input."),
         Field(name: "frames", schema: .boolean, isRequired: false, text: "With streamLeaf: each shard and answer is a 4-byte big-endian length and that many bytes."),
+        Field(name: "tagged", schema: .boolean, isRequired: false, text: "With streamLeaf: each line begins with an id, which its answer repeats; other output goes to the log."),
+        Field(name: "strict", schema: .boolean, isRequired: false, text: "Run under bash -euo pipefail, start every shard from the same files, and make doubts errors."),
         Field(name: "setup", schema: .string, isRequired: false, text: "A command that prepares each leaf's directory, once."),
         Field(name: "cacheSetup", schema: .boolean, isRequired: false, text: "Run the setup once for each node, and reuse its result in your later jobs with the same files."),
         Field(name: "shell", schema: .string, isRequired: false, text: "The shell for leaf, setup and merge, such as bash: a name in PATH, or a path (default /bin/sh)."),
@@ -78,6 +80,8 @@ extension JobOptions {
         self.unordered = body["unordered"] == true
         self.streamLeaf = body["streamLeaf"] == true
         self.frames = body["frames"] == true
+        self.tagged = body["tagged"] == true
+        self.strict = body["strict"] == true
         self.setup = body["setup"]?.stringValue
         self.cacheSetup = body["cacheSetup"] == true
         self.shell = body["shell"]?.stringValue

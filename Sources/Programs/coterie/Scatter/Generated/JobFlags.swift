@@ -53,6 +53,10 @@ struct GatherFlags: JobFlags {
     var streamLeaf: Bool = false
     @Flag(help: "With --stream-leaf: each shard and answer is a 4-byte big-endian length and that many bytes.")
     var frames: Bool = false
+    @Flag(help: "With --stream-leaf: each line begins with an id, which its answer repeats; other output goes to the log.")
+    var tagged: Bool = false
+    @Flag(help: "Run under bash -euo pipefail, start every shard from the same files, and make doubts errors.")
+    var strict: Bool = false
     @Option(parsing: .unconditional, help: ArgumentHelp("A command that prepares each leaf's directory, once.", valueName: "command"))
     var setup: String?
     @Flag(help: "Run the setup once for each node, and reuse its result in your later jobs with the same files.")
@@ -88,6 +92,8 @@ struct GatherFlags: JobFlags {
         options.unordered = unordered
         options.streamLeaf = streamLeaf
         options.frames = frames
+        options.tagged = tagged
+        options.strict = strict
         options.setup = setup
         options.cacheSetup = cacheSetup
         options.shell = shell
@@ -210,7 +216,7 @@ extension ScatterCommand {
     static let helpSections: [HelpSection] = [
         HelpSection(title: "Input", introduction: "", flags: ["--input", "--decompress", "--csv", "--header", "--record-start", "--record-lines", "--null"]),
         HelpSection(title: "Sharders", introduction: "A sharder says how the work is divided into shards. Without one, the input is cut between records, into at least 64 shards if it has enough. Give at most one, except that --grid can be added to --files or --rows: each file or row then runs once for each combination.", flags: ["--lines", "--bytes", "--shards", "--args", "--files", "--rows", "--file-column", "--index", "--grid"]),
-        HelpSection(title: "Program", introduction: "", flags: ["--leaf", "--to", "--workdir", "--file", "--copy-files", "--here", "--setup", "--cache-setup", "--env", "--shell", "--image", "--template", "--stream-leaf", "--frames"]),
+        HelpSection(title: "Program", introduction: "", flags: ["--leaf", "--to", "--strict", "--workdir", "--file", "--copy-files", "--here", "--setup", "--cache-setup", "--env", "--shell", "--image", "--template", "--stream-leaf", "--tagged", "--frames"]),
         HelpSection(title: "Results", introduction: "", flags: ["--merge", "--merge-files", "--output-header", "--unordered", "--out", "--summary", "--cache", "--keep", "--copies"]),
         HelpSection(title: "Failures", introduction: "", flags: ["--retries", "--ok-exit", "--fail-fast", "--min-success", "--shard-timeout", "--deadline", "--hedge", "--propagate"]),
         HelpSection(title: "Resources", introduction: "", flags: ["--parallel", "--cpus", "--memory", "--gpus", "--on"]),

@@ -1,0 +1,44 @@
+// What casts doubt on the result of a command that has succeeded. Clients warn of it, and the cache does not reuse such a result.
+// A stored result has no field for it, so it is found in the standard error.
+import Model
+
+public enum ResultDoubt: Sendable {
+    case killedProcesses
+    case missingProgram
+    case uncheckedAnswer
+
+    /// Ends the standard error of such an answer. Stored results have these words, so they never change.
+    public static let uncheckedNotice: String =
+        "the program did not wait for input after this answer, so a surplus line could not have been noticed; use --tagged"
+
+    public init?(standardError: [UInt8]) {
+        let lines: [ArraySlice<UInt8>] = standardError.split(separator: 10)
+        func ends(_ line: ArraySlice<UInt8>?, with text: String) -> Bool {
+            line?.suffix(text.utf8.count).elementsEqual(text.utf8) ?? false
+        }
+        // As in `/bin/sh: 1: tool: not found` and `bash: line 1: tool: command not found`.
+        func isMissingProgram(_ line: ArraySlice<UInt8>) -> Bool {
+            ends(line, with: ": command not found")
+                || ends(line, with: ": not found") && ends(line.prefix { $0 != UInt8(ascii: ":") }, with: "sh")
+        }
+        if ends(lines.last, with: LegacyWording.killedProcesses) {
+            self = .killedProcesses
+        } else if ends(lines.last, with: ResultDoubt.uncheckedNotice) {
+            self = .uncheckedAnswer
+        } else if lines.contains(where: isMissingProgram) {
+            self = .missingProgram
+        } else {
+            return nil
+        }
+    }
+
+    /// - Parameter who: such as `shard 3`.
+    public func warning(about who: String) -> String {
+        switch self {
+        case .killedProcesses: "\(who): \(AttemptFacts.killedProcessesNotice)"
+        case .uncheckedAnswer: "\(who): \(ResultDoubt.uncheckedNotice)"
+        case .missingProgram:
+            "\(who) succeeded, but its shell did not find a program, perhaps in a pipeline; see its standard error"
+        }
+    }
+}

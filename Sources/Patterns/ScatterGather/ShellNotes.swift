@@ -1,0 +1,101 @@
+// What the shell of a strict job leaves for Coterie in a directory: the exit codes of a pipeline that failed, and the variables that
+// a setup has exported. Bash reads the traps from `BASH_ENV`, so the user's command keeps its text and its line numbers.
+import EventLoop
+import Glibc
+import Model
+import PatternKit
+import Transport
+
+struct ShellNotes {
+    /// The shell sets these for itself, or Coterie for each command.
+    private static let ownVariables: Set<String> = ["PWD", "OLDPWD", "SHLVL", "_", "BASH_ENV", ProcessTree.variable]
+    private static let byteLimit: Int = 4 << 20
+    private static let brokenPipe: Int32 = 128 + SIGPIPE
+
+    private let directory: String
+    private var prologue: String { directory + "/prologue" }
+    private var stages: String { directory + "/stages" }
+
+    init(_ directory: String) { self.directory = directory }
+
+    /// A command may have removed the directory. The user's own `BASH_ENV` is read after ours.
+    func prepare(_ variables: [String: String]) -> [String: String] {
+        unlink(stages)
+        let own: String? = variables["BASH_ENV"] ?? CommandProcess.inherited["BASH_ENV"]
+        var variables: [String: String] = variables
+        variables["BASH_ENV"] = prologue
+        variables["COTERIE_BASH_ENV"] = own
+        guard access(prologue, R_OK) != 0 else { return variables }
+        let trap: String =
+            #"{ printf "%s\n" "${PIPESTATUS[*]}" "$LINENO" >|\#(shellQuoted(stages)); } 2>/dev/null || :"#
+        let text: String = """
+            unset BASH_ENV
+            set -E
+            trap \(shellQuoted(trap)) ERR
+            if [[ -v COTERIE_BASH_ENV ]]; then
+                export BASH_ENV=$COTERIE_BASH_ENV
+                unset COTERIE_BASH_ENV
+                if [[ -r $BASH_ENV ]]; then . "$BASH_ENV"; fi
+            fi
+
+            """
+        mkdir(directory, 0o700)
+        try? writeShippedFile("prologue", below: directory, isExecutable: false, Array(text.utf8), isFirst: true)
+        return variables
+    }
+
+    /// Nil unless a pipeline has failed with this code.
+    func failedStage(exitCode: Int32) -> String? {
+        let lines: [Substring] = String(decoding: (try? readFile(stages, limit: 4_096)) ?? [], as: UTF8.self)
+            .split(separator: "\n")
+        let codes: [Int32] = lines.first?.split(separator: " ").compactMap { Int32($0) } ?? []
+        let hint: String =
+            "141 is SIGPIPE: a later stage, such as head, stopped reading; "
+            + "if that is intended, write the earlier one as: { COMMAND || [ $? = 141 ]; }"
+        // An earlier stage that was cut off by the failure of a later one is not the cause.
+        guard codes.count > 1, codes.last(where: { $0 != 0 }) == exitCode,
+            let stage = codes.firstIndex(where: { $0 != 0 && $0 != ShellNotes.brokenPipe })
+                ?? codes.lastIndex(of: ShellNotes.brokenPipe)
+        else { return exitCode == ShellNotes.brokenPipe ? "exit code \(hint)" : nil }
+        let text: String =
+            "stage \(stage + 1) of \(codes.count) of the pipeline in line \(lines.last ?? "1") ended with exit code \(codes[stage])"
+        return codes[stage] == ShellNotes.brokenPipe ? "\(text); \(hint)" : text
+    }
+
+    // MARK: - The variables of a setup
+
+    /// The setup, which now writes down its environment at its start and its end. The trap serves one that ends with `exit`.
+    func recordingVariables(of setup: String) -> String {
+        func record(_ name: String) -> String { "/bin/cat /proc/self/environ >|\(shellQuoted(directory + "/" + name))" }
+        return "\(record("before")); trap \(shellQuoted(record("after"))) EXIT; \(setup)\n\n"
+            + "set -- $?; \(record("after")); exit $1"
+    }
+
+    /// What the setup has set, and nil for what it has unset.
+    func exportedVariables() throws(CoterieError) -> [String: String?] {
+        guard let before = variables(in: "before"), let after = variables(in: "after") else {
+            throw CoterieError(
+                .badInput, "the variables of the setup cannot be read",
+                hint: "do not end it with exec, and do not let it remove \(directory)")
+        }
+        var changes: [String: String?] = [:]
+        for name in Set(before.keys).union(after.keys).subtracting(ShellNotes.ownVariables)
+        where before[name] != after[name] {
+            changes.updateValue(after[name], forKey: name)
+        }
+        return changes
+    }
+
+    private func variables(in name: String) -> [String: String]? {
+        let path: String = directory + "/" + name
+        defer { unlink(path) }
+        guard let bytes = try? readFile(path, limit: ShellNotes.byteLimit) else { return nil }
+        var variables: [String: String] = [:]
+        for entry in bytes.split(separator: 0) {
+            let name: ArraySlice<UInt8> = entry.prefix { $0 != UInt8(ascii: "=") }
+            variables[String(decoding: name, as: UTF8.self)] = String(
+                decoding: entry.dropFirst(name.count + 1), as: UTF8.self)
+        }
+        return variables
+    }
+}
