@@ -150,7 +150,8 @@ class CommandLine(Client):
 
     def collect(self, *words, stdin=b""):
         out, flags = self.new_folder(), ["--summary", self.project.parent / "summary"]
-        flags += [] if "streamLeaf" in self.job.options else ["--out", out]
+        allows_out = self.job.returns_files if "strict" in self.job.options else "streamLeaf" not in self.job.options
+        flags += ["--out", out] * allows_out
         flags += [self.use("propagate")] if "propagate" in self.job.options else []
         self.use("summary", *["out"] * self.job.returns_files)
         code, output = self.coterie(*words, *flags, stdin=stdin)

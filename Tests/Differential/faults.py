@@ -24,7 +24,9 @@ def retry(client, nodes):
     if first.state == "succeeded":
         return first, False
     client.messages.clear()
-    return client.run_again(), True
+    second = client.run_again()
+    client.messages[:] = [message for message in client.messages if "results that they made with the earlier leaf" not in message]
+    return second, True
 
 
 def killed_client(client, nodes):

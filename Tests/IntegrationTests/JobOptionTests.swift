@@ -148,7 +148,7 @@ extension Integration {
                     coterie gather retry r --workdir project 2>&1
                     """#,
                     prints: """
-                        coterie: scatter: out also has 1 file that this job did not write: "d/1"
+                        coterie: warning: out also has 1 file that this job did not write: "d/1"
                         0
                         1
                         old

@@ -55,7 +55,9 @@ struct InputWait {
         // By the pipe that is the processes' standard input, if one is.
         var stages: [ino_t?: Set<Activity>] = [:]
         for process in ProcessTree(leader: leader, mark: "").members() {
-            let input: ino_t? = status(of: "0", in: process).flatMap { $0.st_mode & S_IFMT == S_IFIFO ? $0.st_ino : nil }
+            let input: ino_t? = status(of: "0", in: process).flatMap {
+                $0.st_mode & S_IFMT == S_IFIFO ? $0.st_ino : nil
+            }
             stages[input, default: []].formUnion(activities(of: process))
         }
         let all: Set<Activity> = Set(stages.values.joined())
