@@ -43,6 +43,7 @@ public final class RedisAmbassador {
         self.listener = listener
         topology.onMasterChange = { [weak self] in self?.each { $0.masterChanged() } }
         topology.onServerFailed = { [weak self] server in self?.each { $0.serverFailed(server) } }
+        topology.onMasterMoved = { [weak self] wasDemoted in self?.each { $0.masterMoved(wasDemoted: wasDemoted) } }
         topology.onTableChange = { [weak self] in self?.checkPolicy() }
         topology.start()
     }

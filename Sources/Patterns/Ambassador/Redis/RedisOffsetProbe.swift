@@ -17,6 +17,8 @@ final class RedisOffsetProbe {
     private var nextForWrite: MonotonicTime = .zero
     private var nextForRead: MonotonicTime = .zero
     private var waiters: [() -> Void] = []
+    /// Sessions that want to return to a replica. One request at a time serves all that came before it.
+    private var returning = FIFO<(read: UInt64, resume: () -> Void)>()
 
     init(loop: EventLoop, maxLag: TimeSpan) {
         self.loop = loop
@@ -28,13 +30,16 @@ final class RedisOffsetProbe {
         timer.close()
         master = nil
         waiters = []
+        returning = FIFO()
     }
 
     func use(master control: RedisControl?) {
         guard control !== master else { return }
         master = control
         askedAfter = nil
+        let resumed: [(read: UInt64, resume: () -> Void)] = returning.takeAll()
         wake()
+        for session in resumed { session.resume() }
     }
 
     /// Asks without waiting for a read, so that reads can continue if the master fails afterwards.
@@ -58,22 +63,40 @@ final class RedisOffsetProbe {
         return true
     }
 
+    /// The same for a session that needs an offset from after its last read.
+    func waitForOffset(afterRead read: UInt64, _ resume: @escaping () -> Void) -> Bool {
+        guard master != nil else { return false }
+        returning.append((read, resume))
+        if returning.count == 1 { ask(forReturning: true) }
+        return true
+    }
+
+    private func resumeReturning(upTo reads: UInt64) {
+        let all: [(read: UInt64, resume: () -> Void)] = returning.takeAll()
+        for session in all where session.read > reads { returning.append(session) }
+        if !returning.isEmpty { ask(forReturning: true) }
+        for session in all where session.read <= reads { session.resume() }
+    }
+
     private func askAfterWrite() {
         nextForWrite = loop.now + RedisOffsetProbe.gap
         if clock.required == nil, askedAfter != clock.writes { ask() }
     }
 
-    private func ask() {
+    private func ask(forReturning: Bool = false) {
         guard let control = master else { return }
         let writes = clock.writes
+        let reads: UInt64 = clock.reads
         askedAfter = writes
         control.ask(RedisReplicationInfo.request) { [weak self, weak control] result in
             guard let self, let control, control === master else { return }
-            guard let info = (try? result.get())?.text.flatMap({ RedisReplicationInfo($0) }) else {
+            guard let info = (try? result.get())?.text.flatMap({ RedisReplicationInfo($0) }), info.role == .master
+            else {
                 return use(master: nil)
             }
             if askedAfter == writes { askedAfter = nil }
-            clock.master(at: info.position, afterWrites: writes)
+            clock.master(at: info.position, afterWrites: writes, afterReads: reads)
+            if forReturning { resumeReturning(upTo: reads) }
             wake()
         }
     }

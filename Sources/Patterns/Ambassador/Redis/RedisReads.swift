@@ -2,7 +2,8 @@
 //
 //     write ──▶ master ──▶ RedisOffsetProbe: the master's offset ──▶ ReplicaCheck: has this connection's replica reached it?
 //
-// Otherwise another replica is tried, and then the master.
+// Otherwise another replica is tried, and then the master. The replica must also have what this client has seen (``ReadHistory``).
+// So the open reads of a client are all on one server, which answers them in order.
 import EventLoop
 import Model
 
@@ -16,38 +17,78 @@ extension RedisSession {
             && !(owner.options.readYourWrites && slots.writes > 0)
     }
 
-    /// True if the next read should wait one round trip for the master's offset. The session resumes by itself.
-    func waitsForOffset() -> Bool {
-        guard owner.options.readYourWrites, !hasWaitedForOffset, mayUseReplicas, topology.probe.clock.required == nil,
-            topology.hasFitReplica
-        else { return false }
-        return topology.probe.waitForOffset { [weak self] in
-            self?.hasWaitedForOffset = true
-            self?.flushAll()
-            self?.hasWaitedForOffset = false
+    /// True if the next read has to wait, for at most a few round trips. The session resumes by itself.
+    func readMustWait() -> Bool {
+        guard owner.options.readYourWrites else { return false }
+        if !batchHasRead, history.isStayOver { prepareMove() }
+        if let last = history.replica, !last.closed, last.openQuestions > 0 { return true }
+        if slots.replicaReads > 0 { return currentReplica() == nil }
+        guard !hasWaitedForOffset, mayUseReplicas else { return false }
+        let probe: RedisOffsetProbe = topology.probe
+        guard probe.clock.required != nil else {
+            return topology.hasFitReplica && probe.waitForOffset { [weak self] in self?.offsetCame() }
         }
+        if let last = history.replica, !last.closed, mayServe(last.server) { return false }
+        guard !batchHasRead, topology.hasReplica(where: isDue) else { return false }
+        // A client that always has a request open would otherwise never leave the master.
+        if isMasterAnswering { return true }
+        guard let read = history.lastRead, history.replicaPosition == nil, probe.clock.position(afterRead: read) == nil
+        else { return false }
+        return probe.waitForOffset(afterRead: read) { [weak self] in self?.offsetCame() }
+    }
+
+    private func offsetCame() {
+        hasWaitedForOffset = true
+        flushAll()
+        hasWaitedForOffset = false
+    }
+
+    /// Asks the client's replica how far it is, if there is another one to move to.
+    private func prepareMove() {
+        guard let last = history.replica, !last.closed, mayUseReplicas, topology.probe.clock.required != nil,
+            topology.hasReplica(where: { $0 !== last.server && isDue($0) })
+        else { return }
+        history.beginMove()
+        last.askAboutReplication()
+    }
+
+    private var isMasterAnswering: Bool { master?.openRequests ?? 0 > 0 }
+
+    /// False for a while after the replica was found behind.
+    private func isDue(_ server: RedisServer) -> Bool {
+        loop.now >= server.nextCheck && replicas.first { $0.server === server }?.check.isDue(now: loop.now) ?? true
+    }
+
+    private func mayServe(_ server: RedisServer) -> Bool {
+        guard server.isFit, server !== topology.master,
+            let required = history.required(on: server, clock: topology.probe.clock)
+        else { return false }
+        return replicas.first { $0.server === server }?.check.confirms(required) == true || isDue(server)
+    }
+
+    /// A replica that may have the application's writes, and what this client has seen.
+    private func currentReplica() -> RedisServer? {
+        guard mayUseReplicas, !isMasterAnswering else { return nil }
+        if let busy = replicas.first(where: { $0.openRequests > 0 }) {
+            return mayServe(busy.server) ? busy.server : nil
+        }
+        let last: RedisServer? = history.replica?.server
+        if history.isMoving, let other = topology.pickReplica(where: { $0 !== last && mayServe($0) }) { return other }
+        if let last, mayServe(last) { return last }
+        return topology.pickReplica(where: mayServe)
     }
 
     /// Chooses the replica for a read, and queues the commands that must precede the read there. Nil for the master.
-    func replicaForRead(preferring preferred: RedisServer?) -> (
-        upstream: RedisUpstream, required: ReplicationPosition?
-    )? {
-        guard mayUseReplicas else { return nil }
-        var required: ReplicationPosition?
-        if owner.options.readYourWrites {
-            required = topology.probe.clock.required
-            guard required != nil else { return nil }
+    func replicaForRead() -> (upstream: RedisUpstream, required: ReplicationPosition?)? {
+        guard owner.options.readYourWrites else {
+            guard mayUseReplicas else { return nil }
+            if batchReplica?.isFit != true { batchReplica = topology.pickReplica { _ in true } }
+            return batchReplica.map { (replicaConnection($0), nil) }
         }
-        func mayBeCurrent(_ server: RedisServer) -> Bool {
-            guard let required else { return true }
-            let check = replicas.first { $0.server === server }?.check
-            if check?.confirms(required) == true { return true }
-            return loop.now >= server.nextCheck && check?.isDue(now: loop.now) ?? true
-        }
-        let kept = preferred.flatMap { $0.isFit && mayBeCurrent($0) ? $0 : nil }
-        guard let server = kept ?? topology.pickReplica(where: mayBeCurrent) else { return nil }
-        let upstream = replicaConnection(server)
-        if let required { upstream.verify(required) }
+        guard let server = currentReplica(), let required = history.required(on: server, clock: topology.probe.clock)
+        else { return nil }
+        let upstream: RedisUpstream = replicaConnection(server)
+        upstream.verify(required)
         return (upstream, required)
     }
 
@@ -65,8 +106,7 @@ extension RedisSession {
 
     /// Sends a read that has got no usable reply to a replica. False if none may serve it.
     func sendToReplica(_ number: UInt64) -> Bool {
-        guard let (upstream, required) = replicaForRead(preferring: batchReplica) else { return false }
-        batchReplica = upstream.server
+        guard let (upstream, required) = replicaForRead() else { return false }
         slots[number].required = required
         slots.assign(number, to: upstream, isReplica: true)
         upstream.send(slots[number].request, slot: number)

@@ -96,6 +96,11 @@ struct ReplicationClock {
     /// The offsets that are not overdue yet, with the times at which they were requested.
     private var samples = FIFO<(sent: MonotonicTime, offset: Int64)>()
     private var highest: Int64 = 0
+    /// Counts the replies that have shown data to a client.
+    private(set) var reads: UInt64 = 0
+    /// The master's latest offsets, oldest first, each with the number of reads that it is known to cover.
+    private var covers = FIFO<(reads: UInt64, offset: Int64)>()
+    private static let coverLimit: Int = 64
     /// A replica before this position is more than `maxLag` behind. Nil until the master has answered.
     private(set) var overdue: ReplicationPosition?
 
@@ -113,13 +118,33 @@ struct ReplicationClock {
 
     mutating func noteWrite() { writes += 1 }
 
-    /// Takes the master's reply to a request that was sent when `count` writes had been acknowledged.
-    mutating func master(at position: ReplicationPosition, afterWrites count: UInt64) {
+    /// Returns the number of the read.
+    mutating func noteRead() -> UInt64 {
+        reads += 1
+        return reads
+    }
+
+    /// A position that no server had passed when it answered this read. Nil until the master has been asked after it.
+    func position(afterRead number: UInt64) -> ReplicationPosition? {
+        guard let overdue, let index = (0..<covers.count).first(where: { covers[$0].reads >= number }) else {
+            return nil
+        }
+        return ReplicationPosition(id: overdue.id, offset: covers[index].offset)
+    }
+
+    /// Takes the master's reply to a request that was sent when `count` writes had been acknowledged, and `afterReads` reads answered.
+    mutating func master(at position: ReplicationPosition, afterWrites count: UInt64, afterReads: UInt64 = 0) {
         if position.id != overdue?.id {
             reset()
             overdue = ReplicationPosition(id: position.id, offset: 0)
         }
         if measured.map({ $0.writes < count }) ?? true { measured = (count, position.offset) }
+        if !covers.isEmpty, covers[covers.count - 1].offset == position.offset {
+            covers[covers.count - 1].reads = max(covers[covers.count - 1].reads, afterReads)
+        } else {
+            covers.append((afterReads, position.offset))
+            if covers.count > ReplicationClock.coverLimit { covers.popFirst() }
+        }
     }
 
     /// Notes that the stream had reached `position` at `sent`. Without such calls nothing becomes overdue, so replicas keep
@@ -138,5 +163,8 @@ struct ReplicationClock {
     }
 
     /// Forgets the stream, because the master is another server.
-    mutating func reset() { (measured, samples, highest, overdue) = (nil, FIFO(), 0, nil) }
+    mutating func reset() {
+        (measured, samples, highest, overdue) = (nil, FIFO(), 0, nil)
+        covers = FIFO()
+    }
 }

@@ -14,7 +14,7 @@ extension RedisSession: RedisUpstreamOwner {
         if slots[number].isOnReplica, let required = slots[number].required, !upstream.check.confirms(required) {
             guard isLast else { return }
             slots.leaveReplica(number)
-            return sendAgain(number, toMaster: slots[number].attempts >= RedisSession.staleLimit)
+            return move(number, from: upstream, toMaster: slots[number].attempts >= RedisSession.staleLimit)
         }
         slots.take(bytes, for: number, isLast: isLast, into: &outgoing)
         if isLast { completed(number, upstream) }
@@ -25,8 +25,7 @@ extension RedisSession: RedisUpstreamOwner {
         let slot = slots[number]
         if slot.isError && upstream !== master && shouldAskMaster(slot.held) {
             slots.forgetReply(number)
-            sendAgain(number, toMaster: true)
-            return
+            return move(number, from: upstream, toMaster: true)
         }
         if case .refused(let reply) = slot.kind, !slot.hasLeft {
             slots.forgetReply(number)
@@ -35,6 +34,9 @@ extension RedisSession: RedisUpstreamOwner {
         }
         slots.complete(number)
         if slot.mayWrite { owner.noteWrite(askSoon: true) }
+        if slot.showsData, owner.options.readYourWrites {
+            history.answered(by: upstream === master ? nil : upstream, read: topology.probe.clock.noteRead())
+        }
         switch slot.kind {
         case .plain:
             // A blocking read such as XREAD returns a write of another application, which later reads must see too.
@@ -43,6 +45,7 @@ extension RedisSession: RedisUpstreamOwner {
                 ["-READONLY", "-MOVED"].contains(where: { slot.held.starts(with: $0.utf8) })
             {
                 topology.noteDemotion()
+                if slot.held.starts(with: "-READONLY".utf8) { hasFoundMasterReadOnly = true }
             }
         case .refused: break
         case .state(let change): if !slot.isError { apply(change, from: upstream) }
@@ -65,6 +68,7 @@ extension RedisSession: RedisUpstreamOwner {
         state.apply(change)
         upstream.stateVersion = state.version
         if upstream !== master, upstream.server.isInCluster == true { upstream.allowClusterReads() }
+        if state.auth != nil, isRoleUnknown { isRoleInDoubt = true }
         if let credentials = state.auth { topology.offer(credentials: credentials) }
     }
 
@@ -83,7 +87,10 @@ extension RedisSession: RedisUpstreamOwner {
         end()
     }
 
-    func repliesEnded(from upstream: RedisUpstream) { flushAll() }
+    func repliesEnded(from upstream: RedisUpstream) {
+        if hasFoundMasterReadOnly { leaveReadOnlyMaster() }
+        flushAll()
+    }
 
     func upstreamConnected(_ upstream: RedisUpstream) {
         if upstream === master {
@@ -163,6 +170,13 @@ extension RedisSession: RedisUpstreamOwner {
         // A client that ignores the error must not go on in the wrong database, or with half a transaction.
         if slots[number].isEssential || router.isPinned { endRequests() }
         slots.complete(number, with: reply)
+    }
+
+    /// Sends a read again, with the later reads on its replica. Otherwise they could show an older state than it does.
+    private func move(_ number: UInt64, from upstream: RedisUpstream, toMaster: Bool) {
+        let later: [UInt64] = owner.options.readYourWrites ? upstream.abandonRequests().filter(slots.contains) : []
+        for other in later { slots.leaveReplica(other) }
+        for moved in [number] + later { sendAgain(moved, toMaster: toMaster) }
     }
 
     /// Sends a read or a handshake again, to another server.

@@ -45,6 +45,16 @@ final class RedisSession {
     /// The replica for the reads in this batch of requests. A pipeline goes to one replica, so that it stays one
     /// packet.
     var batchReplica: RedisServer?
+    private(set) var batchHasRead: Bool = false
+    /// The verified replica of this batch's last read. It serves the next one too, because any command that would change that waits.
+    private var batchTarget: (upstream: RedisUpstream, required: ReplicationPosition?)?
+    var history = ReadHistory()
+    /// The server behind the master's connection must be asked for its role, as soon as a command may be put in.
+    var isRoleInDoubt: Bool = false
+    /// That server has not told its role. It may do so once the client has logged in.
+    var isRoleUnknown: Bool = false
+    /// That server has refused a write, as a replica does.
+    var hasFoundMasterReadOnly: Bool = false
     private var inTurn = false
     /// True while the next command waits. A read waits for the master's offset. A write or a change of the connection's state waits
     /// until replicas have answered all reads, which could otherwise see that write, or be repeated in the wrong database or inside a
@@ -119,6 +129,7 @@ final class RedisSession {
     private func parse() {
         inTurn = true
         batchReplica = nil
+        batchHasRead = false
         do throws(RESPError) {
             parsing: while case .commands = mode {
                 let mark = parser.mark
@@ -147,6 +158,7 @@ final class RedisSession {
             end()
         }
         inTurn = false
+        batchTarget = nil
     }
 
     private func refuse(_ refusal: String, code: String) {
@@ -172,20 +184,25 @@ final class RedisSession {
             refuse("coterie: \(why)", code: "ERR")
             return true
         }
+        let showsData: Bool = route == .read || route == .master(mayWrite: false) && !arguments.isStatelessHandshake
         if slots.replicaReads > 0 {
             // A barrier on a replica is a change of the connection's state.
             if slots.barriers > 0 || route.changesContext || next.inMulti != router.inMulti { return false }
-            if route.mayWrite && owner.options.readYourWrites { return false }
+            if owner.options.readYourWrites, route.mayWrite || showsData && route != .read { return false }
         }
-        if route == .read, waitsForOffset() { return false }
+        if route == .read, batchTarget == nil, readMustWait() { return false }
+        askForRoleIfInDoubt()
         router = next
         let standIn: RedisUpstream? = replicaForHandshake(arguments, route: route)
         switch route {
         case .read:
             var slot = RedisSlot()
             slot.isRead = true
-            let replica = replicaForRead(preferring: batchReplica)
-            batchReplica = replica?.upstream.server
+            slot.showsData = true
+            let replica = batchTarget ?? replicaForRead()
+            if owner.options.readYourWrites { batchTarget = replica }
+            if !batchHasRead { history.sentRead() }
+            batchHasRead = true
             slot.required = replica?.required
             slot.mayTakeLong = replica == nil && maySilenceMaster(arguments)
             append(slot, bytes, to: replica?.upstream)
@@ -196,6 +213,7 @@ final class RedisSession {
         case .master(let mayWrite):
             var slot = RedisSlot()
             slot.mayWrite = mayWrite
+            slot.showsData = showsData
             slot.mayTakeLong = maySilenceMaster(arguments)
             append(slot, bytes, to: nil, isWhole: arguments.isWhole)
         case .blocking(let mayWrite):
@@ -272,6 +290,11 @@ final class RedisSession {
             }
             master = RedisUpstream(
                 loop: loop, server: server, tls: topology.tls, timeout: owner.options.connectTimeout, owner: self)
+            master?.replay(state)
+            isRoleUnknown = true
+            isRoleInDoubt = false
+            hasFoundMasterReadOnly = false
+            if topology.isFixedMasterFound { master?.askAboutReplication() }
         }
         if let master, master.stateVersion != state.version { master.replay(state) }
         return master

@@ -20,6 +20,8 @@ struct RedisSlot {
     /// The whole command, so that it can be sent again or later. Empty if the command was streamed.
     var request: ArraySlice<UInt8> = []
     var isRead = false
+    /// The reply may show data, so the client must not get an older state afterwards.
+    var showsData: Bool = false
     /// The reply of a replica counts only if the replica had reached this position.
     var required: ReplicationPosition?
     fileprivate(set) var isOnReplica = false

@@ -56,11 +56,18 @@ final class RedisTopology {
     /// What was reported since a Sentinel last named the master, and since the master last answered.
     private var sentinelProblems = Set<String>()
     private var masterProblems = Set<String>()
+    /// While the address of `--master` leads to a replica: when to connect to it again.
+    private var nextRedial: MonotonicTime?
+    private static let redialPause: TimeSpan = .milliseconds(500)
+    /// The replication id with which the master last answered.
+    private var masterID: String?
 
     /// Called when the first master or a new one was found.
     var onMasterChange: (() -> Void)?
     /// Called when a server has failed or does not answer, so that sessions give up their connections to it.
     var onServerFailed: ((RedisServer) -> Void)?
+    /// Called when the address of `--master` may lead to another master than before. `wasDemoted`: it led to a replica in between.
+    var onMasterMoved: ((_ wasDemoted: Bool) -> Void)?
     /// Called when the master has told its commands.
     var onTableChange: (() -> Void)?
 
@@ -98,11 +105,42 @@ final class RedisTopology {
         for server in servers { server.control?.close() }
         onMasterChange = nil
         onServerFailed = nil
+        onMasterMoved = nil
     }
 
     var isMasterDown: Bool { master?.info == nil }
 
-    var hasFitReplica: Bool { servers.contains { $0.isFit && $0 !== master } }
+    /// True with `--master`. That address may be a Service's or a name, and lead each connection to another server.
+    var hasFixedMaster: Bool { if case .fixed = options.servers { true } else { false } }
+
+    /// True if the address of `--master` is known to lead to a master, so that a connection to a replica is worth replacing.
+    var isFixedMasterFound: Bool { hasFixedMaster && master?.info?.role == .master }
+
+    /// Called when a session's connection has reached a master. If it is not the one that we ask, our offsets say nothing about it.
+    func noteMaster(at position: ReplicationPosition) {
+        guard let master, master.control?.hasReplied == true, position.id != masterID else { return }
+        redial(master)
+        ask(master)
+    }
+
+    private func redial(_ master: RedisServer) {
+        master.control.take()?.close()
+        master.asked = nil
+        distrustOffsets()
+    }
+
+    /// Sends all reads to the master until it has told its offset.
+    private func distrustOffsets() {
+        probe.clock.reset()
+        probe.use(master: nil)
+    }
+
+    var hasFitReplica: Bool { hasReplica { _ in true } }
+
+    /// Whether `accepts` takes one of the replicas that may serve reads.
+    func hasReplica(where accepts: (RedisServer) -> Bool) -> Bool {
+        servers.contains { $0.isFit && $0 !== master && accepts($0) }
+    }
 
     /// A random one of the replicas that may serve reads and that `accepts` takes.
     func pickReplica(where accepts: (RedisServer) -> Bool) -> RedisServer? {
@@ -160,6 +198,10 @@ final class RedisTopology {
             }
             return
         }
+        if server === master, let due = nextRedial, now >= due {
+            nextRedial = now + RedisTopology.redialPause
+            server.control.take()?.close()
+        }
         if server.control == nil {
             let control = RedisControl(loop: loop, to: server.endpoint, tls: tls, timeout: options.connectTimeout)
             control.onClose = { [weak self, weak server] error in
@@ -177,10 +219,11 @@ final class RedisTopology {
         server.asked = now
         askAboutCluster(server)
         let writes = probe.clock.writes
+        let reads: UInt64 = probe.clock.reads
         server.control?.ask(RedisReplicationInfo.request) { [weak self, weak server] result in
             guard let self, let server, case .success(let value) = result else { return }
             (server.asked, server.isSilent) = (nil, false)
-            answered(server, value, sent: now, afterWrites: writes)
+            answered(server, value, sent: now, afterWrites: writes, afterReads: reads)
         }
     }
 
@@ -214,7 +257,10 @@ final class RedisTopology {
         report("ambassador: \(why ?? "there is one master again, so commands pass")")
     }
 
-    private func answered(_ server: RedisServer, _ value: RESPValue, sent: MonotonicTime, afterWrites writes: UInt64) {
+    private func answered(
+        _ server: RedisServer, _ value: RESPValue, sent: MonotonicTime, afterWrites writes: UInt64,
+        afterReads reads: UInt64
+    ) {
         guard let info = value.text.flatMap({ RedisReplicationInfo($0) }) else {
             markUnfit(server, server.loginError ?? value.errorText ?? "it does not tell about its replication")
             return
@@ -223,10 +269,15 @@ final class RedisTopology {
         server.lastSeen = loop.now
         if server === master {
             masterProblems = []
-            probe.clock.master(at: info.position, afterWrites: writes)
-            probe.clock.sample(info.position, sent: sent)
-            probe.use(master: server.control)
+            if info.role == .master {
+                probe.clock.master(at: info.position, afterWrites: writes, afterReads: reads)
+                probe.clock.sample(info.position, sent: sent)
+                probe.use(master: server.control)
+            } else {
+                distrustOffsets()
+            }
             if tableFrom !== server { learnTable(server) }
+            if hasFixedMaster { followRole(of: server, info) }
         } else if master?.info == nil, case .replica(_, linkUp: true, _) = info.role {
             // The master may be out of reach only for us. Then the replica that is furthest ahead sets the pace.
             probe.clock.sample(info.position, sent: sent)
@@ -241,6 +292,21 @@ final class RedisTopology {
             server.unfit = nil
         }
         if case .discover = options.servers { discoverFrom(info) }
+    }
+
+    private func followRole(of master: RedisServer, _ info: RedisReplicationInfo) {
+        guard info.role == .master else {
+            guard nextRedial == nil else { return }
+            nextRedial = loop.now
+            return report(
+                "ambassador: the master's address \(master.endpoint) leads to a replica; "
+                    + "connecting again until it leads to a master")
+        }
+        let wasDemoted: Bool = nextRedial.take() != nil
+        let hasMoved: Bool = wasDemoted || (masterID != nil && masterID != info.position.id)
+        masterID = info.position.id
+        if wasDemoted { report("ambassador: \(master.endpoint) leads to a master again") }
+        if hasMoved { onMasterMoved?(wasDemoted) }
     }
 
     private func learnTable(_ server: RedisServer) {

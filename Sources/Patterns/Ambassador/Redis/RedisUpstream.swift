@@ -18,6 +18,8 @@ protocol RedisUpstreamOwner: AnyObject {
     func upstreamFailed(_ upstream: RedisUpstream, slots: [UInt64], wasConnected: Bool, why: CoterieError)
     /// The replica is behind the position that a read needs, or has answered the check with `error`.
     func checkFailed(on upstream: RedisUpstream, error: String?)
+    /// The server has answered ``RedisUpstream/askAboutReplication()``; nil if it refused.
+    func upstream(_ upstream: RedisUpstream, told info: RedisReplicationInfo?)
     /// The connection takes more bytes again.
     func upstreamDrained(_ upstream: RedisUpstream)
 }
@@ -27,9 +29,10 @@ final class RedisUpstream {
         case slot(UInt64)
         /// The reply to a command that restores the client's state. The client does not get it.
         case hidden
-        /// The reply to READONLY. If that fails, the reads fail too, and are sent to the master.
+        /// The reply to an abandoned read, or to READONLY. If that fails, the reads fail too, and are sent to the master.
         case ignored
         case check(ReplicationPosition)
+        case replication
     }
 
     let server: RedisServer
@@ -41,13 +44,16 @@ final class RedisUpstream {
     private var expected = FIFO<Expected>()
     /// Bytes that are sent at the end of this turn of the event loop, or when the connection is open.
     private var outgoing: [UInt8] = []
-    private var closed = false
+    private(set) var closed = false
     private let isEncrypted: Bool
     private var hiddenReply: [UInt8] = []
     private var wantsReading = true
     /// The version of the client's ``RedisConnectionState`` that this connection has.
     var stateVersion = 0
     private(set) var check = ReplicaCheck()
+    /// The client's requests, and the calls of ``askAboutReplication()``, that have no complete reply.
+    private(set) var openRequests: Int = 0
+    private(set) var openQuestions: Int = 0
 
     /// The reply to a check lists the server's own replicas, with about 80 bytes each.
     private static let hiddenLimit: Int = 65_536
@@ -84,6 +90,26 @@ final class RedisUpstream {
     func send(_ bytes: some Collection<UInt8>, slot: UInt64) {
         outgoing.append(contentsOf: bytes)
         expected.append(.slot(slot))
+        openRequests += 1
+    }
+
+    /// Returns the open requests, whose replies will be dropped. Call this only between two replies.
+    func abandonRequests() -> [UInt64] {
+        var slots: [UInt64] = []
+        for index in 0..<expected.count {
+            guard case .slot(let slot) = expected[index] else { continue }
+            slots.append(slot)
+            expected[index] = .ignored
+        }
+        openRequests = 0
+        return slots
+    }
+
+    /// Queues a question for the server's role and position. Call this only between two commands, outside a transaction.
+    func askAboutReplication() {
+        outgoing.append(contentsOf: RedisUpstream.checkCommand)
+        expected.append(.replication)
+        openQuestions += 1
     }
 
     /// Queues more bytes of the command queued last.
@@ -225,7 +251,16 @@ final class RedisUpstream {
                 let isLast = progress != .more
                 if isLast { expected.popFirst() }
                 switch next {
-                case .slot(let slot): owner?.reply(to: slot, from: self, bytes: piece, isLast: isLast)
+                case .slot(let slot):
+                    if isLast { openRequests -= 1 }
+                    owner?.reply(to: slot, from: self, bytes: piece, isLast: isLast)
+                case .replication:
+                    hiddenReply.append(contentsOf: piece.prefix(RedisUpstream.hiddenLimit - hiddenReply.count))
+                    guard isLast else { break }
+                    let info = RedisReplicationInfo(String(decoding: hiddenReply, as: UTF8.self))
+                    hiddenReply = []
+                    openQuestions -= 1
+                    owner?.upstream(self, told: info)
                 case .ignored: break
                 case .check(let required):
                     hiddenReply.append(contentsOf: piece.prefix(RedisUpstream.hiddenLimit - hiddenReply.count))
