@@ -5,6 +5,7 @@
 // - the replica returns it unstarted: the shard is down, or was busy for as long as the root allowed. That time doubles with each
 //   round through the replicas, and the request keeps its place in their queues;
 // - the connection ends, or the shard's process is killed from outside;
+// - it fails on a replica whose last request failed too, and another replica has no such record;
 // - the leaf stops answering pings, as when its node is cut off. Only then two replicas have it, and the first answer counts.
 import Model
 
@@ -17,6 +18,10 @@ struct ShardFailover {
         var load = 0
         /// Changes whenever it sends something.
         var heard: UInt64 = 0
+        /// The shards for which it is not well.
+        var standings: [Int: ReplicaHistory.Standing] = [:]
+
+        func hasFailed(_ shard: Int) -> Bool { standings[shard] == .onTrial || standings[shard] == .failing }
     }
 
     enum Action: Hashable {
@@ -45,6 +50,8 @@ struct ShardFailover {
 
     /// A replica that is silent for so many ticks is presumed lost. Ticks, because a root that was paused has not listened.
     static let silentTicks = 4
+    /// A request goes to a failing replica only after the others have returned it this often because they were busy.
+    static let returnsBeforeFailing: Int = 3
 
     /// The time between ticks for a request that has `time` until its deadline.
     static func tickInterval(for time: TimeSpan) -> TimeSpan {
@@ -66,6 +73,9 @@ struct ShardFailover {
     /// The replicas from which an answer is awaited.
     var awaited: Set<Int> { Set(open.values.lazy.flatMap(\.asked)) }
 
+    /// The shards whose answers are awaited from a replica.
+    func shards(awaitedFrom replica: Int) -> [Int] { open.filter { $0.value.asked.contains(replica) }.map(\.key) }
+
     func isSilent(_ replica: Int) -> Bool { silence[replica]?.ticks ?? 0 >= ShardFailover.silentTicks }
 
     mutating func start(_ replicas: [Replica]) -> [Action] { route(Array(open.keys), replicas) }
@@ -74,7 +84,13 @@ struct ShardFailover {
         var (settled, moving): ([Action], [Int]) = ([], [])
         for answer in answers {
             guard var shard = open[answer.shard], shard.asked.contains(replica) else { continue }
-            guard case .returned(let cause, let reason) = answer.outcome else {
+            var outcome: ShardOutcome = answer.outcome
+            if case .failed(let reason) = outcome, replicas[replica].hasFailed(answer.shard),
+                replicas.indices.contains(where: { !replicas[$0].hasFailed(answer.shard) && !shard.lost.contains($0) })
+            {
+                outcome = .returned(.interrupted, reason)
+            }
+            guard case .returned(let cause, let reason) = outcome else {
                 open[answer.shard] = nil
                 settled.append(.settle(answer))
                 continue
@@ -118,10 +134,12 @@ struct ShardFailover {
             let candidates: [Int] = replicas.indices.filter {
                 !shard.asked.contains($0) && !shard.lost.contains($0) && !shard.down.contains($0)
             }
-            func rank(_ replica: Int) -> (Int, Int, Int, Int) {
-                (
-                    replicas[replica].isResponsive ? 0 : 1, shard.busy.firstIndex(of: replica) ?? -1,
-                    replicas[replica].load, (replica + turn) % replicas.count
+            func rank(_ replica: Int) -> (Int, Int, Int, Int, Int, Int) {
+                let standing: ReplicaHistory.Standing = replicas[replica].standings[number] ?? .well
+                let isShunned: Bool = standing == .failing && shard.returns < ShardFailover.returnsBeforeFailing
+                return (
+                    replicas[replica].isResponsive ? 0 : 1, isShunned ? 1 : 0, shard.busy.firstIndex(of: replica) ?? -1,
+                    standing >= .slow ? 1 : 0, replicas[replica].load, (replica + turn) % replicas.count
                 )
             }
             guard let best = candidates.min(by: { rank($0) < rank($1) }) else {

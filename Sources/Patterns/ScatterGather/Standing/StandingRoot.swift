@@ -34,6 +34,8 @@ public final class StandingRoot: SuppliedContainer {
         var tally: ShardTally
         /// One for each range of shards. Empty if they have no replicas.
         var failovers: [ShardFailover] = []
+        /// When each leaf last got the request, if shards have replicas.
+        var sent: [Int: MonotonicTime] = [:]
 
         init(_ exchange: HTTPExchange, body: [UInt8], time: TimeSpan, tally: ShardTally, loop: EventLoop) {
             (self.exchange, self.body, self.tally) = (exchange, body, tally)
@@ -49,6 +51,8 @@ public final class StandingRoot: SuppliedContainer {
     private let report: Report
     private let status: StandingStatus
     private var failures = FailureStreak()
+    /// One for each range of shards.
+    private var histories: [ReplicaHistory]
     private var server: HTTPServer?
     private var links: [StandingLink] = []
     private var directory: String?
@@ -59,6 +63,7 @@ public final class StandingRoot: SuppliedContainer {
     public init(loop: EventLoop, options: StandingRootOptions, report: @escaping Report = reportToStandardError) {
         (self.loop, self.options, self.report) = (loop, options, report)
         status = StandingStatus(loop: loop)
+        histories = Array(repeating: ReplicaHistory(replicas: options.layout.replicas), count: options.layout.leaves)
     }
 
     public func start() throws(CoterieError) {
@@ -135,7 +140,27 @@ public final class StandingRoot: SuppliedContainer {
     private func received(_ answers: [ShardAnswer], for id: UInt32, from leaf: Int) {
         guard options.layout.replicas > 1 else { return record(answers, for: id) }
         let (replica, range) = leaf.quotientAndRemainder(dividingBy: options.layout.leaves)
+        let time: TimeSpan? = open[id]?.sent[leaf].map { loop.now - $0 }
+        // The failover judges these answers by the earlier ones.
         advance(id, range: range) { $0.received(answers, from: replica, $1) }
+        for answer in answers {
+            switch (answer.outcome, time) {
+            case (.failed, _): histories[range].failed(shard: answer.shard, on: replica, now: loop.now)
+            case (.answered, let time?):
+                histories[range].answered(shard: answer.shard, on: replica, after: time, now: loop.now)
+            case (.answered, nil), (.returned, _): break
+            }
+        }
+    }
+
+    /// A replica that has let a deadline pass has taken at least that long.
+    private func noteOverdue(_ entry: Open) {
+        for (leaf, sent) in entry.sent {
+            let (replica, range) = leaf.quotientAndRemainder(dividingBy: options.layout.leaves)
+            for shard in entry.failovers[range].shards(awaitedFrom: replica) {
+                histories[range].answered(shard: shard, on: replica, after: loop.now - sent, now: loop.now)
+            }
+        }
     }
 
     private func lost(_ id: UInt32, at leaf: Int, reason: String) {
@@ -165,7 +190,9 @@ public final class StandingRoot: SuppliedContainer {
     ) {
         guard let entry = open[id] else { return }
         let replicas: [ShardFailover.Replica] = (0..<options.layout.replicas).map {
-            link(range: range, replica: $0).replica
+            var replica: ShardFailover.Replica = link(range: range, replica: $0).replica
+            replica.standings = histories[range].standings(of: $0, now: loop.now)
+            return replica
         }
         var settled: [ShardAnswer] = []
         // Together, so that a refusal names all shards that have failed.
@@ -177,6 +204,7 @@ public final class StandingRoot: SuppliedContainer {
                 let routing = ReplicaRouting(shards: shards, age: loop.now - entry.arrival, maxWait: maxWait)
                 let link: StandingLink = link(range: range, replica: replica)
                 link.requests.insert(id)
+                entry.sent[replica * options.layout.leaves + range] = loop.now
                 link.send(StandingLink.Request(id: id, body: entry.body, deadline: entry.deadline, routing: routing))
             }
         }
@@ -193,6 +221,7 @@ public final class StandingRoot: SuppliedContainer {
         guard let entry = open.removeValue(forKey: id) else { return }
         for timer in [entry.timer, entry.ticker] { timer.close() }
         for link in links { link.requests.remove(id) }
+        if silence != nil { noteOverdue(entry) }
         let tally: ShardTally = entry.tally
         func answer(_ body: [UInt8], status: Int = 200, errors: [UInt8] = []) {
             if status == 200 {
