@@ -121,9 +121,29 @@ public final class Worker: SuppliedContainer {
         guard !isAsking, !isStopping, case let free = freePlaces, free > 0 else { return }
         isAsking = true
         guard hasLevel2 || loop.now < nextLevelCheck else { return checkLevel() }
+        if options.hasStrictOrder, options.tubes.count > 1 { return reserve(inOrderFrom: 0) }
+        reserveFromAll(count: free)
+    }
+
+    /// Asks for one more tube at a time, without waiting. The earlier tubes are named too: they were empty a moment ago.
+    private func reserve(inOrderFrom index: Int) {
+        guard !isStopping, case let free = freePlaces, free > 0 else { return isAsking = false }
+        // All are empty, so the next job to come is the right one. For those after it, the order counts again.
+        guard index < options.tubes.count else { return reserveFromAll(count: 1) }
+        let asked: MonotonicTime = loop.now
+        service.queue(.reserve(tubes: Array(options.tubes[...index]), holder: holder, count: free), wait: nil) {
+            [weak self] result in
+            guard let self else { return }
+            if case .success(.reserved(let jobs)) = result, jobs.isEmpty { return reserve(inOrderFrom: index + 1) }
+            isAsking = false
+            reserved(result, asked: asked)
+        }
+    }
+
+    private func reserveFromAll(count: Int) {
         let asked = loop.now
         let wait = options.stopsWhenEmpty ? nil : options.wait
-        service.queue(.reserve(tubes: options.tubes, holder: holder, count: free), wait: wait) {
+        service.queue(.reserve(tubes: options.tubes, holder: holder, count: count), wait: wait) {
             [weak self] result in
             guard let self else { return }
             isAsking = false

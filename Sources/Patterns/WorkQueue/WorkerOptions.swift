@@ -10,6 +10,8 @@ public struct WorkerOptions: Sendable {
 
     /// Jobs are taken by priority and then by age, whichever of these tubes they are in.
     public var tubes: [String]
+    /// A job is taken only if the tubes before its own have no ready job.
+    public var hasStrictOrder: Bool = false
     /// The number of items processed at the same time, from 1 to ``concurrencyLimit``.
     public var concurrency = 1
     /// The command to run. A single word is run by `/bin/sh -c`.

@@ -12,6 +12,7 @@ struct WorkerFlags: ParsableArguments {
         help: ArgumentHelp("Jobs at the same time (default 1).", valueName: "number"),
         transform: parseNumber(in: 1...WorkerOptions.concurrencyLimit))
     var concurrency: Int?
+    @Flag(help: "Take a job only if the tubes named before its own have none ready.") var strictOrder: Bool = false
     @Option(
         help: ArgumentHelp(
             "How long a job waits after its first failure; doubles with each further one (default 1s).",
@@ -45,6 +46,7 @@ struct WorkerFlags: ParsableArguments {
         }
         var options = WorkerOptions(tubes: tubes, command: command)
         if let concurrency { options.concurrency = concurrency }
+        options.hasStrictOrder = strictOrder
         if let backoff { options.firstDelay = backoff }
         if let grace { options.grace = grace }
         options.directory = workdir

@@ -59,7 +59,10 @@ extension QueueMachine {
             totals.reserved -= 1
             if let lease = leases.removeValue(forKey: slot), lease.holder != 0 {
                 holders[lease.holder]?.remove(store[slot].id)
-                if holders[lease.holder]?.isEmpty == true { holders[lease.holder] = nil }
+                if holders[lease.holder]?.isEmpty == true {
+                    holders[lease.holder] = nil
+                    if !tubesOfHolder.isEmpty { noteIdle(lease.holder) }
+                }
             }
         }
         precondition(removed == slot, "a job is where its position says")

@@ -38,6 +38,8 @@ public struct QueueMachine: Sendable {
     var keyOfJob: [JobStore.Slot: String] = [:]
     /// Ids of the jobs that each holder has reserved. Holder 0 (anonymous) is not listed.
     var holders: [UInt64: Set<UInt64>] = [:]
+    /// The tubes of the holders that serve several. For the list of problems only, like ``Tube/waitBegan``.
+    var tubesOfHolder: [UInt64: [String]] = [:]
     var tubeTable: [Tube?] = []
     /// Unused places in `tubeTable`.
     var freeTubes: [Int] = []
@@ -303,6 +305,7 @@ public struct QueueMachine: Sendable {
             jobs.append(enterReserved(slot, holder: holder, token: token))
             if isAlone { break }
         }
+        if names.count > 1, !jobs.isEmpty, holder != 0 { tubesOfHolder[holder] = names }
         return .reserved(jobs)
     }
 

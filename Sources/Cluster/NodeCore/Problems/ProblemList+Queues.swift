@@ -1,12 +1,22 @@
 // The problems of queues.
 import Model
 import Queues
+import Scheduling
 
 extension ProblemList {
     /// A job that is tried again is a problem from this attempt on.
     private static let attemptLimit: UInt32 = 3
 
     var queueProblems: [Problem] { state.queues.tubeHealth(now: time.queue).flatMap(problems) }
+
+    /// Whether a pod of a WorkQueue on this tube has a job. In strict order, it does not ask for later tubes meanwhile.
+    private func hasBusyWorker(_ tube: String) -> Bool {
+        let workers = WorkerIndex(state.queues)
+        return state.scheduling.pods.contains {
+            guard case .pattern("WorkQueue", _) = $0.owner else { return false }
+            return $0.spec.claims.contains(.queue(tube, .work)) && workers.isBusy($0)
+        }
+    }
 
     private func problems(of tube: TubeHealth) -> [Problem] {
         func problem(
@@ -22,7 +32,7 @@ extension ProblemList {
                 command: ["queue"] + command)
         }
         var problems: [Problem] = []
-        if let since = tube.unservedSince, time.hasLasted(since: time.wall(ofQueue: since)) {
+        if let since = tube.unservedSince, time.hasLasted(since: time.wall(ofQueue: since)), !hasBusyWorker(tube.name) {
             problems.append(
                 problem(
                     .noWorkers, "\(counted(tube.ready, "ready job")) and no worker", since: since, job: nil,
