@@ -85,6 +85,8 @@ final class LogPipeline {
     var hasLoss: Bool { hasGivenUp || sink.hasDropped }
     var failure: String? { sink.failure.map { "\(target): \($0)" } }
     var isAwaitingAnswer: Bool { sink.isAwaitingAnswer }
+    /// During the stop, how far each file has arrived. Nil once everything has.
+    var unfinished: [FileIdentity: Checkpoint]? { onFinished == nil ? nil : checkpoints.checkpoints }
 
     init(
         loop: EventLoop, target: LogTarget, sink: any LogSink, checkpoints: CheckpointFile, pod: String,
@@ -108,7 +110,10 @@ final class LogPipeline {
     func close() -> Bool {
         let unsent: UInt64 = sources.flatMap(\.files).reduce(0) { $0 + max($1.size, $1.acknowledged) - $1.acknowledged }
         if onFinished != nil && unsent > 0 { report("sidecar: \(unsent) bytes of logs have not reached \(target)") }
-        let isComplete: Bool = (onFinished == nil || unsent == 0) && !hasLoss && !hasUnreadable
+        if sink.owesBatches {
+            report("sidecar: the last lines before the connection broke may not have reached \(target)")
+        }
+        let isComplete: Bool = (onFinished == nil || unsent == 0) && !sink.owesBatches && !hasLoss && !hasUnreadable
         onFinished = nil
         sink.close()
         sources = []
@@ -419,7 +424,7 @@ final class LogPipeline {
     }
 
     private func checkFinished() {
-        guard isFinishing, inFlight.isEmpty, let onFinished else { return }
+        guard isFinishing, inFlight.isEmpty, !sink.owesBatches, let onFinished else { return }
         let isAll = sources.allSatisfy { source in
             !source.hasOpenRecords
                 && source.files.allSatisfy { $0.buffer.isEmpty && $0.readOffset >= $0.size && $0.isUnchanged }

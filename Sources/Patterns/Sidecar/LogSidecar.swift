@@ -26,6 +26,8 @@ public final class LogSidecar: SuppliedContainer {
     private var stopped = false
     private var problems = LastingProblems()
     private var hasUnreadable: Bool = false
+    /// True once the stop has given up on the targets, and sends the rest to the cluster's log store.
+    private var isRescuing: Bool = false
     /// The sinks that wait for the names of the pod's workloads.
     private var unnamed: [HTTPLogSink] = []
     private var nextQuestion: MonotonicTime = .zero
@@ -104,6 +106,10 @@ public final class LogSidecar: SuppliedContainer {
             return done()
         }
         stopping = done
+        finishPipelines()
+    }
+
+    private func finishPipelines() {
         scan()
         var left = pipelines.count
         if left == 0 { return end() }
@@ -123,14 +129,40 @@ public final class LogSidecar: SuppliedContainer {
             guard let self else { return }
             if pipelines.contains(where: \.isAwaitingAnswer) { return awaitProgress(for: .milliseconds(100)) }
             report("sidecar: giving up, because nothing has arrived for \(options.grace); see --grace")
-            end()
+            rescue()
         }
+    }
+
+    /// Sends to the cluster's log store what a target has not got. The targets' checkpoints stay, for a sidecar that starts again.
+    private func rescue() {
+        let unfinished: [[FileIdentity: Checkpoint]] = pipelines.compactMap(\.unfinished)
+        guard !isRescuing, let client = node, let first = unfinished.first,
+            !options.targets.contains(where: { $0.kind == .cluster }),
+            let checkpoints = try? CheckpointFile(path: nil), let store = try? LogTarget(text: "coterie:")
+        else { return end() }
+        for file in first.keys {
+            let known: [Checkpoint] = unfinished.compactMap { $0[file] }
+            guard known.count == unfinished.count, let earliest = known.min(by: { $0.offset < $1.offset }) else {
+                continue
+            }
+            checkpoints.save(earliest)
+        }
+        isRescuing = true
+        for pipeline in pipelines { _ = pipeline.close() }
+        report("sidecar: the rest goes to the cluster's log store; read it with coterie logs --stored \(options.pod)")
+        pipelines = [
+            LogPipeline(
+                loop: loop, target: store, sink: ClusterLogSink(loop: loop, client: client, report: report),
+                checkpoints: checkpoints, pod: options.pod, spoolLimit: options.spoolLimit, multiline: nil,
+                report: report)
+        ]
+        finishPipelines()
     }
 
     private func end() {
         guard !stopped else { return }
         stopped = true
-        var isComplete: Bool = !hasUnreadable
+        var isComplete: Bool = !hasUnreadable && !isRescuing
         for pipeline in pipelines where !pipeline.close() { isComplete = false }
         pipelines = []
         for (_, watcher) in watchers { watcher.close() }

@@ -1,6 +1,6 @@
 // Sends batches of encoded log records to a server. A sink reports which batches have certainly arrived. After a broken
 // connection, the pipeline reads the log files again from the last position that has arrived. So the log files are the
-// only buffer.
+// only buffer, apart from the ``ResendWindow`` of a TCP sink.
 import PatternKit
 import EventLoop
 import Glibc
@@ -12,7 +12,8 @@ protocol LogSink: AnyObject {
     var isReady: Bool { get }
     /// Called when `isReady` has become true.
     var onReady: (() -> Void)? { get set }
-    /// Called when more batches have arrived, with their number. Batches arrive in the order in which they were sent.
+    /// Called when more batches have arrived, with their number, in which owed ones do not count.
+    /// Batches arrive in the order in which they were sent.
     var onArrived: ((Int) -> Void)? { get set }
     /// Called when all batches that have not arrived are lost, and must be sent again.
     var onLost: (() -> Void)? { get set }
@@ -22,6 +23,8 @@ protocol LogSink: AnyObject {
     var isAwaitingAnswer: Bool { get }
     /// True if the server has refused records for good.
     var hasDropped: Bool { get }
+    /// True while the sink has batches to send again that it has reported as arrived.
+    var owesBatches: Bool { get }
     /// Why batches do not arrive at present; nil if they do.
     var failure: String? { get }
     /// Call this only while `isReady` is true.
@@ -34,11 +37,12 @@ extension LogSink {
     var batchBytes: Int { 512 << 10 }
     var isAwaitingAnswer: Bool { false }
     var hasDropped: Bool { false }
+    var owesBatches: Bool { false }
 }
 
 /// Sends syslog messages or JSON lines over TCP. Neither protocol has replies, so the sink must rely on what TCP knows:
 /// a batch has arrived when the server's kernel has acknowledged its bytes (SIOCOUTQ), and the server's receive window
-/// is wide again, which means that its process has read them.
+/// is wide again. That does not prove that its process has read them, so the last batches are sent again after a break.
 final class StreamLogSink: LogSink {
     private let loop: EventLoop
     private let target: LogTarget
@@ -51,10 +55,14 @@ final class StreamLogSink: LogSink {
     private var closed = false
     /// Why there is no connection; nil before the first failure, and while there is one.
     private var downReason: String?
-    /// Bytes written to this connection, bytes that have arrived, and the end of each batch that has not arrived.
+    /// Bytes written to this connection, bytes that have arrived, and the end of each batch that has not arrived. The batch is
+    /// nil for one that `resend` owes.
     private var written: UInt64 = 0
     private var arrivedBytes: UInt64 = 0
-    private var ends = FIFO<UInt64>()
+    private var ends = FIFO<(end: UInt64, batch: ResendWindow.Batch?)>()
+    private var resend = ResendWindow()
+    private var connectedAt: MonotonicTime = .zero
+    private(set) var hasDropped: Bool = false
     private var lastWrite: MonotonicTime
     private var widestWindow = 0
 
@@ -81,17 +89,24 @@ final class StreamLogSink: LogSink {
         return stream.queuedBytes < StreamLogSink.queueLimit && written - arrivedBytes < StreamLogSink.pendingLimit
     }
 
+    var owesBatches: Bool { !resend.owed.isEmpty }
+
     var failure: String? {
         downReason ?? (!ends.isEmpty && loop.now - lastWrite > .seconds(30) ? "it does not read" : nil)
     }
 
     func send(_ batch: [UInt8]) {
-        guard let stream else { return }
-        written += UInt64(batch.count)
-        ends.append(written)
-        lastWrite = loop.now
-        stream.write(batch)
+        // The copy lacks the spare capacity of the pipeline's buffer.
+        write(batch, keeping: ResendWindow.Batch(bytes: batch.withUnsafeBufferPointer { Array($0) }, sent: loop.now))
         poll()
+    }
+
+    private func write(_ bytes: [UInt8], keeping batch: ResendWindow.Batch?) {
+        guard let stream else { return }
+        written += UInt64(bytes.count)
+        ends.append((written, batch))
+        lastWrite = loop.now
+        stream.write(bytes)
     }
 
     func close() {
@@ -125,25 +140,35 @@ final class StreamLogSink: LogSink {
         arrivedBytes = 0
         ends = FIFO()
         widestWindow = 0
+        connectedAt = loop.now
         stream.onBytes = { _ in }
         stream.onEnd = { [weak self] in
             self?.poll()
-            self?.broke("it closed the connection")
+            self?.broke("it closed the connection", wasReset: false)
         }
-        stream.onClose = { [weak self] error in self?.broke(error.map { "\($0)" } ?? "closed") }
+        stream.onClose = { [weak self] error in self?.broke(error.map { "\($0)" } ?? "closed", wasReset: error != nil) }
         stream.onDrain = { [weak self] in
             self?.poll()
             if self?.isReady == true { self?.onReady?() }
         }
         stream.resumeReading()
+        let owed: FIFO<ResendWindow.Batch> = resend.owed
+        if !owed.isEmpty { report("sidecar: the last lines go to \(target) again, because it may not have read them") }
+        for index in 0..<owed.count { write(owed[index].bytes, keeping: nil) }
+        poll()
         onReady?()
     }
 
-    private func broke(_ why: String) {
+    private func broke(_ why: String, wasReset: Bool) {
         guard stream != nil else { return }
         stream?.close()
         stream = nil
         ends = FIFO()
+        let givenUp: Int = resend.broke(wasReset: wasReset, life: loop.now - connectedAt, now: loop.now)
+        if givenUp > 0 {
+            hasDropped = true
+            report("sidecar: \(givenUp) bytes of logs may be lost for \(target): it resets each connection at once")
+        }
         onLost?()
         retry(why)
     }
@@ -172,14 +197,18 @@ final class StreamLogSink: LogSink {
         let open = UInt64(stream.queuedBytes + Int(unacknowledged) + unread)
         arrivedBytes = max(arrivedBytes, written > open ? written - open : 0)
         var arrived = 0
-        while let end = ends.first, end <= arrivedBytes {
+        let awaited: Int = ends.count
+        while let (end, batch) = ends.first, end <= arrivedBytes {
             ends.popFirst()
-            arrived += 1
+            if let batch {
+                resend.arrived(batch, window: widestWindow)
+                arrived += 1
+            } else {
+                resend.owedArrived(sent: connectedAt, window: widestWindow)
+            }
         }
-        if arrived > 0 {
-            backOff.reset()
-            onArrived?(arrived)
-        }
+        if arrived > 0 { backOff.reset() }
+        if ends.count < awaited { onArrived?(arrived) }
         if !ends.isEmpty { timer.start(after: .milliseconds(20)) { [weak self] in self?.poll() } }
         if !before && isReady { onReady?() }
     }

@@ -1,12 +1,14 @@
 // `--multiline REGEX`: joins the lines of one container or file into records, such as a message and its stack trace. No I/O.
 import Model
 
-/// A line that the expression matches begins a record, and any other continues the last one of its stream.
+/// A line that the expression matches begins a record, and any other continues the open record of its stream. Without one,
+/// it is a record of its own.
 struct MultilineJoiner {
     private struct Open {
         var record: LogRecord
         /// The offset of its first line in each file that it spans. A checkpoint must not pass these.
         var starts: [UInt64: UInt64]
+        let begun: MonotonicTime
         var grown: MonotonicTime
     }
 
@@ -17,6 +19,8 @@ struct MultilineJoiner {
     private static let limit: Int = 256 << 10
     /// A record is complete when no line has followed for this long.
     private static let pause: TimeSpan = .seconds(1)
+    /// A record is complete at this age, even if lines keep following.
+    static let longestAge: TimeSpan = .seconds(10)
 
     init(begins: Regex<AnyRegexOutput>) { self.begins = begins }
 
@@ -24,26 +28,32 @@ struct MultilineJoiner {
 
     /// Returns the record that the line completes, if any.
     mutating func add(_ line: LogRecord, file: UInt64, offset: UInt64, now: MonotonicTime) -> LogRecord? {
+        let isFirstLine: Bool = (try? begins.firstMatch(in: String(decoding: line.message, as: UTF8.self))) != nil
         var complete: LogRecord?
         if let index = open.firstIndex(where: { $0.record.stream == line.stream }) {
             let fits: Bool = open[index].record.message.count + line.message.count < MultilineJoiner.limit
-            if fits, (try? begins.firstMatch(in: String(decoding: line.message, as: UTF8.self))) == nil {
+            if fits, !isFirstLine {
                 open[index].record.message += [10] + line.message
                 open[index].starts[file] = open[index].starts[file] ?? offset
                 open[index].grown = now
                 return nil
             }
             complete = open.remove(at: index).record
+        } else if !isFirstLine {
+            return line
         }
-        open.append(Open(record: line, starts: [file: offset], grown: now))
+        open.append(Open(record: line, starts: [file: offset], begun: now, grown: now))
         return complete
     }
 
     func firstOpen(in file: UInt64) -> UInt64? { open.compactMap { $0.starts[file] }.min() }
 
-    /// Removes the records that are complete because nothing follows. Call it only at the end of the files.
+    /// Removes the records that are complete because nothing follows, or because of their age. Call it only at the end of the files.
     mutating func takeComplete(now: MonotonicTime, isFinishing: Bool) -> [LogRecord] {
-        func isComplete(_ record: Open) -> Bool { isFinishing || now - record.grown >= MultilineJoiner.pause }
+        func isComplete(_ record: Open) -> Bool {
+            isFinishing || now - record.grown >= MultilineJoiner.pause
+                || now - record.begun >= MultilineJoiner.longestAge
+        }
         defer { open.removeAll(where: isComplete) }
         return open.filter(isComplete).map(\.record)
     }
