@@ -97,7 +97,7 @@ extension NodeCore {
             let keys = keyRegister.revision > 0 ? keyRegister : options.keys
             return .success(keys?.document ?? ["keys": []])
         case .problems, .metrics, .snapshot, .snapshotPiece, .tubeUse, .reservations, .attempts, .ownArchive, .ownPod,
-            .lostLogs, .shipping, .storedLogs:
+            .lostLogs, .shipping, .adapting, .storedLogs:
             return .failure(CoterieError(.badInput, "\(query.path) is served by the driver"))
         case .podLog, .events: return .failure(CoterieError(.badInput, "\(query.path) can only be watched"))
         }
@@ -278,6 +278,9 @@ extension NodeCore {
 
     /// The pods bound to this node, as far as it has applied the log.
     public var ownPods: [PodRecord] { history.fence == nil ? state.scheduling.pods(on: options.id) : [] }
+
+    /// Whether a pod holds its election, as far as this node has applied the log.
+    public func leads(_ pod: PodSpec) -> Bool { pod.leads(state.leases.podThatHolds) }
 
     /// The name of the CronJob to which a pod belongs, if any.
     public func cronJob(of pod: PodRecord) -> String? { state.scheduling.cronJob(of: pod) }

@@ -17,6 +17,8 @@ public enum AmbassadorMessage: Hashable, Sendable {
     case podGone(key: String)
     /// The pod will be asked to end. Its Services lead to others already: say when the connections that it has are through.
     case drain(key: String)
+    /// The drain was for containers that have been replaced since, so the pod takes connections again.
+    case reopen(key: String)
     /// A connection from the ambassador of another node, with the bytes that the agent has read of it.
     case connection([UInt8])
     /// The agent knows the present state of the cluster: follow its Services.
@@ -42,6 +44,7 @@ public enum AmbassadorMessage: Hashable, Sendable {
                 .joined(separator: " ") + (address.map { " \($0)" + (hasEgress ? "" : " no-egress") } ?? "")
         case .podGone(let key): "pod-gone \(key)"
         case .drain(let key): "drain \(key)"
+        case .reopen(let key): "reopen \(key)"
         case .drained(let key): "drained \(key)"
         case .connection(let bytes): "connection " + Base64.encode(bytes)
         case .follow: "follow"
@@ -73,6 +76,7 @@ public enum AmbassadorMessage: Hashable, Sendable {
             self = .pod(key: parts[1], name: parts[2], ports: ports, address: address, hasEgress: hasEgress)
         case ("pod-gone", 2): self = .podGone(key: parts[1])
         case ("drain", 2): self = .drain(key: parts[1])
+        case ("reopen", 2): self = .reopen(key: parts[1])
         case ("drained", 2): self = .drained(key: parts[1])
         case ("connection", 2):
             guard let bytes = Base64.decode(parts[1]) else { return nil }

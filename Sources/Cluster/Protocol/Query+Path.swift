@@ -58,6 +58,8 @@ extension Query {
         case .lostLogs(let container): join("own-pod", "lost-logs", container)
         case .shipping(let container, let failure):
             join("own-pod", "shipping", container, failure.isEmpty ? nil : failure)
+        case .adapting(let container, let kind, let text):
+            join("own-pod", kind.rawValue, container, text.isEmpty ? nil : text)
         case .storedLogs(let parameters): "stored-logs?" + parameters
         case .podLog(let log): join("logs", log.pod) + log.parameters
         case .events(let after, let follows): "events?after=\(after)&follow=\(follows ? 1 : 0)"
@@ -129,6 +131,9 @@ extension Query {
         case ("own-pod", 2) where name == "lost-logs": .lostLogs(container: rest[1])
         case ("own-pod", 2...3) where name == "shipping":
             .shipping(container: rest[1], failure: rest.count == 3 ? rest[2] : "")
+        case ("own-pod", 2...3):
+            [ContainerNotice.Kind.cannotConvert, .cannotVerify].first { $0.rawValue == name }
+                .map { .adapting(container: rest[1], $0, text: rest.count == 3 ? rest[2] : "") }
         default: nil
         }
     }

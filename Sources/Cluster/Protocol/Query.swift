@@ -74,6 +74,8 @@ public enum Query: Hashable, Sendable {
     case lostLogs(container: String)
     /// The same, from a log sidecar or standing service that keeps failing, or with an empty `failure` works again.
     case shipping(container: String, failure: String)
+    /// The same, from an adapter, with the kind `cannotConvert` or `cannotVerify`.
+    case adapting(container: String, ContainerNotice.Kind, text: String)
 
     /// The parameters are those of `CentralLogs.LogQuery`.
     case storedLogs(parameters: String)
@@ -116,7 +118,7 @@ extension Query {
     /// The switch has no default, so that a query without a permission does not compile.
     public var permission: Permission {
         switch self {
-        case .version, .leader, .ownPod, .lostLogs, .shipping, .ownArchive: .anybody
+        case .version, .leader, .ownPod, .lostLogs, .shipping, .adapting, .ownArchive: .anybody
         // Each problem is shown only to those who may read the object that has it.
         case .members, .problems: .claim(.members)
         case .status, .raft, .metrics, .roundTrip, .keys, .tubeUse, .reservations, .pods, .pod, .workloads, .workload,

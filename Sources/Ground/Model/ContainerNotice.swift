@@ -9,6 +9,12 @@ public struct ContainerNotice: Hashable, Sendable, CustomStringConvertible {
         case readinessProbe, livenessProbe, startupProbe, crashLoop, outOfMemory, cannotShip
         /// The container has ended for good, or keeps failing its requests.
         case failed
+        /// A log sidecar has ended with its pod before it had sent everything.
+        case unsentLogs
+        /// An adapter rejects an input, or finds a field in none of its records.
+        case cannotConvert
+        /// An adapter has taken an input for whole without knowing that its writer was done.
+        case cannotVerify
 
         public var text: String {
             switch self {
@@ -19,6 +25,9 @@ public struct ContainerNotice: Hashable, Sendable, CustomStringConvertible {
             case .outOfMemory: "ran out of memory"
             case .cannotShip: "cannot ship"
             case .failed: "failed"
+            case .unsentLogs: "left lines unsent"
+            case .cannotConvert: "cannot convert"
+            case .cannotVerify: "cannot verify"
             }
         }
     }

@@ -85,7 +85,8 @@ public enum LegacyWording {
     private static let noticeKinds: [(words: String, kind: ContainerNotice.Kind)] = [
         ("readiness probe failed", .readinessProbe), ("liveness probe failed", .livenessProbe),
         ("startup probe failed", .startupProbe), ("keeps exiting", .crashLoop), ("ran out of memory", .outOfMemory),
-        ("failed", .failed), ("cannot ship", .cannotShip),
+        ("failed", .failed), ("cannot ship", .cannotShip), ("left lines unsent", .unsentLogs),
+        ("cannot convert", .cannotConvert), ("cannot verify", .cannotVerify),
     ]
 
     /// Works on bytes, because a combining character in a text would merge with the separator before it.

@@ -15,7 +15,7 @@ struct ApplicationState: Equatable {
     ///   leadership by exiting until its pod leads.
     init(_ document: JSONValue, elector: String?, wasAsked: Bool) {
         let others = (document["containers"]?.arrayValue ?? []).filter { $0["name"]?.stringValue != elector }
-        isAnyRunning = others.contains { $0["running"] == true }
+        isAnyRunning = others.contains { $0["running"] == true && $0["mayRely"] != false }
         let counted = others.filter { $0["role"] == "app" || $0["role"] == "init" && !wasAsked }
         down = counted.first { $0["down"] == true }?["name"]?.stringValue
     }
@@ -25,6 +25,9 @@ struct ApplicationState: Equatable {
 public typealias OwnPodQuery = (_ done: @escaping (Result<JSONValue, CoterieError>) -> Void) -> Void
 
 final class ApplicationWatch {
+    /// While containers are replaced, the pod's successor waits for the next answers.
+    private static let updateInterval: TimeSpan = .milliseconds(25)
+
     private let timer: LoopTimer
     private let interval: TimeSpan
     private let query: OwnPodQuery
@@ -50,8 +53,13 @@ final class ApplicationWatch {
     private func ask() {
         query { [weak self] result in
             guard let self else { return }
+            var interval: TimeSpan = interval
             switch result {
-            case .success(let document): onAnswer?(document)
+            case .success(let document):
+                onAnswer?(document)
+                if document["containers"]?.arrayValue?.contains(where: { $0["updating"] == true }) == true {
+                    interval = min(interval, ApplicationWatch.updateInterval)
+                }
             // Nodes of earlier releases do not know the query.
             case .failure(let error) where error.code == .notAllowed || error.code == .badInput: return
             case .failure: break

@@ -39,8 +39,12 @@ extension Agent {
 
     /// Stores the end of the logs of a Job's pod that did not succeed, because the Job replaces or deletes the pod.
     func keepLogs(ofFailed pod: PodRecord, in directory: String) {
+        if logSource(of: pod.name, pod).workloads.first?.hasPrefix("job/") == true { keepLogs(of: pod, in: directory) }
+    }
+
+    /// Stores the end of the logs of a pod that has stopped. The store drops the lines that it has already.
+    func keepLogs(of pod: PodRecord, in directory: String) {
         let source: LogSource = logSource(of: pod.name, pod)
-        guard source.workloads.first?.hasPrefix("job/") == true else { return }
         let tail = LogTail(directory: directory, containers: pod.spec.allContainers.map(\.name))
         loop.blocking {
             tail.entries()

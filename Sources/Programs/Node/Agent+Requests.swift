@@ -55,6 +55,9 @@ extension Agent {
         case .shipping(let container, let failure):
             return respond(
                 self.ownPod(of: authority) { self.pods.noteShipping(of: $0, container: container, failure: failure) })
+        case .adapting(let container, let kind, let text):
+            return respond(
+                self.ownPod(of: authority) { self.pods.note(kind, of: $0, container: container, text: text) })
         case .storedLogs(let parameters): return { self.queryLogs(parameters, for: id) }
         default: return nil
         }
@@ -95,8 +98,10 @@ extension Agent {
             return .failure(CoterieError(.unavailable, "the pod \(name) does not run here"))
         }
         let sidecars = spec.initContainers.filter(\.restartAlways).map(\.name)
+        let relying: [String] = spec.allContainers.filter(\.mayRelyOnLease).map(\.name)
+        let update: ContainerUpdate? = pods.update(of: name)
         let containers = status.containers.map { container -> JSONValue in
-            let isDown =
+            let hasEnded: Bool =
                 switch container.state {
                 case .running: false
                 case .waiting: container.lastExit != nil
@@ -105,7 +110,9 @@ extension Agent {
             let role = sidecars.contains(container.name) ? "sidecar" : container.isInit ? "init" : "app"
             return [
                 "name": .string(container.name), "role": .string(role),
-                "running": .bool(container.state == .running), "down": .bool(isDown),
+                "running": .bool(container.hasProcess), "down": .bool(update?.isDown(container.name) ?? hasEnded),
+                "mayRely": .bool(relying.contains(container.name)),
+                "updating": .bool(update?.containers.contains(container.name) ?? false),
             ]
         }
         let workloads: [JSONValue] = logSource(of: name, pods.lastRecord(of: name)).workloads.map { .string($0) }

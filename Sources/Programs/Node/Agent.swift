@@ -237,6 +237,7 @@ public final class Agent {
         pods.volumes.onReport = { [weak self] in self?.input(.volumeReport($0)) }
         pods.volumes.onLog = { [weak self] level, text in self?.log(level, text) }
         pods.cronJob = { [weak self] in self?.core.cronJob(of: $0) }
+        pods.leads = { [weak self] in self?.core.leads($0) ?? false }
         pods.startTurn = { [weak self] in self?.startTurn(of: $0) }
         wirePodNeeds()
         pods.onRead = { [weak self] in
@@ -254,6 +255,7 @@ public final class Agent {
         watches.respondEnd = { [weak self] id, error in self?.clients.end(id, error) }
         watches.locate = { [weak self] pod in self?.locate(pod) }
         pods.onFailed = { [weak self] in self?.keepLogs(ofFailed: $0, in: $1) }
+        pods.onUnsentLogs = { [weak self] in self?.keepLogs(of: $0, in: $1) }
         watches.localLogs = { [weak self] request in self?.pods.logs(request) }
         clients.serve(streams: bound.streams)
         clients.serve(local: bound.local, owner: UInt32(geteuid()))
@@ -465,6 +467,7 @@ public final class Agent {
         case .changed(let topics):
             watches.changed(topics)
             if topics.contains(.pods) { pods.clusterChanged() }
+            if topics.contains(.elections) { pods.electionsChanged() }
             if topics.contains(.credentials) { followAccess() }
             if topics.contains(.members) {
                 pods.membersChanged()

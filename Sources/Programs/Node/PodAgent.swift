@@ -49,6 +49,8 @@ final class PodAgent {
     /// The name of the CronJob to which a pod belongs, if any.
     var cronJob: ((PodRecord) -> String?)?
     var startTurn: ((PodRecord) -> StartTurn?)?
+    /// Whether a pod holds its election.
+    var leads: ((PodSpec) -> Bool)?
     /// All Services of the cluster.
     var services: (() -> ServiceNames?)?
     /// A Secret of the cluster, with sealed values.
@@ -62,6 +64,8 @@ final class PodAgent {
     var onContainersEnded: ((_ holders: [UInt64], _ pod: Bool) -> Void)?
     /// A pod has stopped without success. Its logs are in this directory until the call returns.
     var onFailed: ((PodRecord, _ logs: String) -> Void)?
+    /// The same for a pod that has stopped before its log sidecar had sent everything.
+    var onUnsentLogs: ((PodRecord, _ logs: String) -> Void)?
 
     /// A run of one pod on this node.
     private struct Run {
@@ -81,13 +85,16 @@ final class PodAgent {
         /// The log sidecar that has reported a loss.
         var losingSidecar: String?
         var notices = ContainerNotices()
+        var update: ContainerUpdate?
         var isGone = false
         var wasAskedToStop = false
         /// When the runtime was told to start the pod; nil once it ran.
         var startedAt: MonotonicTime?
 
+        var shownStatus: PodStatus { update?.shown(status) ?? status }
+
         func agrees(with record: PodRecord) -> Bool {
-            record.status.containers.map(\.ready) == status.containers.map(\.ready)
+            record.status.containers.map(\.ready) == shownStatus.containers.map(\.ready)
         }
     }
 
@@ -371,15 +378,65 @@ final class PodAgent {
         run.warning = images.takeWarning(key: key) ?? run.warning
         run.spec = record.spec
         do throws(CoterieError) {
-            runtime?.change(key: key, to: try prepare(record, pinned, &run.holders))
+            let spec: PodSpec = try prepare(record, pinned, &run.holders)
+            runs[key] = run
+            replaceContainers(key, with: spec)
         } catch {
+            runs[key] = run
             // The next pod of that name is refused for the same reason, and then the cluster knows it.
             onLog?(.warning, "the pod \(record.name) ends, because its containers cannot be replaced: \(error)")
             runtime?.stop(key: key, grace: nil)
         }
-        runs[key] = run
         report(key)
     }
+
+    private func replaceContainers(_ key: String, with spec: PodSpec) {
+        guard let old = runtime?.spec(key: key) else { return }
+        if let update = ContainerUpdate(from: old, to: spec) {
+            runs[key]?.update = update
+            return doors.drain(key, old) { [weak self] in self?.drainedForUpdate(key) }
+        }
+        // The update was undone during its drain, or the agent before may have left the pod drained.
+        if runs[key]?.update?.isDraining ?? true { endUpdate(key) }
+        runtime?.change(key: key, to: spec)
+    }
+
+    private func drainedForUpdate(_ key: String) {
+        guard let run = runs[key], !run.isGone, !run.wasAskedToStop, !stopping, var update = run.update,
+            let status = runtime?.status(key: key), let spec = update.drained(status)
+        else { return }
+        runs[key]?.update = update
+        if leads?(spec) == true, update.allowsRelease(in: spec) {
+            runtime?.delayReplacements(key: key, by: ContainerUpdate.handoverLimit)
+        }
+        runtime?.change(key: key, to: spec)
+        advanceUpdate(key)
+    }
+
+    private func advanceUpdate(_ key: String) {
+        guard let run = runs[key], !run.wasAskedToStop, let before = run.update,
+            let spec = runtime?.spec(key: key), let status = runtime?.status(key: key)
+        else { return }
+        var update: ContainerUpdate = before
+        update.follow(status, leads: leads?(spec) ?? false)
+        runs[key]?.update = update
+        if update.stage == .over { return endUpdate(key) }
+        if update.haveOldRunsEnded, !before.haveOldRunsEnded { doors.reopen(key) }
+    }
+
+    private func endUpdate(_ key: String) {
+        runs[key]?.update = nil
+        doors.reopen(key)
+        runtime?.delayReplacements(key: key, by: .zero)
+    }
+
+    /// Starts the containers that have waited for a handover.
+    func electionsChanged() {
+        for key in runs.compactMap({ $0.value.update == nil ? nil : $0.key }) { advanceUpdate(key) }
+    }
+
+    /// The replacement of main containers that is under way in a pod on this node.
+    func update(of pod: String) -> ContainerUpdate? { latestRun(of: pod).flatMap { runs[$0]?.update } }
 
     /// The pod's specification for the runtime. `pinned` is that of the record with the images as ``ImageKeeper`` has found them.
     /// Secrets are opened. Containers that may reserve jobs or lead get the numbers in `holders`, by name, or new ones.
@@ -492,6 +549,7 @@ final class PodAgent {
         guard !isInterrupted(key) else { return }
         runs[key]?.status = status
         report(key)
+        advanceUpdate(key)
     }
 
     private func gone(_ key: String) {
@@ -499,10 +557,13 @@ final class PodAgent {
         runs[key]?.isGone = true
         if !run.holders.isEmpty { onContainersEnded?(run.holders.values.sorted(), true) }
         doors.close(key)
-        if runtime?.status(key: key)?.phase != .succeeded || runtime?.wasInterrupted(key: key) == true,
-            let record = run.record ?? lastRecord(of: run.name), let logs = runtime?.logsDirectory(key: key)
-        {
-            onFailed?(record, logs)
+        if let record = run.record ?? lastRecord(of: run.name), let logs = runtime?.logsDirectory(key: key) {
+            let status: PodStatus = runtime?.status(key: key) ?? run.status
+            if !SidecarLoss.unsentLogs(status, spec: record.spec).isEmpty {
+                onUnsentLogs?(record, logs)
+            } else if status.phase != .succeeded || runtime?.wasInterrupted(key: key) == true {
+                onFailed?(record, logs)
+            }
         }
         if isInterrupted(key) { return handBack(key) }
         if let status = runtime?.status(key: key) { runs[key]?.status = status }
@@ -516,7 +577,7 @@ final class PodAgent {
     /// each pod.
     private func report(_ key: String) {
         guard let run = runs[key] else { return }
-        var status = run.status
+        var status = run.shownStatus
         if status.message.isEmpty, let warning = run.warning {
             status.message = warning
             status.recordedFindings.hasOutdatedImage = true
@@ -524,6 +585,7 @@ final class PodAgent {
         if let spec = run.spec ?? run.record?.spec {
             let losses: [String] = SidecarLoss.messages(status, spec: spec, pod: run.name, reported: run.losingSidecar)
             status.message = ([status.message] + losses).filter { !$0.isEmpty }.joined(separator: "; ")
+            status.add(SidecarLoss.unsentLogs(status, spec: spec))
         }
         status.add(updateNotices(key))
         // A program that answers SIGTERM with exit code 0 has not done its work.
@@ -581,10 +643,14 @@ final class PodAgent {
     /// Shows in the pod's status why its log sidecar cannot ship, or why its root or leaf of a standing service fails. An empty
     /// `failure` removes that.
     func noteShipping(of pod: String, container: String, failure: String) {
+        let isStanding: Bool = lastRecord(of: pod)?.spec.labels[StandingLabels.role] == container
+        note(isStanding ? .failed : .cannotShip, of: pod, container: container, text: failure)
+    }
+
+    /// Shows in the pod's status what a container says about its work. An empty `text` removes that.
+    func note(_ kind: ContainerNotice.Kind, of pod: String, container: String, text: String) {
         guard let key = latestRun(of: pod), let before = runs[key]?.notices.all else { return }
-        let isStanding: Bool = runs[key]?.record?.spec.labels[StandingLabels.role] == container
-        runs[key]?.notices.noteShipping(
-            of: container, failure: failure, as: isStanding ? .failed : .cannotShip, now: wallClockMilliseconds())
+        runs[key]?.notices.noteShipping(of: container, failure: text, as: kind, now: wallClockMilliseconds())
         if updateNotices(key) != before { report(key) }
     }
 

@@ -15,7 +15,7 @@ final class ServiceDoors {
     private static let shortestPause = TimeSpan.milliseconds(100)
     private static let longestPause = TimeSpan.seconds(10)
     /// Raise this when running ambassadors must be replaced although the version of the program stays the same.
-    private static let revision = 4
+    private static let revision = 5
 
     private let loop: EventLoop
     private let program: String
@@ -95,14 +95,19 @@ final class ServiceDoors {
         ambassador?.send(AmbassadorMessage.connection(bytes).line, descriptors: [connection])
     }
 
-    /// The pod is about to be asked to end, and no Service leads to it any more. `then` is called when the connections that it has from
-    /// Services are through, or have had their time.
+    /// A main container of the pod is about to be asked to end, and no Service leads to the pod any more. `then` is called when the
+    /// connections that it has from Services are through, or have had their time. It replaces that of a drain under way.
     func drain(_ key: String, _ pod: PodSpec, then: @escaping () -> Void) {
         // An agent that has just started does not know the Services yet.
         let isBehindService = !isCurrent || names.services.contains { $0.selects(pod) }
-        guard isBehindService, let ambassador, draining[key] == nil else { return then() }
-        draining[key] = then
-        ambassador.send(AmbassadorMessage.drain(key: key).line)
+        guard isBehindService || draining[key] != nil, let ambassador else { return then() }
+        if draining.updateValue(then, forKey: key) == nil { ambassador.send(AmbassadorMessage.drain(key: key).line) }
+    }
+
+    /// Lets connections reach a pod again that was drained for an update.
+    func reopen(_ key: String) {
+        draining[key] = nil
+        ambassador?.send(AmbassadorMessage.reopen(key: key).line)
     }
 
     /// The pod is gone. Its sockets would keep its network alive.

@@ -8,17 +8,30 @@ enum SidecarLoss {
         spec.allContainers.compactMap { container in
             let see: String = "(see coterie logs \(pod) -c \(container.name))"
             if container.name == reported { return "the log sidecar \(container.name) has lost lines \(see)" }
-            let words: [String] = Array((container.command + container.arguments).prefix(2))
-            guard status.phase.isTerminal, container.restartAlways, words.count == 2,
-                words[0].split(separator: "/").last == "coterie", ["sidecar", "adapter"].contains(words[1]),
-                case .terminated(let code, _)? = status.containers.first(where: { $0.name == container.name })?.state,
-                code != 0
-            else { return nil }
+            guard let code = failure(of: container, in: status) else { return nil }
             let (role, work): (String, String) =
-                words[1] == "adapter" ? ("adapter", "converted all files") : ("log sidecar", "sent all lines")
+                container.suppliedCommand == "adapter"
+                ? ("adapter", "converted all files") : ("log sidecar", "sent all lines")
             guard code == 137 else { return "the \(role) \(container.name) has not \(work) \(see)" }
             return "the \(role) \(container.name) was killed and may not have \(work) "
                 + "(raise terminationGracePeriodSeconds, or its memory limit)"
         }
+    }
+
+    /// The log sidecars that have ended with their pod and without success. The pod's workload remembers these notices.
+    static func unsentLogs(_ status: PodStatus, spec: PodSpec) -> [ContainerNotice] {
+        spec.allContainers.filter { $0.suppliedCommand == "sidecar" && failure(of: $0, in: status) != nil }.map {
+            ContainerNotice(container: $0.name, .unsentLogs, "the end of the logs goes to the cluster's log store")
+        }
+    }
+
+    /// The exit code of a log sidecar or adapter that has failed at the end of its pod.
+    private static func failure(of container: ContainerSpec, in status: PodStatus) -> Int32? {
+        guard status.phase.isTerminal, container.restartAlways,
+            ["sidecar", "adapter"].contains(container.suppliedCommand),
+            case .terminated(let code, _)? = status.containers.first(where: { $0.name == container.name })?.state,
+            code != 0
+        else { return nil }
+        return code
     }
 }

@@ -236,9 +236,10 @@ public struct LeaseMachine: Sendable {
     /// The current state of a lease. Nil if the key was never leased, or its last lease is forgotten.
     public func lease(_ key: String, now: UInt64) -> LeaseView? { entries[key].map { view(key, $0, now) } }
 
-    /// Nil if the election has no holder, or one outside of pods.
+    /// Nil if the election has no holder, a revoked one, or one outside of pods.
     public func podThatHolds(_ election: String) -> String? {
-        entries[LeaseMachine.electionPrefix + election]?.holder?.info["pod"]
+        guard let entry = entries[LeaseMachine.electionPrefix + election], !entry.isRevoked else { return nil }
+        return entry.holder?.info["pod"]
     }
 
     public func isFree(_ key: String) -> Bool { entries[key]?.holder == nil }

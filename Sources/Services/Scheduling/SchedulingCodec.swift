@@ -430,6 +430,8 @@ extension SchedulingMachine {
     private static let versionWithAddresses: UInt8 = 8
     /// Written only while nodes are awaited after a restore. They follow the addresses, which are optional here.
     private static let versionWithAwaitedNodes: UInt8 = 9
+    /// Written only if a workload has unsent logs. They follow the awaited nodes, which are optional here.
+    private static let versionWithUnsentLogs: UInt8 = 10
 
     public func encode(into writer: inout ByteWriter) {
         // Earlier builds can read the snapshot too, as long as nothing is in it that they do not know.
@@ -443,6 +445,7 @@ extension SchedulingMachine {
         if !volumeClaims.deleted.isEmpty { version = SchedulingMachine.versionWithDeletions }
         if podNetwork != nil { version = SchedulingMachine.versionWithAddresses }
         if volumeClaims.awaited != nil { version = SchedulingMachine.versionWithAwaitedNodes }
+        if hasUnsentLogs { version = SchedulingMachine.versionWithUnsentLogs }
         writer.u8(version)
         writer.varint(lastUID)
         let pods = pods
@@ -468,14 +471,16 @@ extension SchedulingMachine {
         if version >= SchedulingMachine.versionWithDeletions { volumeClaims.encodeDeleted(into: &writer) }
         if version >= SchedulingMachine.versionWithAwaitedNodes { writer.bool(podNetwork != nil) }
         if podNetwork != nil { encodeAddresses(into: &writer) }
+        if version >= SchedulingMachine.versionWithUnsentLogs { writer.bool(volumeClaims.awaited != nil) }
         volumeClaims.awaited?.encode(into: &writer)
+        if version >= SchedulingMachine.versionWithUnsentLogs { encodeUnsentLogs(into: &writer) }
     }
 
     public init(decoding reader: inout ByteReader) throws(WireError) {
         self.init()
         let start = reader.position
         let version = try reader.u8()
-        guard (1...SchedulingMachine.versionWithAwaitedNodes).contains(version) else {
+        guard (1...SchedulingMachine.versionWithUnsentLogs).contains(version) else {
             throw .invalid(at: start, what: "version of scheduling")
         }
         lastUID = try reader.varint()
@@ -528,6 +533,8 @@ extension SchedulingMachine {
         if version == SchedulingMachine.versionWithAddresses { try decodeAddresses(from: &reader) }
         guard version >= SchedulingMachine.versionWithAwaitedNodes else { return }
         if try reader.bool() { try decodeAddresses(from: &reader) }
-        volumeClaims.awaited = try AwaitedNodes(decoding: &reader)
+        let hasAwaited: Bool = version == SchedulingMachine.versionWithAwaitedNodes ? true : try reader.bool()
+        if hasAwaited { volumeClaims.awaited = try AwaitedNodes(decoding: &reader) }
+        if version >= SchedulingMachine.versionWithUnsentLogs { try decodeUnsentLogs(from: &reader) }
     }
 }

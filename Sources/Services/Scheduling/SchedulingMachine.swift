@@ -160,7 +160,10 @@ public struct SchedulingMachine: Sendable {
             }
             return .done
         case .report(let reports):
-            for report in reports { take(report, now: now) }
+            for report in reports {
+                if level >= UnsentLogs.featureLevel { noteUnsentLogs(report, now: now) }
+                take(report, now: now)
+            }
             return .done
         case .nodeGone(let node):
             for record in pods(on: node) { lose(record, mayReturn: false) }

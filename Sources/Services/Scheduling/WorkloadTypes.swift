@@ -114,6 +114,7 @@ public struct WorkloadRecord: Hashable, Sendable {
     public internal(set) var job: JobProgress?
     /// The last minute, counted from 1970, for which a CronJob has made a Job.
     public internal(set) var lastStart: UInt64 = 0
+    public internal(set) var unsentLogs: UnsentLogs?
 
     init(_ seed: WorkloadSeed) { self.seed = seed }
 

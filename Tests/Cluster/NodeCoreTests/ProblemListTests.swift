@@ -91,6 +91,49 @@ private struct World {
         #expect(world.kinds == ["noWorkers"])
     }
 
+    @Test mutating func aQueueHasAWorkerWhileThatIsBusyWithAnotherQueue() throws {
+        world.queue(.put([NewJob(tube: "bulk", ttrMilliseconds: 3_600_000, body: [])]))
+        guard case .reserved(let jobs) = world.queue(.reserve(tubes: ["urgent", "bulk"], holder: 7, count: 1)) else {
+            return #expect(Bool(false))
+        }
+        world.queue(.put([NewJob(tube: "urgent", body: [])]))
+        world.now += 900_000
+        #expect(world.kinds == [])
+        world.queue(.delete(id: jobs[0].id, lease: jobs[0].lease))
+        #expect(world.kinds == [], "the worker is between two jobs")
+        world.now += ProblemList.grace
+        #expect(world.kinds == ["noWorkers"])
+    }
+
+    @Test mutating func unsentLogsOutlastTheirPodAndASnapshotForAnHour() throws {
+        let template = PodSpec(
+            name: "", containers: [ContainerSpec(name: "app", image: "localhost/host", command: ["x"])])
+        let id = WorkloadID(kind: "Deployment", name: "web")
+        world.schedule(.workload(.apply(WorkloadSeed(id: id, replicas: 1, template: template))))
+        let pod = try #require(world.state.scheduling.pod(named: "web-0"))
+        world.schedule(.bind([PodBinding(name: pod.name, uid: pod.uid, node: World.node, generation: pod.generation)]))
+        world.schedule(.deletePods([pod.name]))
+        var status = PodStatus(phase: .failed)
+        status.add([ContainerNotice(container: "logs", .unsentLogs, "")])
+        let generation = try #require(world.state.scheduling.pod(named: pod.name)).generation
+        let report = PodReport(
+            name: pod.name, uid: pod.uid, generation: generation, node: World.node, status: status, gone: true)
+        var older = world.state.scheduling
+        _ = older.apply(.report([report]), index: 100, now: world.now, level: 3)
+        #expect(older.workload(id)?.unsentLogs == nil)
+        world.schedule(.report([report]))
+        #expect(world.state.scheduling.pod(named: pod.name) == nil)
+
+        var writer = ByteWriter()
+        world.state.scheduling.encode(into: &writer)
+        var reader = ByteReader(writer.bytes)
+        world.state.scheduling = try SchedulingMachine(decoding: &reader)
+        world.now += 3_599_999
+        #expect(reader.isAtEnd && world.kinds == ["unsentLogs"])
+        world.now += 1
+        #expect(world.kinds == [])
+    }
+
     @Test mutating func aDelayedJobCountsFromWhenItIsReady() {
         world.queue(.put([NewJob(tube: "mail", delayMilliseconds: 600_000, body: [])]))
         world.now += 600_000

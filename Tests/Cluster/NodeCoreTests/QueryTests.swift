@@ -48,6 +48,7 @@ import Testing
             .config(ConfigReference(.secret, name)), .lostLogs(container: name),
             .shipping(container: name, failure: name),
             .shipping(container: name, failure: ""), .problems,
+            .adapting(container: name, .cannotVerify, text: name), .adapting(container: name, .cannotConvert, text: ""),
         ]
         for query in queries { #expect(try Query(path: query.path) == query) }
     }

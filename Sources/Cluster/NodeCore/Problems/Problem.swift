@@ -8,7 +8,7 @@ struct Problem: Sendable {
     enum Kind: String, CaseIterable, Sendable {
         case nodeDown, nodeUnhealthy, noNftables, lostClaim
         case outOfMemory, crashLoop, failingRequests, failingProbe, cannotStart, podFailed, jobFailed, cannotShip
-        case outdatedImage, scatterFailed, scatterWaiting
+        case unsentLogs, cannotConvert, outdatedImage, scatterFailed, scatterWaiting
         case noWorkers, failingJobs, buriedJobs
     }
 

@@ -6,6 +6,8 @@ import Scheduling
 extension ProblemList {
     /// How long a pod may stay pending on its node, as for a slow init container, in milliseconds.
     private static let startLimit: UInt64 = 300_000
+    /// How long a workload has a problem after one of its pods has stopped with unsent logs, in milliseconds.
+    private static let unsentLogsLife: UInt64 = 3_600_000
 
     /// What is wrong with one pod.
     private struct Fault {
@@ -29,7 +31,7 @@ extension ProblemList {
         }
         // Of a CronJob, only the last Job to end counts.
         var ended: [WorkloadID: WorkloadRecord] = [:]
-        var problems: [Problem] = []
+        var problems: [Problem] = state.scheduling.workloads.compactMap(unsentLogs)
         for record in state.scheduling.workloads {
             guard let job = record.job, job.state != .running else { continue }
             let id: WorkloadID = job.parent.isEmpty ? record.id : WorkloadID(kind: "CronJob", name: job.parent)
@@ -56,6 +58,18 @@ extension ProblemList {
             }
         }
         return problems
+    }
+
+    private func unsentLogs(of record: WorkloadRecord) -> Problem? {
+        guard let logs = record.unsentLogs, case let since = time.wall(ofLog: logs.milliseconds),
+            !time.hasLasted(since: since, ProblemList.unsentLogsLife)
+        else { return nil }
+        return Problem(
+            kind: .unsentLogs, object: (record.id.kind, record.name), source: .pods,
+            message: "\(record.id.kind) \(record.name) has logs that may not have reached their server", since: since,
+            lastError: "the pod \(logs.pod) stopped before its sidecar \(logs.container) had sent all lines",
+            remedy: "read them in the cluster's log store; this problem ends after an hour",
+            command: ["logs", "--stored", logs.pod])
     }
 
     private func failure(of record: WorkloadRecord, shownAs id: WorkloadID, pods: [PodRecord]) -> Problem {
@@ -144,6 +158,11 @@ extension ProblemList {
             !pod.isStandingBy || pod.spec.leads(state.leases.podThatHolds)
         {
             return probe(failed, "is not ready", since: since)
+        }
+        if let failure = notice(.cannotConvert) {
+            return Fault(
+                kind: .cannotConvert, what: "cannot convert a file", since: failure.since, error: failure.text,
+                remedy: "correct the file, or the adapter's options", command: logs)
         }
         return notice(.cannotShip).map {
             Fault(

@@ -44,7 +44,7 @@ final class PodDoor {
     private var nextConnection: UInt64 = 0
     private var lastUse = MonotonicTime.zero
     private let drainTimer: LoopTimer
-    /// The pod is about to end.
+    /// The pod, or one of its main containers, is about to end.
     private(set) var isDraining = false
 
     /// The filter, the resolver and the ports are closed with the door.
@@ -152,6 +152,12 @@ final class PodDoor {
             drainTimer.stop()
             then()
         }
+    }
+
+    /// Ends a drain, without calling its `then`.
+    func reopen() {
+        isDraining = false
+        drainTimer.stop()
     }
 
     /// The descriptors for another ambassador, which takes over this door. They are open until this door is closed.

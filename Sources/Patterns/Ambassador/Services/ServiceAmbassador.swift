@@ -152,6 +152,7 @@ public final class ServiceAmbassador: SuppliedContainer {
                 agent?.send(AmbassadorMessage.drained(key: key).line)
             }
             if let door = doors[key] { door.drain(then: answer) } else { answer() }
+        case .reopen(let key): doors[key]?.reopen()
         case .connection(let bytes) where descriptors.count == 1: serve(descriptors[0], bytes)
         case .port(let port) where descriptors.count == 1:
             let isIPv6 = TCPSocket(descriptor: descriptors[0]).isIPv6
