@@ -22,9 +22,9 @@ final class AdapterGroup {
     var setAsideInRow: Int = 0
     var stalls: Int = 0
 
-    init(name: String, directory: String) {
+    init(name: String, path: String) {
         self.name = name
-        path = directory + "/" + name
+        self.path = path
     }
 }
 
@@ -34,6 +34,7 @@ final class AdapterInputs {
     private let source: RecordSource
     private let loop: EventLoop
     private let checkpoints: CheckpointFile
+    let findings: AdapterFindings
     private let report: Report
     /// The open groups.
     private(set) var groups: [AdapterGroup] = []
@@ -57,8 +58,9 @@ final class AdapterInputs {
 
     init(
         loop: EventLoop, options: RecordAdapterOptions, source: RecordSource, checkpoints: CheckpointFile,
-        report: @escaping Report
+        findings: AdapterFindings, report: @escaping Report
     ) {
+        self.findings = findings
         self.loop = loop
         self.options = options
         self.source = source
@@ -163,7 +165,8 @@ final class AdapterInputs {
             guard file.bufferOffset == 0 else { return input }
             // From now on a scan recognizes the file after a rotation.
             acknowledgeAll(input, output: nil)
-            input.isReplacement = isReplacement && item.isCurrent && fileIdentity(options.out + "/" + item.name) != nil
+            input.isReplacement =
+                isReplacement && item.isCurrent && fileIdentity(options.outputPath(for: item.name)) != nil
             if input.isReplacement { suggestReports(for: item) }
             return input
         } catch {
@@ -188,7 +191,7 @@ final class AdapterInputs {
         if groups.count + waiting.count > openLimit { groups.removeAll(where: closes) }
         var opened = false
         while groups.count < openLimit, let files = waiting.popFirst() {
-            let group = AdapterGroup(name: files[0].name, directory: options.out)
+            let group = AdapterGroup(name: files[0].name, path: options.outputPath(for: files[0].name))
             group.inputs = files.compactMap { open($0, isReplacement: files.count == 1) }
             guard !group.inputs.isEmpty else { continue }
             groups.append(group)
@@ -251,6 +254,10 @@ final class AdapterInputs {
         }
     }
 
+    func hasWriter(_ file: TailedFile) -> Bool {
+        findings.hasWriter(file.hasWriter, name: file.name, path: file.path, size: file.size)
+    }
+
     /// Decides about the bytes at a file's end that are not yet known to be a whole record.
     private func ending(of input: AdapterInput, in group: AdapterGroup, stamp: FileStamp) -> AdapterInput.Ending? {
         let file = input.file
@@ -260,11 +267,11 @@ final class AdapterInputs {
         let quiet = max(loop.now - file.grown, .milliseconds(1) * min(max(age, 0), 86_400_000))
         // After a rename, the writer may still write to the old file for a moment.
         if file.isGone || (!file.isCurrent && group.inputs.last !== input) {
-            return isFinishing || quiet > .seconds(1) || !file.hasWriter ? .final : nil
+            return isFinishing || quiet > .seconds(1) || file.hasWriter == false ? .final : nil
         }
         guard !input.isHeld, isFinishing || quiet >= options.settle else { return nil }
         // A program that buffers its output pauses in the middle of lines, for any time.
-        if let last = file.buffer.last, !Lines.isEnding(last), file.hasWriter {
+        if let last = file.buffer.last, !Lines.isEnding(last), hasWriter(file) {
             if !input.saidWaiting {
                 tell("\(file.path): the last line waits for its end, or for its writer to close the file")
             }

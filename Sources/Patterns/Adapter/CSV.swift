@@ -54,13 +54,13 @@ enum CSV {
         }
     }
 
-    /// Appends a row with commas and a line feed.
-    static func append(_ values: [String], to out: inout [UInt8]) {
+    /// Appends a row and a line feed.
+    static func append(_ values: [String], delimiter: UInt8 = comma, to out: inout [UInt8]) {
         for (i, value) in values.enumerated() {
-            if i > 0 { out.append(comma) }
+            if i > 0 { out.append(delimiter) }
             // Readers skip an empty line, so a single empty value needs quotes too.
             guard
-                value.utf8.contains(where: { $0 == quote || $0 == comma || Lines.isEnding($0) })
+                value.utf8.contains(where: { $0 == quote || $0 == delimiter || Lines.isEnding($0) })
                     || (value.isEmpty && values.count == 1)
             else {
                 out.append(contentsOf: value.utf8)

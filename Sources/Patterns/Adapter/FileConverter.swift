@@ -31,6 +31,8 @@ final class FileConverter: AdapterEngine {
         let source: Int32
         let target: Int32
         var child: ChildCommand?
+        /// What is wrong with an output that is published anyway.
+        var fault: String?
         /// During the stop: how far the command had read and written, and when that last changed.
         var progress: (bytes: Int, at: MonotonicTime)?
     }
@@ -39,6 +41,7 @@ final class FileConverter: AdapterEngine {
     private let options: RecordAdapterOptions
     private let method: Method
     private let checkpoints: CheckpointFile
+    private let findings: AdapterFindings
     private let report: Report
     private let timer: LoopTimer
     /// Changes with the options that shape a report's output, so that a restart with others converts it again.
@@ -52,13 +55,16 @@ final class FileConverter: AdapterEngine {
     private var stopping: (since: MonotonicTime, done: (Bool) -> Void)?
     private var isComplete: Bool = true
 
+    /// The `line` of a checkpoint whose output has a fault. The next adapter converts that file again, and so finds the fault too.
+    private static let faultMark: UInt64 = 1
     private static let runLimit: Int = 2
     private static let pollInterval: TimeSpan = .milliseconds(100)
 
     init(
         loop: EventLoop, options: RecordAdapterOptions, method: Method, checkpoints: CheckpointFile,
-        report: @escaping Report
+        findings: AdapterFindings, report: @escaping Report
     ) {
+        self.findings = findings
         self.loop = loop
         self.options = options
         self.method = method
@@ -66,7 +72,13 @@ final class FileConverter: AdapterEngine {
         self.report = report
         timer = LoopTimer(loop: loop)
         let settings: String = "\(options.work) \(options.reading) \(options.series) \(options.shape)"
-        recipe = options.isReport ? CRC32C.checksum(settings.utf8) : 0
+        // Options that are not given add nothing, so that the checkpoints of earlier releases stay valid.
+        let output: [String?] = [options.outName.map { "\($0)" }, options.outDelimiter.map { "\($0)" }]
+        let all: String = (options.isReport ? settings : "") + output.compactMap { $0 }.joined()
+        recipe = all.isEmpty ? 0 : CRC32C.checksum(all.utf8)
+        let faulty = Set(
+            checkpoints.checkpoints.filter { $0.key.device == .max && $0.value.line == FileConverter.faultMark }.keys)
+        checkpoints.remove(where: faulty.contains)
     }
 
     // MARK: - Checkpoints
@@ -94,7 +106,9 @@ final class FileConverter: AdapterEngine {
     }
 
     func isUnchanged(_ file: FoundFile) -> Bool {
-        checkpoints.checkpoints[FileConverter.key(file.name)] == checkpoint(file)
+        var saved: Checkpoint? = checkpoints.checkpoints[FileConverter.key(file.name)]
+        saved?.line = 0
+        return saved == checkpoint(file)
     }
 
     /// Only a scan finds that a converted file has changed.
@@ -183,7 +197,7 @@ final class FileConverter: AdapterEngine {
 
     // MARK: - Converting
 
-    private func outputPath(_ input: FoundFile) -> String { options.out + "/" + input.name }
+    private func outputPath(_ input: FoundFile) -> String { options.outputPath(for: input.name) }
 
     private func begin(_ candidate: Candidate) {
         let input: FoundFile = candidate.input
@@ -204,7 +218,8 @@ final class FileConverter: AdapterEngine {
         do throws(CoterieError) {
             switch method {
             case .builtIn(let conversion):
-                let said: [String] = try conversion.run(source: source, path: input.path, target: run.target)
+                let (said, fault) = try conversion.run(source: source, path: input.path, target: run.target)
+                run.fault = fault
                 for line in said where warnings[input.name]?.contains(line) != true { report("adapter: \(line)") }
                 warnings[input.name] = said.isEmpty ? nil : said
                 end(run, error: nil)
@@ -223,9 +238,12 @@ final class FileConverter: AdapterEngine {
     /// True if an open file is still what a scan has found, and nobody writes it. Replacing it changes only its name.
     private func isWhole(_ source: Int32, _ input: FoundFile) -> Bool {
         var info = stat()
-        guard !isOpenForWriting(source), fstat(source, &info) == 0, FileIdentity(info) == input.identity else {
-            return false
-        }
+        let isReplaced: Bool = fileIdentity(input.path) != input.identity
+        // What is known under the name of a replaced file is about its successor.
+        let leased: Bool? = isOpenForWriting(source) ?? (isReplaced ? false : nil)
+        guard !findings.hasWriter(leased, name: input.name, path: input.path, size: input.stamp.size),
+            fstat(source, &info) == 0, FileIdentity(info) == input.identity
+        else { return false }
         var stamp = FileStamp(info)
         if fileIdentity(input.path) != input.identity { stamp.changed = input.stamp.changed }
         return stamp == input.stamp
@@ -256,7 +274,10 @@ final class FileConverter: AdapterEngine {
             return failed(input, error.message, isLasting: error.code == .badInput)
         }
         if candidates[input.name]?.input == input { candidates[input.name] = nil }
-        if let error = checkpoints.save(checkpoint(input)) { report("adapter: \(error)") }
+        findings.set(fault: run.fault, of: input.name)
+        var converted: Checkpoint = checkpoint(input)
+        if run.fault != nil { converted.line = FileConverter.faultMark }
+        if let error = checkpoints.save(converted) { report("adapter: \(error)") }
     }
 
     /// Tries again at growing intervals, up to a minute.
@@ -264,6 +285,7 @@ final class FileConverter: AdapterEngine {
     private func failed(_ input: FoundFile, _ why: String, isLasting: Bool = false) {
         guard var candidate = candidates[input.name], candidate.input == input else { return }
         let problem: String = "adapter: \(input.path) is not converted: \(why)"
+        findings.set(fault: "\(input.path): \(why)", of: input.name)
         guard stopping == nil else {
             isComplete = false
             candidates[input.name] = nil

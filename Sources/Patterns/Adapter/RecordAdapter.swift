@@ -32,6 +32,9 @@ public final class RecordAdapter: SuppliedContainer {
     private let loop: EventLoop
     private let options: RecordAdapterOptions
     private let report: Report
+    private let findings: AdapterFindings
+    /// The last call of ``onNotice``, unless it withdrew a notice.
+    private var told: (text: String, at: MonotonicTime)?
     private var engine: (any AdapterEngine)?
     private var checkpoints: CheckpointFile?
     private var watchers: [String: DirectoryWatcher] = [:]
@@ -48,11 +51,18 @@ public final class RecordAdapter: SuppliedContainer {
     private var stopped = false
     /// Gets 1 if the adapter stops with input that it could not convert.
     public var onExit: ((Int32) -> Void)?
+    /// Gets what the pod's status should say, repeatedly while it holds, and then an empty text.
+    public var onNotice: ((ContainerNotice.Kind, String) -> Void)?
+
+    /// The node forgets a notice that is not repeated.
+    private static let noticeInterval: TimeSpan = .seconds(10)
 
     public init(loop: EventLoop, options: RecordAdapterOptions, report: @escaping Report = reportToStandardError) {
         self.loop = loop
         self.options = options
         self.report = report
+        findings = AdapterFindings(
+            writers: WriterWatch(loop: loop, includesSubdirectories: options.isReport), report: report)
         rescanTimer = LoopTimer(loop: loop)
         eventTimer = LoopTimer(loop: loop)
     }
@@ -79,22 +89,37 @@ public final class RecordAdapter: SuppliedContainer {
         case .records(let from, let to) where options.isReport:
             let conversion = ReportConversion(from: from, to: to, options: options)
             engine = FileConverter(
-                loop: loop, options: options, method: .builtIn(conversion), checkpoints: checkpoints, report: report)
+                loop: loop, options: options, method: .builtIn(conversion), checkpoints: checkpoints,
+                findings: findings, report: report)
         case .records(let from, let to):
             engine = RecordConverter(
-                loop: loop, options: options, from: from, to: to, checkpoints: checkpoints, report: report)
+                loop: loop, options: options, from: from, to: to, checkpoints: checkpoints, findings: findings,
+                report: report)
         case .filter(let command):
             engine = RecordFilter(
-                loop: loop, options: options, command: command, checkpoints: checkpoints, report: report)
+                loop: loop, options: options, command: command, checkpoints: checkpoints, findings: findings,
+                report: report)
         case .convert(let command):
             engine = FileConverter(
-                loop: loop, options: options, method: .command(command), checkpoints: checkpoints, report: report)
+                loop: loop, options: options, method: .command(command), checkpoints: checkpoints, findings: findings,
+                report: report)
         }
         scan()
         rescanTimer.start(every: .milliseconds(900)) { [weak self] in
             guard let self else { return }
             if loop.now >= nextScan { scan() } else { engine?.pump() }
+            tellFindings()
         }
+    }
+
+    private func tellFindings() {
+        guard let (kind, text) = findings.notice else {
+            if told.take() != nil { onNotice?(.cannotConvert, "") }
+            return
+        }
+        if let told, told.text == text, loop.now - told.at < RecordAdapter.noticeInterval { return }
+        told = (text, loop.now)
+        onNotice?(kind, text.clipped(ContainerNotice.textBytes))
     }
 
     /// Processes everything that is complete, then calls `done`. A second call gives up what is left.
@@ -112,6 +137,7 @@ public final class RecordAdapter: SuppliedContainer {
         engine.stop(after: find(engine)) { [self] isComplete in
             self.engine = nil
             checkpoints = nil
+            findings.writers.close()
             onExit?(isComplete ? 0 : 1)
             done()
         }
@@ -127,6 +153,7 @@ public final class RecordAdapter: SuppliedContainer {
         let found = find(engine)
         let spent = Int((ContinuousClock.now - began) / .milliseconds(1))
         nextScan = loop.now + .milliseconds(5) * spent
+        findings.keep(found)
         engine.reconcile(found)
         reportVanished(found)
     }
@@ -134,7 +161,8 @@ public final class RecordAdapter: SuppliedContainer {
     /// An output outlives its input, which may only be between two versions. Old series look current, so say so.
     private func reportVanished(_ found: [FoundFile]) {
         guard case .records(_, .prometheus) = options.work else { return }
-        let sources: [String: String] = Dictionary(found.map { ($0.name, $0.path) }, uniquingKeysWith: { $1 })
+        let sources: [String: String] = Dictionary(
+            found.map { (options.outputName(for: $0.name), $0.path) }, uniquingKeysWith: { $1 })
         for (name, path) in seriesSources where sources[name] == nil && fileIdentity("\(options.out)/\(name)") != nil {
             report(
                 "adapter: \(path) is gone; its last series stay in \(options.out)/\(name) until you remove that file")
@@ -144,6 +172,10 @@ public final class RecordAdapter: SuppliedContainer {
 
     private func watch() {
         let wanted = Set(options.watch.flatMap { watchedDirectories(of: $0) })
+        // The search for reports finds the directories that a pattern names itself.
+        for pattern in options.watch where directoryIdentity(pattern) == nil {
+            for path in watchedDirectories(of: pattern) { findings.writers.watch(path) }
+        }
         for path in watchers.keys.filter({ !wanted.contains($0) }) { watchers.removeValue(forKey: path)?.close() }
         for path in wanted.sorted()
         where watchers[path] == nil && watchers.count < 256 && directoryIdentity(path) != outIdentity {
@@ -166,6 +198,22 @@ public final class RecordAdapter: SuppliedContainer {
 
     /// Finds the inputs. Of the files for one output, renamed ones come before the one that is being written.
     private func find(_ engine: any AdapterEngine) -> [FoundFile] {
+        let found: [FoundFile] = search(engine)
+        guard options.outName != nil else { return found }
+        var owners: [String: FoundFile] = [:]
+        return found.filter { file in
+            let output: String = options.outputName(for: file.name)
+            let owner: FoundFile = owners[output] ?? file
+            owners[output] = owner
+            guard owner.name != file.name else { return true }
+            let problem: String =
+                "\(file.path) is left out: \(owner.path) has the same output; use {name} in --out-name"
+            if problems.isNew(problem) { report("adapter: \(problem)") }
+            return false
+        }
+    }
+
+    private func search(_ engine: any AdapterEngine) -> [FoundFile] {
         var search = FileSearch(patterns: options.watch)
         problems.beginScan()
         for problem in search.problems() where problems.isNew(problem) { report("adapter: \(problem)") }
@@ -174,6 +222,7 @@ public final class RecordAdapter: SuppliedContainer {
             var reports = ReportSearch(excluding: outIdentity)
             for pattern in options.watch { reports.add(pattern) }
             for problem in reports.problems where problems.isNew(problem) { report("adapter: \(problem)") }
+            for directory in reports.directories { findings.writers.watch(directory) }
             return reports.found
         } else if options.takesWholeFiles {
             found = search.matchingFiles()

@@ -137,8 +137,13 @@ public struct RecordAdapterOptions: Sendable {
 
     /// Globs of input files, at least one and at most ``watchLimit``.
     public var watch: [String]
-    /// Directory of the outputs. Each has the name of its input.
+    /// Directory of the outputs. Each has the name of its input, unless there is an ``outName``.
     public var out: String
+    public var outName: OutputName?
+    /// `--out-delimiter`. Nil means a comma.
+    public var outDelimiter: UInt8?
+    /// `--require-fields`: a report is rejected if no record has one of the ``wantedFields``.
+    public var requiresFields: Bool = false
     public var work: Work
     public var reading = ReadingOptions()
     public var series = SeriesOptions()
@@ -163,8 +168,22 @@ public struct RecordAdapterOptions: Sendable {
     /// True if inputs are converted as whole files, not followed as logs.
     var takesWholeFiles: Bool { if case .convert = work { true } else { isReport } }
 
+    func outputName(for input: String) -> String { outName?.name(for: input) ?? input }
+
+    func outputPath(for input: String) -> String { out + "/" + outputName(for: input) }
+
+    /// The fields of the input that `--field`, or else a template or `--label`, names.
+    var wantedFields: [String] {
+        guard shape.fields.isEmpty else { return shape.fields.map(\.source) }
+        if case .records(_, .template(let template)) = work { return template.fields }
+        return series.labels.map(\.field)
+    }
+
     /// Throws if options contradict each other or would have no effect.
     public func check() throws(CoterieError) {
+        guard !requiresFields || (isReport && !wantedFields.isEmpty) else {
+            throw CoterieError(.badInput, "--require-fields needs --report, and --field, --label or a template")
+        }
         if case .filter = work, isReport {
             throw CoterieError(
                 .badInput, "--filter follows logs, so it cannot have --report",

@@ -9,6 +9,8 @@ final class RecordConverter: AdapterEngine {
     private let to: RecordForm
     private let series: SeriesOptions
     private let shape: RecordShape
+    private let delimiter: UInt8?
+    private let wanted: [String]
     private let inputs: AdapterInputs
     private let again: LoopTimer
     /// True if an output could not be written at the stop.
@@ -19,13 +21,16 @@ final class RecordConverter: AdapterEngine {
 
     init(
         loop: EventLoop, options: RecordAdapterOptions, from: RecordSource, to: RecordForm, checkpoints: CheckpointFile,
-        report: @escaping Report
+        findings: AdapterFindings, report: @escaping Report
     ) {
         self.loop = loop
         self.to = to
         series = options.series
         shape = options.shape
-        inputs = AdapterInputs(loop: loop, options: options, source: from, checkpoints: checkpoints, report: report)
+        delimiter = options.outDelimiter
+        wanted = options.wantedFields
+        inputs = AdapterInputs(
+            loop: loop, options: options, source: from, checkpoints: checkpoints, findings: findings, report: report)
         again = LoopTimer(loop: loop)
     }
 
@@ -83,7 +88,7 @@ final class RecordConverter: AdapterEngine {
 
     /// An empty file has no record to read, but still removes the series of the file that it replaces.
     private func emptied(_ input: AdapterInput) -> AdapterInput.Ending? {
-        input.isReplacement && RecordWriter.replaces(to) && input.file.size == 0 && !input.file.hasWriter
+        input.isReplacement && RecordWriter.replaces(to) && input.file.size == 0 && !inputs.hasWriter(input.file)
             ? .settled : nil
     }
 
@@ -93,10 +98,11 @@ final class RecordConverter: AdapterEngine {
         if replaces {
             if group.writer == nil || input.isReplacement {
                 let existing: [UInt8] = input.isReplacement ? [] : readPrefix(ofFile: group.path, limit: 16 << 20)
-                group.writer = RecordWriter(form: to, existing: existing, options: series)
+                group.writer = RecordWriter(form: to, existing: existing, options: series, wanted: wanted)
             }
         } else if try inputs.openOutput(of: group) || group.writer == nil {
-            group.writer = RecordWriter(form: to, existing: to == .csv ? group.output?.head ?? [] : [])
+            group.writer = RecordWriter(
+                form: to, existing: to == .csv ? group.output?.head ?? [] : [], delimiter: delimiter, wanted: wanted)
         }
         guard var writer = group.writer.take() else { return }
         var out: [UInt8] = []
@@ -108,6 +114,9 @@ final class RecordConverter: AdapterEngine {
             hasRecords = true
         }
         for note in writer.notes.take() { inputs.tell("\(group.path): \(note)") }
+        if hasRecords {
+            inputs.findings.set(fault: writer.missingFields.map { "\(input.file.path): \($0)" }, of: group.name)
+        }
         if replaces {
             if hasRecords || input.isReplacement { try ReplacedOutput.write(group.path, writer.whole) }
         } else if !out.isEmpty, let error = group.output?.append(out) {

@@ -24,14 +24,15 @@ final class RecordFilter: AdapterEngine {
 
     init(
         loop: EventLoop, options: RecordAdapterOptions, command: String, checkpoints: CheckpointFile,
-        report: @escaping Report
+        findings: AdapterFindings, report: @escaping Report
     ) {
         self.loop = loop
         self.command = command
         grace = options.grace
         var options = options
         options.reading.checksEncoding = false
-        inputs = AdapterInputs(loop: loop, options: options, source: .lines, checkpoints: checkpoints, report: report)
+        inputs = AdapterInputs(
+            loop: loop, options: options, source: .lines, checkpoints: checkpoints, findings: findings, report: report)
     }
 
     func reconcile(_ found: [FoundFile]) {

@@ -83,6 +83,7 @@ public struct RecordShape: Hashable, Sendable {
     private func add(
         _ record: AdapterRecord, to writer: inout RecordWriter, out: inout [UInt8], reject: (String) -> Void
     ) {
+        writer.examine(record)
         guard !fields.isEmpty else { return writer.add(record, to: &out) }
         guard fields.contains(where: { record[$0.source] != nil }) else {
             return reject("none of the fields that --field names is among \(RecordShape.names(of: record.fields))")

@@ -82,6 +82,11 @@ public struct RecordTemplate: Hashable, Sendable {
         delimiter = zip(sample, sample.dropFirst() + [0]).first { CSVHeader.delimiters.contains($0) && $1 != 32 }?.0
     }
 
+    /// The fields that the template names.
+    var fields: [String] {
+        parts.compactMap { if case .value(let place) = $0, !place.field.isEmpty { place.field } else { nil } }
+    }
+
     /// Appends the record's line and a line feed. Fields that the record lacks are empty.
     func append(_ record: AdapterRecord, to out: inout [UInt8], notes: inout Notes) {
         for part in parts {

@@ -7,6 +7,10 @@ import Wire
 /// itself.
 struct RecordWriter {
     private let form: RecordForm
+    private let delimiter: UInt8
+    /// The wanted fields that no record has had so far.
+    private var unseen: [String]
+    private var hasExamined: Bool = false
     /// The columns of a CSV output; nil until its header is written.
     private(set) var columns: [String]?
     /// The fields that the columns lack, in order of appearance.
@@ -19,19 +23,45 @@ struct RecordWriter {
     var notes = Notes()
 
     /// `existing` is the present content of the output: all of it for Prometheus, else its beginning.
-    init(form: RecordForm, existing: [UInt8], options: SeriesOptions = SeriesOptions()) {
+    init(
+        form: RecordForm, existing: [UInt8], options: SeriesOptions = SeriesOptions(), delimiter: UInt8? = nil,
+        wanted: [String] = []
+    ) {
         self.form = form
-        if case .csv = form, case .record(let names, _) = CSV.row(existing, from: 0, isLast: false) { columns = names }
+        self.delimiter = delimiter ?? CSV.comma
+        unseen = wanted
+        if form == .csv,
+            case .record(let names, _) = CSV.row(existing, from: 0, isLast: false, delimiter: self.delimiter)
+        {
+            columns = names
+        }
         if case .prometheus = form { series = PrometheusText(parsing: existing, options: options) }
     }
 
     /// For a whole document. `mixed` is ``mixedFields`` of an earlier pass over it.
-    init(form: RecordForm, options: SeriesOptions, mixed: [String: PrometheusText.Role]) {
+    init(
+        form: RecordForm, options: SeriesOptions, mixed: [String: PrometheusText.Role], delimiter: UInt8? = nil,
+        wanted: [String] = []
+    ) {
         self.form = form
+        self.delimiter = delimiter ?? CSV.comma
+        unseen = wanted
         series = PrometheusText(options: options, mixed: mixed)
     }
 
     var mixedFields: [String: PrometheusText.Role] { series.mixedFields }
+
+    /// Notes which of the wanted fields a record of the input has.
+    mutating func examine(_ record: AdapterRecord) {
+        hasExamined = true
+        unseen.removeAll { record[$0] != nil }
+    }
+
+    /// Names the wanted fields that none of the records had. Nil if there are no such fields, or no records.
+    var missingFields: String? {
+        guard hasExamined, !unseen.isEmpty else { return nil }
+        return "no record has the field\(unseen.count == 1 ? "" : "s") \(unseen.joined(separator: ", "))"
+    }
 
     /// True if ``whole`` replaces the output; false if records are appended to it.
     static func replaces(_ form: RecordForm) -> Bool { if case .prometheus = form { true } else { false } }
@@ -61,7 +91,7 @@ struct RecordWriter {
         guard form == .csv, columns == nil, !names.isEmpty else { return }
         var seen = Set<String>()
         columns = names.filter { seen.insert($0).inserted }
-        CSV.append(columns ?? [], to: &out)
+        CSV.append(columns ?? [], delimiter: delimiter, to: &out)
     }
 
     /// Appends what follows the last record of a whole document.
@@ -77,10 +107,12 @@ struct RecordWriter {
         }
         guard let columns else { return }
         if columns.elementsEqual(record.fields.lazy.map(\.key)) {
-            return CSV.append(record.fields.map { AdapterRecord.text($0.value) }, to: &out)
+            return CSV.append(record.fields.map { AdapterRecord.text($0.value) }, delimiter: delimiter, to: &out)
         }
         var values = Dictionary(record.fields.map { ($0.key, $0.value) }, uniquingKeysWith: { $1 })
-        CSV.append(columns.map { values.removeValue(forKey: $0).map(AdapterRecord.text) ?? "" }, to: &out)
+        CSV.append(
+            columns.map { values.removeValue(forKey: $0).map(AdapterRecord.text) ?? "" }, delimiter: delimiter, to: &out
+        )
         for name in record.fields.lazy.map(\.key) where values[name] != nil {
             guard omitted.count < CSV.fieldLimit, omittedNames.insert(name).inserted else { continue }
             omitted.append(name)

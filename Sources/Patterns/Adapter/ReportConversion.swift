@@ -25,9 +25,9 @@ struct ReportConversion {
         var hasContent: Bool = false
     }
 
-    /// Returns warnings. Throws `badInput` if only a change of the input can help.
+    /// Returns warnings, and the fault of an output that is written anyway. Throws `badInput` if only a change of the input can help.
     /// - Parameter path: the input's name in messages.
-    func run(source: Int32, path: String, target: Int32) throws(CoterieError) -> [String] {
+    func run(source: Int32, path: String, target: Int32) throws(CoterieError) -> (warnings: [String], fault: String?) {
         var pass: Pass = try convert(source, path: path, target: target, columns: options.shape.fields.map(\.name))
         let mixed: [String: PrometheusText.Role] = pass.writer.mixedFields
         if !pass.writer.omitted.isEmpty || !mixed.isEmpty {
@@ -41,8 +41,14 @@ struct ReportConversion {
         guard pass.hasContent || pass.rejected > 0 || options.skipsBadRecords || (from != .csv && from != .json) else {
             throw CoterieError(.badInput, "it is empty, as after a failed export (--skip-bad-records accepts that)")
         }
+        if let first = pass.rejections.first, pass.writer.count == 0 { throw CoterieError(.badInput, first) }
+        if let missing = pass.writer.missingFields, options.requiresFields { throw CoterieError(.badInput, missing) }
+        let fault: String? = pass.writer.missingFields.map { "\(path): \($0) (--require-fields keeps the last output)" }
+        return (try warnings(of: pass, path: path) + (fault.map { [$0] } ?? []), fault)
+    }
+
+    private func warnings(of pass: Pass, path: String) throws(CoterieError) -> [String] {
         guard let first = pass.rejections.first else { return pass.messages }
-        guard pass.writer.count > 0 else { throw CoterieError(.badInput, first) }
         guard options.skipsBadRecords else {
             throw CoterieError(.badInput, "\(first) (--skip-bad-records converts the other records)")
         }
@@ -57,7 +63,9 @@ struct ReportConversion {
         let limit: Int = from == .json ? ReportConversion.documentLimit : options.recordLimit
         var pass = Pass(
             reader: RecordReader(source: from, limit: limit, options: options.reading),
-            writer: RecordWriter(form: to, options: options.series, mixed: mixed))
+            writer: RecordWriter(
+                form: to, options: options.series, mixed: mixed, delimiter: options.outDelimiter,
+                wanted: options.wantedFields))
         pass.writer.begin(columns: columns, to: &pass.out)
         var buffer: [UInt8] = []
         var offset: Int = 0

@@ -8,6 +8,7 @@ struct ReportSearch {
     private var owners: [String: FoundFile] = [:]
     private(set) var found: [FoundFile] = []
     private(set) var problems: [String] = []
+    private(set) var directories: [String] = []
 
     /// - Parameter out: the directory of the outputs, which may lie among the inputs.
     init(excluding out: FileIdentity) { self.out = out }
@@ -37,6 +38,7 @@ struct ReportSearch {
         if let file = FoundFile(path: path, name: name) { return add(file) }
         guard let directory = directoryIdentity(path), directory != out else { return }
         if let problem = directoryProblem(path, mode: R_OK | X_OK) { return problems.append(problem) }
+        directories.append(path)
         for entry in directoryEntries(path) where !entry.hasPrefix(".") {
             let child: String = path + "/" + entry
             var info = stat()

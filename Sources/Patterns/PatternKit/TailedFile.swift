@@ -82,7 +82,8 @@ package final class TailedFile {
 
     package var size: UInt64 { stamp.size }
 
-    package var hasWriter: Bool { isOpenForWriting(descriptor) }
+    /// Nil if the kernel does not tell.
+    package var hasWriter: Bool? { isOpenForWriting(descriptor) }
 
     /// The offset after the last byte read.
     package var readOffset: UInt64 { bufferOffset + UInt64(buffer.count) }
@@ -189,13 +190,13 @@ package final class TailedFile {
     }
 }
 
-/// True if a process is known to have the file open for writing. The kernel refuses a read lease in that case; it
-/// answers only the file's owner and root.
-package func isOpenForWriting(_ descriptor: Int32) -> Bool {
+/// Whether a process has the file open for writing. The kernel refuses a read lease in that case. Nil if it does not tell: it
+/// answers only the file's owner and root, and not on all file systems.
+package func isOpenForWriting(_ descriptor: Int32) -> Bool? {
     let (setSignal, setLease): (Int32, Int32) = (10, 1_024)
     // A writer that comes during the lease raises a signal. SIGURG is ignored, while the default would end us.
-    guard fcntl(descriptor, setSignal, SIGURG) == 0 else { return false }
-    guard fcntl(descriptor, setLease, F_RDLCK) == 0 else { return errno == EAGAIN }
+    guard fcntl(descriptor, setSignal, SIGURG) == 0 else { return nil }
+    guard fcntl(descriptor, setLease, F_RDLCK) == 0 else { return errno == EAGAIN ? true : nil }
     _ = fcntl(descriptor, setLease, F_UNLCK)
     return false
 }

@@ -110,6 +110,17 @@ struct AdapterCommand: StrictCommand {
         completion: .directory)
     var out: String
     @Option(
+        help: ArgumentHelp(
+            "Another file name for each output, in which {name} is its input's, and {stem} that without the extension.",
+            valueName: "name"),
+        transform: { try OutputName(text: $0) })
+    var outName: OutputName?
+    @Option(
+        help: ArgumentHelp(
+            "The delimiter of CSV outputs, such as ';' or tab (default: comma).", valueName: "character"),
+        transform: { try ReadingOptions.delimiter(text: $0) })
+    var outDelimiter: UInt8?
+    @Option(
         help: ArgumentHelp("The inputs' form: json, csv, logfmt, lines or multiline:REGEX.", valueName: "form"),
         transform: { try RecordSource(text: $0) })
     var from: RecordSource?
@@ -122,6 +133,8 @@ struct AdapterCommand: StrictCommand {
     var report: Bool = false
     @Flag(help: "Convert a report without its bad records, instead of keeping its last output.")
     var skipBadRecords: Bool = false
+    @Flag(help: "Keep a report's last output if none of its records has a field that the options name.")
+    var requireFields: Bool = false
     @Option(
         help: ArgumentHelp("Where the records are in a JSON document, such as data.rows.", valueName: "path"))
     var records: String?
@@ -196,6 +209,10 @@ struct AdapterCommand: StrictCommand {
             throw CoterieError(.badInput, "--label and --decimal-comma need --to prometheus")
         }
         guard from != nil || encoding == nil else { throw CoterieError(.badInput, "--encoding needs --from") }
+        guard to == .csv || outDelimiter == nil else { throw CoterieError(.badInput, "--out-delimiter needs --to csv") }
+        options.outName = outName
+        options.outDelimiter = outDelimiter
+        options.requiresFields = requireFields
         options.reading.delimiter = delimiter
         options.reading.skipLines = skipLines ?? 0
         options.reading.encoding = encoding ?? .utf8
@@ -212,7 +229,17 @@ struct AdapterCommand: StrictCommand {
 
     func run() throws {
         let options = try options()
-        try SuppliedRun.run { _, loop in SuppliedRun(RecordAdapter(loop: loop, options: options)) }
+        try SuppliedRun.run { client, loop in
+            let adapter = RecordAdapter(loop: loop, options: options)
+            if environment("COTERIE_ADDRESS")?.hasSuffix("/pod.sock") == true,
+                let name = environment("COTERIE_CONTAINER")
+            {
+                adapter.onNotice = {
+                    client.query(.adapting(container: name, $0, text: $1), deadline: .seconds(10)) { _ in }
+                }
+            }
+            return SuppliedRun(adapter)
+        }
     }
 }
 

@@ -41,6 +41,42 @@ struct AdapterReportTests {
         #expect(output.text("mon/r.json") == "day,late\nmon,\nx,1\n" && output.text("tue/r.json") == "day\nnew\n")
     }
 
+    @Test func aFieldThatNoRecordHasIsAFaultAlsoAfterARestartAndCanRejectTheReport() throws {
+        var options = try reports("json", "csv", fields: ["id", "total"])
+        input.append("r", #"[{"id":1},{"id":2,"total":5}]"#)
+        #expect(try test.adaptOnce(options) == 0 && !test.hasSaid("no record has"))
+        input.replace("r", #"[{"id":3,"amount":5}]"#)
+        options.requiresFields = true
+        #expect(try test.adaptOnce(options) == 1 && output.text("r") == "id,total\n1,\n2,5\n")
+        options.requiresFields = false
+        #expect(try test.adaptOnce(options) == 0 && output.text("r") == "id,total\n3,\n")
+
+        var notice: String?
+        let adapter = try test.start(options)
+        adapter.onNotice = { notice = $1 }
+        #expect(test.run { notice?.contains("no record has the field total") == true })
+        input.replace("r", "[]")
+        #expect(test.run { notice == "" })
+        test.stop(adapter)
+    }
+
+    @Test(arguments: [true, false]) func outputsCanHaveOtherNamesAndDelimiters(isReport: Bool) throws {
+        var options = RecordAdapterOptions(input, output, try .formats("json", "csv"), isReport: isReport)
+        options.outName = try OutputName(text: "old-{stem}.csv")
+        options.outDelimiter = UInt8(ascii: ";")
+        for line in [#"{"a":"x;y","b":"1,5"}"#, #"{"b":2,"a":1}"#] {
+            input.append("r.1.in", line + "\n")
+            #expect(try test.adaptOnce(options) == 0)
+        }
+        #expect(output.names() == ["old-r.1.csv"] && output.text("old-r.1.csv") == "a;b\n\"x;y\";1,5\n1;2\n")
+
+        options.outName = try OutputName(text: "all.csv")
+        input.append("s.in", "{}\n")
+        try test.adaptOnce(options)
+        #expect(test.hasSaid("s.in is left out"))
+        for text in ["", "../x", ".x", "{other}"] { #expect(throws: CoterieError.self) { try OutputName(text: text) } }
+    }
+
     @Test func outputsAmongTheInputsAreNotConvertedAgain() throws {
         input.append("a", "n\n1\n")
         for pattern in ["", "/*", "/*/*"] {

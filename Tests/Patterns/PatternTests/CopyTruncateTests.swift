@@ -56,7 +56,10 @@ struct CopyTruncateTests {
                 report: test.report)
             converter = RecordConverter(
                 loop: test.loop, options: RecordAdapterOptions(files, output, try .formats("lines", "template:{}")),
-                from: .lines, to: try RecordForm(text: "template:{}"), checkpoints: checkpoints, report: test.report)
+                from: .lines, to: try RecordForm(text: "template:{}"), checkpoints: checkpoints,
+                findings: AdapterFindings(
+                    writers: WriterWatch(loop: test.loop, includesSubdirectories: false), report: test.report),
+                report: test.report)
             files.append("a.in", "")
         }
 

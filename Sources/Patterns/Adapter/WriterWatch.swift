@@ -1,0 +1,108 @@
+// Tells whether a file of another user is still being written. The kernel answers that question only to a file's owner, but it
+// reports each write and close to anybody who may read the directory (inotify).
+import EventLoop
+import Glibc
+import Model
+import PatternKit
+
+final class WriterWatch {
+    private enum State {
+        /// Nothing has been written yet. A link to an existing file looks the same.
+        case created(MonotonicTime)
+        case written
+        case closed
+    }
+
+    /// How long an empty new file is taken for open. One that was not opened for writing is never reported as closed.
+    private static let emptyLife: TimeSpan = .seconds(60)
+    private static let directoryLimit: Int = 4_096
+    private static let mask: UInt32 = UInt32(
+        IN_CREATE | IN_MODIFY | IN_CLOSE_WRITE | IN_MOVED_FROM | IN_MOVED_TO | IN_DELETE | IN_ONLYDIR | IN_EXCL_UNLINK)
+
+    private let loop: EventLoop
+    private let includesSubdirectories: Bool
+    private var descriptor: Int32
+    private var watcher: ReadinessWatcher?
+    /// By the numbers of their watches.
+    private var directories: [Int32: (path: String, files: [String: State])] = [:]
+
+    /// If the kernel refuses a watch, the files concerned stay unknown.
+    init(loop: EventLoop, includesSubdirectories: Bool) {
+        self.loop = loop
+        self.includesSubdirectories = includesSubdirectories
+        descriptor = inotify_init1(O_NONBLOCK | O_CLOEXEC)
+        guard descriptor >= 0 else { return }
+        watcher = try? ReadinessWatcher(loop: loop, descriptor: descriptor) { [weak self] in self?.readEvents() }
+    }
+
+    deinit { close() }
+
+    func close() {
+        watcher.take()?.close()
+        if descriptor >= 0 { Glibc.close(descriptor) }
+        descriptor = -1
+    }
+
+    /// Returns the number of the directory's watch, which is the same for all its paths.
+    @discardableResult
+    func watch(_ directory: String) -> Int32? {
+        guard descriptor >= 0, case let number = inotify_add_watch(descriptor, directory, WriterWatch.mask), number >= 0
+        else { return nil }
+        guard directories[number] != nil || directories.count < WriterWatch.directoryLimit else {
+            inotify_rm_watch(descriptor, number)
+            return nil
+        }
+        directories[number, default: (directory, [:])].path = directory
+        return number
+    }
+
+    /// Whether a program has written to the file and not closed it since. Nil if it has not been written under this watch.
+    func hasWriter(_ path: String, size: UInt64) -> Bool? {
+        readEvents()
+        switch watch(parentDirectory(path)).flatMap({ directories[$0]?.files[lastComponent(path)] }) {
+        case .created(let time): return size == 0 && loop.now - time < WriterWatch.emptyLife ? true : nil
+        case .written: return true
+        case .closed: return false
+        case nil: return nil
+        }
+    }
+
+    private func readEvents() {
+        let headBytes: Int = MemoryLayout<inotify_event>.size
+        withUnsafeTemporaryAllocation(byteCount: 16 << 10, alignment: MemoryLayout<inotify_event>.alignment) { buffer in
+            var count: Int
+            repeat {
+                count = read(descriptor, buffer.baseAddress, buffer.count)
+                var offset: Int = 0
+                while offset + headBytes <= count {
+                    let event: inotify_event = buffer.loadUnaligned(fromByteOffset: offset, as: inotify_event.self)
+                    let start: Int = offset + headBytes
+                    offset = min(start + Int(event.len), count)
+                    take(event, name: String(decoding: buffer[start..<offset].prefix { $0 != 0 }, as: UTF8.self))
+                }
+                // A read with room to spare has emptied the queue, and a busy writer must not keep the loop here.
+            } while count > buffer.count / 2
+        }
+    }
+
+    private func take(_ event: inotify_event, name: String) {
+        func has(_ bits: Int32) -> Bool { event.mask & UInt32(bits) != 0 }
+        if has(IN_Q_OVERFLOW) {
+            directories = directories.mapValues { ($0.path, [:]) }
+        } else if has(IN_IGNORED) {
+            directories[event.wd] = nil
+        } else if has(IN_ISDIR) {
+            guard includesSubdirectories, has(IN_CREATE | IN_MOVED_TO), let parent = directories[event.wd] else {
+                return
+            }
+            watch(parent.path + "/" + name)
+        } else if has(IN_CREATE) {
+            directories[event.wd]?.files[name] = .created(loop.now)
+        } else if has(IN_MODIFY) {
+            directories[event.wd]?.files[name] = .written
+        } else {
+            // Programs rename a file when it is whole.
+            directories[event.wd]?.files[name] = has(IN_CLOSE_WRITE | IN_MOVED_TO) ? .closed : nil
+        }
+    }
+}
