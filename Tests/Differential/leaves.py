@@ -147,7 +147,7 @@ def for_stream(rng, job):
     """Answers each line. With ids, it may also print lines that answer nothing."""
     job.leaf, job.options = "sed -u 's/^/> /'", {"streamLeaf": True}
     if rng.random() < 0.5:
-        job.leaf = rng.choice(["sed -u 's/ / > /'", "echo Loading; sed -u -e 's/ / > /' -e '/a/i a stray line'"])
+        job.leaf = rng.choice(["sed -u 's/ / > /'", "echo Loading; sed -u -e 's/ / > /' -e '2~3i a stray line'"])
         job.options["tagged"] = True
     if rng.random() < 0.4:
         job.options["strict"] = True

@@ -181,8 +181,9 @@ def run(job, project, scratch, environment):
         before = stamps(work)
         own = exported if command == job.leaf else {}
         if is_strict:
-            (home := scratch / f"home{next(numbers)}").mkdir()
-            own = own | {"HOME": str(home), "TMPDIR": str(home)}
+            for name in ("HOME", "TMPDIR"):
+                (place := scratch / f"{name}{next(numbers)}").mkdir()
+                own = own | {name: str(place)}
         done = subprocess.run(
             [*shell, "-c", command, shell[0], *arguments], input=stdin, capture_output=True, cwd=work, timeout=120,
             env=environment | own | variables | {"COTERIE_OUT": str(out)},
