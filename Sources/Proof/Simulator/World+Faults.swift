@@ -22,7 +22,13 @@ extension World {
             .max { (hosts[$0].core?.raft?.term ?? 0) < (hosts[$1].core?.raft?.term ?? 0) }
     }
 
+    private func isolate(_ host: Int) {
+        sides = hosts.indices.map { $0 == host ? 1 : 0 }
+        networkChanged()
+    }
+
     func inject() throws {
+        if settings.hasLongOutages { return isolate(Int(generator.next() % UInt64(hosts.count))) }
         if settings.wallClockSteps { stepWallClock(laterGenerator.chance(0.5) ? leader : nil) }
         if laterGenerator.chance(0.25), deceive() { return }
         let i = Int(generator.next() % UInt64(hosts.count))
@@ -61,9 +67,8 @@ extension World {
             guard settings.partitions, let leader else { return }
             if settings.cutTransfers, laterGenerator.chance(0.4), transferAndCut(leader) { return }
             // Isolates the leader, together with some of the clients.
-            sides = hosts.indices.map { $0 == leader ? 1 : 0 }
             clientSides = clients.map { _ in Int(generator.next() % 2) }
-            networkChanged()
+            isolate(leader)
         case 7:
             guard settings.partitions else { return }
             let j = Int(generator.next() % UInt64(hosts.count))

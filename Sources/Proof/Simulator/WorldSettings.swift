@@ -23,6 +23,8 @@ public struct WorldSettings: Sendable, CustomStringConvertible {
     public var partitions = true
     public var pauses = true
     public var diskFaults = true
+    /// Every fault cuts off one node, often for longer than the grace period, and every scatter job has `here`.
+    public var hasLongOutages: Bool = false
     public enum Damage: String, Sendable {
         case none
         /// A minority of the voters is damaged. Every committed entry has an intact copy, so everything must heal.

@@ -106,7 +106,10 @@ extension WorldSettings {
             self = WorldSettings(seed: seed, theme: .slowDisks)
             chaos = .seconds(6)
         case 14: pauseLeadersOnly()
-        default: break
+        default:
+            self = .quiet(seed: seed)
+            (partitions, hasLongOutages) = (true, true)
+            (chaos, faultPause) = (.seconds(20), .seconds(8))
         }
         scatterJobs = true
         clients = 3

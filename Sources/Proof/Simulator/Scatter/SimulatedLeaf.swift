@@ -311,10 +311,10 @@ extension World {
     private func beginWork(at leaf: SimulatedLeaf) {
         let usual: Range<Int64> = leaf.job?.spec.leaf == Submission.quickCommand ? 100..<4_000 : 0..<60_000
         // Some shards outlast the grace period of a silent node.
-        let isLong: Bool = leaf.job?.spec.here != nil && !isCalm && chance(0.1)
+        let isLong: Bool = leaf.job?.spec.here != nil && !isCalm && chance(settings.hasLongOutages ? 0.5 : 0.1)
         let span: TimeSpan =
             isLong
-            ? random(3_000_000..<6_000_000)
+            ? random(3_000_000..<8_000_000)
             : random(chance(0.04) ? 100_000..<(chance(0.2) ? 1_200_000 : 400_000) : usual)
         // Exit code 65 is final, and 1 is tried again.
         finishWork(at: leaf, as: .exited(isCalm || chance(0.97) ? 0 : chance(0.4) ? 65 : 1), after: span)

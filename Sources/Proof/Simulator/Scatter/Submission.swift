@@ -75,7 +75,7 @@ extension World {
             let submission: Submission = Submission(id: id, owner: owner, using: &client.generator)
             // The rule against starving knows only the two credentials.
             let mayShare: Bool = !settings.isHealthy && hosts.allSatisfy { $0.level >= 4 }
-            if mayShare, client.generator.chance(0.25) { submission.shareDirectory() }
+            if mayShare, settings.hasLongOutages || client.generator.chance(0.25) { submission.shareDirectory() }
             scatter.submissions[client.index] = submission
             scatter.ownerOfJob[submission.job.key] = submission.job.owner
             return
