@@ -43,7 +43,7 @@ class _Tasks:
         #: Result objects are not safe across threads.
         self._delivering = threading.RLock()
         self._changed = threading.Condition()
-        self._readers = self._unfinished = self._unfinished_bytes = 0
+        self._readers = self._unfinished = self._unfinished_bytes = self._undelivered = 0
         self._is_closed = self._is_terminated = False
 
     def put(self, entry: tuple[Iterable[_Task], Callable[[int], None] | None]) -> None:
@@ -73,6 +73,9 @@ class _Tasks:
         with self._changed:
             self._changed.wait_for(lambda: not self._readers or self._is_terminated)
         self._executor.shutdown()
+        # A future is done before its callback has passed the result on.
+        with self._changed:
+            self._changed.wait_for(lambda: not self._undelivered or self._is_terminated)
 
     def _read(self, tasks: Iterable[_Task], set_length: Callable[[int], None]) -> None:
         try:
@@ -108,6 +111,7 @@ class _Tasks:
                 size = max(_LEAST_TASK_BYTES, future.size)
                 with self._changed:
                     self._unfinished += 1
+                    self._undelivered += 1
                     self._unfinished_bytes += size
                 future.add_done_callback(functools.partial(self._on_done, job, index, size))
             with self._changed:
@@ -121,11 +125,16 @@ class _Tasks:
             self._unfinished -= 1
             self._unfinished_bytes -= size
             self._changed.notify_all()
-        with contextlib.suppress(CancelledError):  # The pool was terminated.
-            error = future.exception()
-            if error is not None and isinstance(error.__cause__, _errors.RemoteTraceback):
-                BaseException.__setattr__(error, "__cause__", _BASE["RemoteTraceback"](str(error.__cause__)))
-            self._deliver(job, index, error is None, future.result() if error is None else error)
+        try:
+            with contextlib.suppress(CancelledError):  # The pool was terminated.
+                error = future.exception()
+                if error is not None and isinstance(error.__cause__, _errors.RemoteTraceback):
+                    BaseException.__setattr__(error, "__cause__", _BASE["RemoteTraceback"](str(error.__cause__)))
+                self._deliver(job, index, error is None, future.result() if error is None else error)
+        finally:
+            with self._changed:
+                self._undelivered -= 1
+                self._changed.notify_all()
 
     def _deliver(self, job: int, index: int, is_success: bool, value: object) -> None:
         with self._delivering:
