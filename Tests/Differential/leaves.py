@@ -130,7 +130,9 @@ def add_merge(rng, job):
 def add_litter(rng, job):
     """Each shard looks for what earlier ones have left, and leaves more. Only a strict job promises that it finds nothing."""
     places = rng.sample(['"$HOME"', '"${TMPDIR:-/tmp}"'], rng.randint(1, 2))
-    job.leaf = "".join(f"ls {place}/litter-* 2>/dev/null || :; mkdir -p {place}/litter-$$/deep; " for place in places) + job.leaf
+    # The two may be one directory, so it looks into both first.
+    steps = [f"ls {place}/litter-* 2>/dev/null || :; " for place in places] + [f"mkdir -p {place}/litter-$$/deep; " for place in places]
+    job.leaf = "".join(steps) + job.leaf
     if "setup" not in job.options and not job.tree.entries and job.sharder not in ("files", "rows") and rng.random() < 0.6:
         job.options["setup"] = "mkdir state; echo 0 > state/count; export LEFT=by-setup"
         job.leaf = f'echo "$LEFT" $(cat state/*); rm {rng.choice(["state/count", "-r state"])}; {job.leaf}'

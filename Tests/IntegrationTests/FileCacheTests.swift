@@ -93,8 +93,8 @@ extension Integration {
                     old=$(ls $DATA/files); echo good > word; coterie gather retry r --file word 2>said
                     await '[ ! -e $DATA/files/$old ]'; entries
                     mkdir -p p/__pycache__; touch p/__pycache__/a.pyc
-                    coterie scatter --workdir p --index 1 --leaf 'touch b __pycache__/a.pyc __pycache__/b.pyc' 2>&1 | grep -o 'left .* in its'
-                    """#, prints: "good\n1\nleft b in its\n")
+                    coterie scatter --workdir p --index 1 --leaf 'touch b __pycache__/a.pyc __pycache__/b.pyc' 2>&1 | grep -o 'left [^;]*'
+                    """#, prints: "good\n1\nleft b\n")
             }
         }
 

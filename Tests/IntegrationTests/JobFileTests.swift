@@ -69,15 +69,14 @@ extension Integration {
                     echo 1 > in; echo 2 > shipped
                     fails 0 --name m --files in --file shipped --setup 'mkdir results; touch log' --merge 'cat > total; cp total $COTERIE_OUT/sum' \
                         --leaf 'echo 7 | tee -a "$1" shipped log results/r .hidden; ln -s "$PWD/results/r" $COTERIE_OUT'
-                    grep -o -e 'left .* in its' -e '1 of the shards and the merge wrote files' said
+                    grep -o -e 'left [^;]*' -e '1 of the shards and the merge wrote files' said
                     coterie gather result m --out o 2>/dev/null; cat o/r o/sum
                     fails 1 --index 1 --leaf 'touch r; ln -s r $COTERIE_OUT/l'; grep -c 'COTERIE_OUT/l" is a link to "r"' said
                     echo a | fails 0 --stream-leaf --leaf 'touch seen; cat'; grep -o 'left seen' said
                     """#,
                     prints: """
                         1 of the shards and the merge wrote files
-                        left .hidden, in, log, results/r, shipped in its
-                        left total in its
+                        left .hidden, in, log, results/r, shipped, and the merge left total
                         7
                         7
                         1

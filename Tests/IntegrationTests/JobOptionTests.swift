@@ -152,7 +152,7 @@ extension Integration {
                         0
                         1
                         old
-                        coterie: 1 of 2 shards keep the results that they made with the earlier files (submit a new job to run all with these)
+                        coterie: warning: 1 of 2 shards keep the results that they made with the earlier files (submit a new job to run all with these)
                         old
                         new
 

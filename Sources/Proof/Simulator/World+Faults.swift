@@ -27,8 +27,15 @@ extension World {
         networkChanged()
     }
 
+    private func cutOffRunningShard() {
+        let busy: [SimulatedLeaf] = scatter.leaves.filter { !$0.running.isEmpty }
+        guard !sides.contains(1), let leaf = busy.randomElement(using: &generator) else { return }
+        isolate(leaf.place.host)
+        schedule(after: random(1_000_000..<7_000_000), .later { [weak self] in self?.heal() })
+    }
+
     func inject() throws {
-        if settings.hasLongOutages { return isolate(Int(generator.next() % UInt64(hosts.count))) }
+        if settings.hasLongOutages { return cutOffRunningShard() }
         if settings.wallClockSteps { stepWallClock(laterGenerator.chance(0.5) ? leader : nil) }
         if laterGenerator.chance(0.25), deceive() { return }
         let i = Int(generator.next() % UInt64(hosts.count))

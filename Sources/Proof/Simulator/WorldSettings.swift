@@ -23,7 +23,7 @@ public struct WorldSettings: Sendable, CustomStringConvertible {
     public var partitions = true
     public var pauses = true
     public var diskFaults = true
-    /// Every fault cuts off one node, often for longer than the grace period, and every scatter job has `here`.
+    /// Every fault cuts off a node that runs a shard, often for longer than the grace period, and every scatter job has `here`.
     public var hasLongOutages: Bool = false
     public enum Damage: String, Sendable {
         case none

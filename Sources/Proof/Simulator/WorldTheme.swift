@@ -108,8 +108,8 @@ extension WorldSettings {
         case 14: pauseLeadersOnly()
         default:
             self = .quiet(seed: seed)
-            (partitions, hasLongOutages) = (true, true)
-            (chaos, faultPause) = (.seconds(20), .seconds(8))
+            hasLongOutages = true
+            (chaos, faultPause) = (.seconds(15), .milliseconds(300))
         }
         scatterJobs = true
         clients = 3

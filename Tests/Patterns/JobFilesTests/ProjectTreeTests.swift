@@ -171,7 +171,7 @@ extension ProjectTree {
         }
         #expect(links == ["around d", "d/absolute ../f", "d/in ../f", "dangling later", "loop loop"])
         #expect(tree.warnings.count == 4)
-        for (warning, name) in zip(tree.warnings, ["gone", "out", "pipe", "through"]) {
+        for (warning, name) in zip(tree.warnings.sorted(), ["gone", "out", "pipe", "through"]) {
             #expect(warning.contains("/p/\(name)\""))
         }
         let named = try ProjectTree(workdir: ".", files: ["out", "d/in"], base: box.path + "/p")

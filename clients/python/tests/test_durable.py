@@ -76,7 +76,8 @@ def test_only_failed_calls_run_again(cluster: coterie.Cluster, local: LocalClust
     assert [value and value[0] for value in first] == [0, None, None, 3]
     job.retry()
     assert list(job.failures(TIMEOUT)) == [1, 2] and job.values(out=tmp_path, default=None) == first
-    job.retry(f"FIXED=1 {job.status()['leaf']}")
+    with pytest.warns(coterie.JobWarning, match="2 of 4 shards keep the results"):
+        job.retry(f"FIXED=1 {job.status()['leaf']}")
     second = job.values(TIMEOUT, out=tmp_path)
     assert [value[0] for value in second] == [0, 1, 2, 3] and (second[0], second[3], job.failures()) == (first[0], first[3], {})
     assert {path.name: path.read_text() for path in tmp_path.iterdir()} == {f"{number}.txt": str(number) for number in range(4)}

@@ -47,7 +47,8 @@ def test_failed_shards_are_reported_and_retried(cluster: coterie.Cluster) -> Non
         (False, "", "no table\n", {}),
         (True, "$(id)\n", "", {"copy": b"$(id)\n"}),
     ]
-    job.retry("echo repaired")
+    with pytest.warns(coterie.JobWarning, match="2 of 3 shards keep the results that they made with the earlier leaf"):
+        job.retry("echo repaired")
     assert job.result(TIMEOUT) == "two\nlines\nrepaired\n$(id)\n"
 
 

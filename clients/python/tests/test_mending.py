@@ -17,7 +17,8 @@ def test_a_failed_shard_shows_what_it_wrote_and_a_retry_mends_it(cluster: coteri
     assert job.failed_files(1) == {"b": b"x\n"}
     assert job.save_failed_files(tmp_path) == [1]
     assert [str(path.relative_to(tmp_path)) for path in tmp_path.glob("*/*")] == ["failed-1/b"]
-    job.retry(env={"FIXED": "1"}, cpus=0, shard_timeout=60)
+    with pytest.warns(coterie.JobWarning, match="with the earlier variables"):
+        job.retry(env={"FIXED": "1"}, cpus=0, shard_timeout=60)
     assert job.result() == "a 1\nb\n"
 
 
