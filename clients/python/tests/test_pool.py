@@ -1,11 +1,13 @@
 """`coterie.Pool` against `multiprocessing.Pool`."""
 
 import itertools
+import os
 from pathlib import Path
 
 from clusters import TIMEOUT, LocalCluster
 
 import coterie
+from coterie import _worker
 
 
 def test_a_script_prints_the_same_with_both_pools(local: LocalCluster, tmp_path: Path) -> None:
@@ -51,6 +53,15 @@ def test_a_script_prints_the_same_with_both_pools(local: LocalCluster, tmp_path:
     """
     ours, theirs = local.script(tmp_path, script).splitlines()
     assert ours == theirs and ours.endswith("(2, [0, 1, 2])]")
+
+
+def test_a_process_that_answers_and_exits_at_once_has_not_crashed() -> None:
+    reading, writing = os.pipe()
+    with open(reading, "rb") as answers, open(writing, "wb") as theirs:
+        _worker._write_frame(theirs, b"spent")
+        child = _worker._Child.__new__(_worker._Child)
+        child._status, child._answers = 0, answers
+        assert child._await_answer(None) == b"spent"
 
 
 def test_imap_takes_an_endless_input(cluster: coterie.Cluster) -> None:

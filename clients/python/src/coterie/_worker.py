@@ -198,6 +198,9 @@ class _Child:
                 self._has_timed_out = True
                 _kill_tree(self._pid)
                 self.has_ended(wait=True)
+        # A child that has made its last call answers and exits, and may do both before the first look.
+        if self._status == 0 and select.select([self._answers], [], [], 0)[0]:
+            return _read_frame(self._answers)
         return None
 
     def run(self, request: bytes, batch: Batch) -> tuple[bytes, News]:
