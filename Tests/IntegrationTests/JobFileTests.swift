@@ -75,8 +75,8 @@ extension Integration {
                     echo a | fails 0 --stream-leaf --leaf 'touch seen; cat'; grep -o 'left seen' said
                     """#,
                     prints: """
-                        1 of the shards and the merge wrote files
                         left .hidden, in, log, results/r, shipped, and the merge left total
+                        1 of the shards and the merge wrote files
                         7
                         7
                         1

@@ -57,7 +57,9 @@ extension Integration {
                 let printed = try await cluster.coterie([
                     "scatter", "--index", "1", "--setup", "printf 'no venv'; echo sorry >&2; exit 1", "--leaf", "true",
                 ])
-                #expect(printed.stderr.contains("(on n0)\n    sorry\n  the end of its standard output:\n    no venv\n"), "\(printed)")
+                #expect(
+                    printed.stderr.contains("(on n0)\n    sorry\n  the end of its standard output:\n    no venv\n"),
+                    "\(printed)")
                 let lacking = try await cluster.coterie([
                     "scatter", "--index", "1", "--retries", "0", "--leaf", "python3 -c 'import no_such_package'",
                 ])
