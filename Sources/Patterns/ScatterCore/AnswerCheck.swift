@@ -54,13 +54,12 @@ public struct AnswerCheck: Sendable {
         answeredAt = now
     }
 
-    /// - Parameter isTagged: answers cannot shift, so only a second answer to the last request is awaited.
-    public mutating func look(_ sight: Sight, isTagged: Bool, now: MonotonicTime) -> Verdict {
+    public mutating func look(_ sight: Sight, now: MonotonicTime) -> Verdict {
         let waited: TimeSpan = now - answeredAt
-        isListening = sight == .listening || isTagged
+        isListening = sight == .listening
         let patience: TimeSpan =
             isListening
-            ? AnswerCheck.clamp(isTagged ? .zero : slowest * 2, to: AnswerCheck.listeningPatience)
+            ? AnswerCheck.clamp(slowest * 2, to: AnswerCheck.listeningPatience)
             : max(hasTimedOut ? AnswerCheck.listeningPatience.lowerBound : AnswerCheck.workingPatience, slowest * 2)
         guard sight == .blocked || waited >= patience else {
             return .lookAgain(after: AnswerCheck.clamp(waited / 4, to: AnswerCheck.pauses))

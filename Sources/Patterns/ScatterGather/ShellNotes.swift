@@ -44,11 +44,18 @@ struct ShellNotes {
         return variables
     }
 
-    /// Nil unless a pipeline has failed with this code.
-    func failedStage(exitCode: Int32) -> String? {
+    /// The exit codes of the stages of the last pipeline that has failed, and its line.
+    private var lastFailure: (codes: [Int32], line: Substring) {
         let lines: [Substring] = String(decoding: (try? readFile(stages, limit: 4_096)) ?? [], as: UTF8.self)
             .split(separator: "\n")
-        let codes: [Int32] = lines.first?.split(separator: " ").compactMap { Int32($0) } ?? []
+        return (lines.first?.split(separator: " ").compactMap { Int32($0) } ?? [], lines.last ?? "1")
+    }
+
+    var hasFailedBeforeLastStage: Bool { lastFailure.codes.dropLast().contains { $0 != 0 } }
+
+    /// Nil unless a pipeline has failed with this code.
+    func failedStage(exitCode: Int32) -> String? {
+        let (codes, line): ([Int32], Substring) = lastFailure
         let hint: String =
             "141 is SIGPIPE: a later stage, such as head, stopped reading; "
             + "if that is intended, write the earlier one as: { COMMAND || [ $? = 141 ]; }"
@@ -58,7 +65,7 @@ struct ShellNotes {
                 ?? codes.lastIndex(of: ShellNotes.brokenPipe)
         else { return exitCode == ShellNotes.brokenPipe ? "exit code \(hint)" : nil }
         let text: String =
-            "stage \(stage + 1) of \(codes.count) of the pipeline in line \(lines.last ?? "1") ended with exit code \(codes[stage])"
+            "stage \(stage + 1) of \(codes.count) of the pipeline in line \(line) ended with exit code \(codes[stage])"
         return codes[stage] == ShellNotes.brokenPipe ? "\(text); \(hint)" : text
     }
 

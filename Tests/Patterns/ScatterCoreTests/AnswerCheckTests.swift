@@ -14,7 +14,7 @@ import Testing
         check.answered(after: time, now: now)
         let answered = now
         while true {
-            let verdict = check.look(sight, isTagged: false, now: now)
+            let verdict = check.look(sight, now: now)
             guard case .lookAgain(let pause) = verdict else { return (verdict, now - answered) }
             now = now + pause
         }
@@ -41,7 +41,7 @@ import Testing
         _ = check.sent(now: now)
         now = now + AnswerCheck.interval
         #expect(!check.allowsRequest(now: now))
-        _ = check.look(.blocked, isTagged: false, now: now)
+        _ = check.look(.blocked, now: now)
         #expect(check.allowsRequest(now: now))
     }
 }

@@ -114,7 +114,11 @@ final class CommandRunner: ShardRunner {
 
     private func ended(_ task: ShardTask, _ end: CommandProcess.End) {
         var end: CommandProcess.End = end
-        if case .exited(let code) = end.outcome, spec.okExit.contains(code) { end.outcome = .exited(0) }
+        if case .exited(let code) = end.outcome, code != 0, spec.okExit.contains(code) {
+            // With `pipefail` the code may be that of an earlier stage, which has left the last one without its input.
+            let notes: ShellNotes? = Shell(of: spec, notesIn: workspace.notes).notes
+            if notes?.hasFailedBeforeLastStage != true { end.outcome = .exited(0) }
+        }
         let wantsFiles: Bool =
             switch end.outcome {
             case .exited(0): true

@@ -32,20 +32,20 @@ final class HeldAnswers {
     }
 
     var exitPatience: TimeSpan { spec.shardTimeout ?? HeldAnswers.defaultExitPatience }
-    var allowsRequest: Bool { !isInputClosed && (!isPositional || rules.allowsRequest(now: loop.now)) }
+    var allowsRequest: Bool { !isInputClosed && (!hasLines || rules.allowsRequest(now: loop.now)) }
 
-    /// A message among frames breaks the framing at once.
-    private var isPositional: Bool { !spec.streamFrames && !spec.streamTagged }
+    /// A message among frames breaks the framing at once. Among lines it passes for an answer, if need be by beginning with the id.
+    private var hasLines: Bool { !spec.streamFrames }
 
     func sent() {
         timer.stop()
-        if rules.sent(now: loop.now) || !isPositional { confirm(keepingLast: spec.strict) }
+        if rules.sent(now: loop.now) || !hasLines { confirm(keepingLast: spec.strict) }
     }
 
     /// Returns whether the answer is held.
     func add(_ task: ShardTask, took: TimeSpan) -> Bool {
         guard !spec.streamFrames || spec.strict else { return false }
-        if !isPositional { confirm(keepingLast: false) }
+        if !hasLines { confirm(keepingLast: false) }
         rules.answered(after: took, now: loop.now)
         tasks.append(task)
         return true
@@ -63,7 +63,7 @@ final class HeldAnswers {
         isInputClosed = false
         rules = AnswerCheck()
         // Crashes are ordinary, so only the cache needs to know.
-        if !hasAnsweredAll, isPositional, spec.cache { markUnchecked(tasks) }
+        if !hasAnsweredAll, hasLines, !spec.streamTagged, spec.cache { markUnchecked(tasks) }
         confirm(keepingLast: false)
     }
 
@@ -82,11 +82,11 @@ final class HeldAnswers {
             case .blocked: .blocked
             }
         let allowedRequest: Bool = allowsRequest
-        let verdict: AnswerCheck.Verdict = rules.look(sight, isTagged: spec.streamTagged, now: loop.now)
+        let verdict: AnswerCheck.Verdict = rules.look(sight, now: loop.now)
         if case .lookAgain(let pause) = verdict {
             timer.start(after: pause) { [weak self] in self?.look(at: process) }
         } else {
-            if verdict == .unchecked { markUnchecked(spec.cache ? tasks : tasks.suffix(1)) }
+            if verdict == .unchecked, !spec.streamTagged { markUnchecked(spec.cache ? tasks : tasks.suffix(1)) }
             if spec.strict { closeInputWhenIdle(process) }
             confirm(keepingLast: spec.strict)
         }
