@@ -38,6 +38,7 @@ extension Integration {
                 def serve(c):
                     if c.recv(9) == b'slow':
                         print('asked')
+                        # Polls until the pod has left its Service, and then stays busy, so that an early stop shows.
                         try:
                             while True: socket.create_connection(('web', 80)).close(); time.sleep(0.05)
                         except OSError: time.sleep(0.5)

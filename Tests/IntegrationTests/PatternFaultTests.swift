@@ -10,6 +10,7 @@ private let prelude = """
         child = subprocess.Popen([str(word) for word in words], stdout=subprocess.DEVNULL, **options)
         atexit.register(lambda: (child.kill(), child.wait()))
         return child
+    # The pause only spaces the polls. The condition decides when the test goes on.
     def until(condition):
         while not condition(): time.sleep(0.005)
     def listen(): return socket.create_server(('127.0.0.1', 0))

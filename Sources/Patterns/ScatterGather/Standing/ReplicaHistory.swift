@@ -1,5 +1,5 @@
 // Remembers how the replicas of each shard have answered a root, so that requests prefer those that answer, and quickly. No I/O.
-// A replica is avoided only for a while. Then it gets requests again, and their outcome decides anew.
+// A replica is avoided for a limited time. After that, its next requests decide whether it is avoided again.
 import Model
 
 struct ReplicaHistory {
