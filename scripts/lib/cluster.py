@@ -279,6 +279,8 @@ class Cluster:
         self.cleanup = contextlib.ExitStack()
         self.directory = directory or self.cleanup.enter_context(workspace())
         self.key = self.directory / "cluster.key"
+        #: Nodes may be taken from the list before the start, and added again later.
+        self.host_count = count
         self.founders = 5 if count >= 5 else 3 if count >= 3 else 1
         self.nodes = [Node(self, number) for number in range(count)]
         for number, node in enumerate(self.nodes):
@@ -291,7 +293,7 @@ class Cluster:
             if self.user:
                 os.chown(self.directory, self.user.pw_uid, self.user.pw_gid)
             if self.has_hosts:
-                self.network = hosts.create(str(self.directory / "network"), len(self.nodes))
+                self.network = hosts.create(str(self.directory / "network"), self.host_count)
                 cleanup.callback(self.network.remove)
                 hosts.run(["ip", "-n", self.network.switch, "addr", "add", f"{BRIDGE_IP}/24", "dev", "bridge"])
             for node in self.nodes if self.tmpfs else ():

@@ -23,7 +23,11 @@ extension NodeCore {
     /// The highest level that each voter and learner knows, as far as gossip tells. Those that are down count as they were when
     /// they were heard last.
     private func knownLevels() -> [(id: NodeID, level: Int)] {
-        (raft?.configuration.members ?? []).map { id in
+        // An absent worker is refused when it returns with an older release.
+        let counting: [NodeID] = (raft?.configuration.members ?? []).filter {
+            !state.scheduling.has(.worker, $0) || membership.member($0)?.state.isPresent == true
+        }
+        return counting.map { id in
             guard id != options.id else { return (id, options.highestLevel) }
             return (id, membership.member(id).flatMap { GossipMeta(decoding: $0.meta) }?.level ?? 0)
         }

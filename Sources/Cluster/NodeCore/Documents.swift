@@ -180,11 +180,12 @@ extension NodeCore {
             "node": [
                 "id": .string(options.id.description), "name": .string(options.name),
                 "address": .string(options.address.description),
-                "role": .string(role(of: options.id)),
+                "role": .string(role(of: options.id)), "worker": .bool(options.isWorker),
             ],
             "leader": leaderJSON, "term": JSONValue(raft?.term ?? 0), "commitIndex": JSONValue(raft?.commitIndex ?? 0),
             "appliedIndex": JSONValue(state.appliedIndex), "voters": names(configuration?.voters),
             "learners": names(configuration?.learners), "quorum": quorumDocument,
+            "workers": names(configuration?.learners.filter(roster.isWorker)),
             "toleratedFailures": JSONValue(toleratedFailures), "joining": joiningDocument,
             "unhealthy": unhealthyDocument,
             "cordoned": names(membership.members.map(\.id).filter { state.scheduling.isCordoned($0) }.sorted()),
@@ -218,7 +219,7 @@ extension NodeCore {
                         "id": .string(member.id.description), "name": .string(member.name),
                         "address": .string(member.address.description), "state": .string(member.state.rawValue),
                         "incarnation": JSONValue(member.incarnation),
-                        "role": .string(role(of: member.id)),
+                        "role": .string(role(of: member.id)), "worker": .bool(isWorker(member.id)),
                         "cordoned": .bool(state.scheduling.isCordoned(member.id)),
                         "tags": .object(
                             member.tags.sorted { $0.key < $1.key }.map { .init($0.key, .string($0.value)) }),

@@ -32,6 +32,15 @@ public struct GossipMeta: Hashable, Sendable {
     public var ailment: Ailment?
     /// The host has no `nft`, so its pods cannot use Services. It still gets pods.
     public var lacksNftables: Bool = false
+    public var role: Role = .member
+
+    /// The raw values are gossiped.
+    public enum Role: UInt8, Sendable {
+        case member = 0
+        /// It was started as a worker node, and may still have logs or images that no member has.
+        case becomingWorker = 1
+        case worker = 2
+    }
 
     public init(
         state: State, expect: UInt8, httpPort: UInt16 = 0, queuePort: UInt16 = 0, cordoned: Bool = false,
@@ -61,7 +70,7 @@ public struct GossipMeta: Hashable, Sendable {
         writer.u16(queuePort)
         writer.bool(cordoned)
         writer.u64(lineage.rawValue)
-        let hasCapacity = capacity != ResourceAmounts() || ailment != nil || lacksNftables
+        let hasCapacity = capacity != ResourceAmounts() || ailment != nil || lacksNftables || role != .member
         let isLater = level > 0 || keepsPods || hasCapacity
         if !architecture.isEmpty || queueMemory > 0 || connectionRun > 0 || isLater { writer.string(architecture) }
         if queueMemory > 0 || connectionRun > 0 || isLater { writer.varint(queueMemory) }
@@ -72,12 +81,14 @@ public struct GossipMeta: Hashable, Sendable {
             writer.varint(capacity.cpuMilli)
             writer.varint(capacity.memoryBytes)
         }
-        if ailment != nil || lacksNftables || capacity.gpus > 0 { writer.u8(ailment?.rawValue ?? 0) }
-        if lacksNftables || capacity.gpus > 0 { writer.bool(lacksNftables) }
-        if capacity.gpus > 0 {
+        let hasGPUs: Bool = capacity.gpus > 0 || role != .member
+        if ailment != nil || lacksNftables || hasGPUs { writer.u8(ailment?.rawValue ?? 0) }
+        if lacksNftables || hasGPUs { writer.bool(lacksNftables) }
+        if hasGPUs {
             writer.varint(capacity.gpus)
             writer.u8(capacity.gpuVendor?.rawValue ?? 0)
         }
+        if role != .member { writer.u8(role.rawValue) }
         return writer.bytes
     }
 
@@ -103,5 +114,6 @@ public struct GossipMeta: Hashable, Sendable {
         lacksNftables = (try? reader.bool()) ?? false
         capacity.gpus = (try? reader.varint()) ?? 0
         capacity.gpuVendor = (try? reader.u8()).flatMap(GPUVendor.init(rawValue:))
+        role = (try? reader.u8()).flatMap(Role.init(rawValue:)) ?? .member
     }
 }

@@ -57,6 +57,7 @@ extension NodeCore {
     /// Nobody waits any more for the results of these commands and reads.
     mutating func cancel(_ matches: (CommandOrigin) -> Bool) {
         held.cancel(matches)
+        withheld.removeAll { matches($0.origin) }
         router.cancel(surroundings.leader, matches)
         performRouted()
     }

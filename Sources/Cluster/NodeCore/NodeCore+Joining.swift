@@ -88,6 +88,8 @@ extension NodeCore {
         current.lineage = lineage
         current.ailment = ownAilment
         current.lacksNftables = health.lacksNftables
+        current.capacity = health.capacity
+        if options.isWorker, health.hasHandedOver { current.role = .worker }
         guard current != gossipMeta else { return }
         gossipMeta = current
         membership.handle(.update(tags: options.tags, meta: gossipMeta.encoded), now: now)

@@ -16,14 +16,19 @@ public struct ContentView: Sendable {
         public var isReplaced: Bool
     }
 
+    /// Which nodes may get new copies, and in which order.
+    public var stores: [NodeID: ContentStanding]
+    /// For the selectors of jobs.
+    public var nodes: [NodeView]
+
     public var jobs: ScatterJobMachine
     /// The other nodes that gossip knows.
     public var peers: [Peer]
-    /// The number of voters and learners, those that are down included.
+    /// The number of full members, those that are down included.
     public var members: Int
     /// The state is recent enough to remove files by it.
     public var isCurrent: Bool
-    /// The voters and learners.
+    /// The voters and learners, except workers that have handed over their data.
     public var configured: [NodeID]
     /// The number of nodes that have not returned since a restore or recovery.
     public var awaitedNodes: Int
@@ -41,22 +46,37 @@ extension ScatterNode {
 extension NodeCore {
     public var scatterJobs: ScatterJobMachine { state.scatter }
 
+    /// The state is recent enough to remove files by it. A node that lacks entries would take the data of newer jobs for garbage.
+    public var isCurrent: Bool { hasCaughtUp && state.appliedIndex >= raft?.leadersCommitIndex ?? 0 }
+
     public var contentView: ContentView {
         let peers = membership.members.filter { $0.id != options.id && !state.scheduling.isRetired($0.id) }
-        let alive = peers.count { $0.state == .alive } + 1
+        let roster: Roster = roster
+        var stores: [NodeID: ContentStanding] = [:]
+        var nodes: [NodeView] = []
+        for member in membership.members {
+            let meta: GossipMeta? = GossipMeta(decoding: member.meta)
+            let isLast: Bool = state.scheduling.isCordoned(member.id) || meta?.state == .virgin
+            stores[member.id] =
+                roster.isWorker(member.id)
+                ? .worker : roster.givesUpCopies(member.id) ? .emptying : isLast ? .reserve : .store
+            var node = NodeView(
+                id: member.id, name: member.name, tags: member.tags, architecture: meta?.architecture ?? "")
+            node.capacity = meta?.capacity ?? ResourceAmounts()
+            nodes.append(node)
+        }
         let (members, configured): ([Member], [NodeID]) = (membership.members, raft?.configuration.members ?? [])
         func isReplaced(_ peer: Member) -> Bool {
             !peer.state.isPresent
                 && members.contains { $0.state.isPresent && ($0.name == peer.name || $0.address == peer.address) }
         }
-        // A node that still lacks entries would take the data of newer jobs for garbage.
-        let isCurrent: Bool = hasCaughtUp && state.appliedIndex >= raft?.leadersCommitIndex ?? 0
         return ContentView(
-            jobs: state.scatter,
+            stores: stores, nodes: nodes, jobs: state.scatter,
             peers: peers.map {
-                .init(id: $0.id, address: $0.address, isAlive: $0.state == .alive, isReplaced: isReplaced($0))
+                .init(id: $0.id, address: $0.address, isAlive: roster.isReachable($0.id), isReplaced: isReplaced($0))
             },
-            members: max(configured.count, alive), isCurrent: isCurrent, configured: configured,
+            members: roster.fullMemberCount, isCurrent: isCurrent,
+            configured: configured.filter { !state.scheduling.has(.worker, $0) },
             awaitedNodes: state.scheduling.volumeClaims.awaited?.count ?? 0, level: state.level)
     }
 
@@ -64,7 +84,7 @@ extension NodeCore {
     public var scatterSlots: Int {
         let nodes = membership.members.map { member in
             var view = NodeView(id: member.id, name: member.name)
-            view.capacity = options.capacity
+            view.capacity = health.capacity
             return ScatterNode(view, member: member)
         }
         return nodes.first { $0.view.id == options.id }?.slots(among: nodes) ?? 1
@@ -114,11 +134,14 @@ extension NodeCore {
         // From these the root learns how long to wait for a silent leaf.
         var podNodes: [String: String] = [:]
         for pod in pods where pod.canBeSpared { podNodes[pod.name] = pod.node.map(membership.displayName) }
+        // Below this level the leader would not learn which nodes the root has left out.
+        let names: [String] = state.level >= NodeMark.featureLevel ? census?.places(for: id) ?? [] : []
+        let places: [JSONValue.Member] = [.init("places", .array(names.map { .string($0) }))]
         return .object(
             (document.objectValue ?? []) + [
                 .init("podNodes", JSONValue(podNodes)),
                 .init("graceMilliseconds", .int(options.silentNodeGrace.milliseconds)),
-            ] + (leafLeases(of: job, pods: pods).map { [$0.member] } ?? []))
+            ] + (leafLeases(of: job, pods: pods).map { [$0.member] } ?? []) + places)
     }
 
     /// Nil without `here`.

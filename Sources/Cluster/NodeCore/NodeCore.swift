@@ -45,6 +45,7 @@ public struct NodeCore: Sendable {
     var orders = Orders()
     var podReports = PodReportQueue()
     var held = HeldRequests()
+    var withheld: [WithheldReserve] = []
     var logClock = LogClock()
     var realClock: RealClock
 
@@ -106,6 +107,9 @@ public struct NodeCore: Sendable {
             queuePort: options.queuePort, lineage: recovery.lineage, architecture: options.architecture,
             queueMemory: UInt64(options.queueMemory ?? 0), connectionRun: options.connectionHolders?.run ?? 0,
             level: options.highestLevel, keepsPods: options.keepsPods, capacity: options.capacity)
+        // A new node has nothing to hand over.
+        if options.isWorker { gossipMeta.role = recovery.hasNeverBelonged ? .worker : .becomingWorker }
+        health.capacity = options.capacity
         queueMemory = QueueMemory(limit: options.queueMemory)
         membership = Membership(
             options: options.membership, id: options.id, name: options.name, address: options.address,
@@ -156,6 +160,8 @@ public struct NodeCore: Sendable {
         case .addressLost(let isLost): isAddressLost = isLost
         case .ailment(let ailment): health.observed = ailment
         case .lacksNftables(let isMissing): health.lacksNftables = isMissing
+        case .gpus(let count, let vendor): (health.capacity.gpus, health.capacity.gpuVendor) = (UInt64(count), vendor)
+        case .handedOver: health.hasHandedOver = true
         case .peerFrame(let kind, let payload, let from): receive(kind, payload, from: from)
         case .peerLost(let peer, let crashed):
             if crashed {
@@ -194,7 +200,9 @@ public struct NodeCore: Sendable {
         case .snapshotSendFailed(let to): raftInput(.snapshotSendFailed(to: to))
         case .request(let id, let request, let authority): receive(request, id, authority)
         case .local(let id, let command, let authority): receive(command, local: id, authority)
-        case .endWait(let id): router.endWait(of: .local(id), now: now)
+        case .endWait(let id):
+            router.endWait(of: .local(id), now: now)
+            for at in withheld.indices where withheld[at].origin == .local(id) { withheld[at].until = now }
         case .localRead(let id): startRead(.local(id))
         case .cancelLocal(let id): cancel { $0 == .local(id) }
         case .cancel(let id): cancel { $0 == .request(id) }
@@ -282,6 +290,7 @@ public struct NodeCore: Sendable {
         applyBacklog()
         updateBootstrap()
         reconcile()
+        settleWithheldReserves()
         // Applying an entry can wake waiting commands, which are proposed in the next round. The loop ends early when a
         // round applies nothing; eight rounds are a safety limit.
         for _ in 0..<8 {
@@ -295,7 +304,7 @@ public struct NodeCore: Sendable {
         compareTermLeaders()
         watchQueueMemory()
         watchVoterDisks()
-        health.faultTimes.follow(membership, now: now)
+        health.faultTimes.follow(membership, state.scheduling, now: now)
         maybeMakeSnapshot()
         advanceShutdown()
         publishChanges()

@@ -39,6 +39,10 @@ public enum NodeInput: Sendable {
     case ailment(Ailment?)
     /// Whether the host lacks the program that Services need.
     case lacksNftables(Bool)
+    /// The node has found other GPUs than at its start.
+    case gpus(count: Int, vendor: GPUVendor?)
+    /// A worker node has no stored logs or images that the members lack.
+    case handedOver
     /// A member refuses this process, because another one has the same id or name and still runs, or because this one's release
     /// does not know the cluster's feature level.
     case refusedAsDouble(CoterieError, by: NodeID)

@@ -23,6 +23,9 @@ public enum Ailment: UInt8, Sendable {
 
 extension Member {
     var ailment: Ailment? { state.isPresent ? GossipMeta(decoding: meta)?.ailment : nil }
+
+    /// Completes "node NAME is unhealthy:".
+    var unreachedText: String { "the leader's log does not reach it at \(address) (TCP port \(address.port))" }
 }
 
 /// The health of this node and of the voters' disks.
@@ -30,6 +33,10 @@ struct NodeHealth: Sendable {
     /// What the driver has found.
     var observed: Ailment?
     var lacksNftables: Bool = false
+    var capacity: ResourceAmounts = ResourceAmounts()
+    var hasHandedOver: Bool = false
+    /// Since when this worker node has known that its cluster has no roles.
+    var lacksRolesSince: MonotonicTime?
     var faultTimes = NodeFaultTimes()
     /// Set while a majority of the voters is short of disk space. Their journals then write into segments that were
     /// allocated in advance. Refusing puts keeps that reserve for the commands that free space.
@@ -63,7 +70,9 @@ extension NodeCore {
     var unhealthyDocument: JSONValue {
         .array(
             membership.members.sorted { $0.name < $1.name }.compactMap { member -> JSONValue? in
-                member.ailment.map { ["name": .string(member.name), "reason": .string($0.text)] }
+                let isUnreached: Bool = member.state.isPresent && state.scheduling.has(.unreached, member.id)
+                let reason: String? = isUnreached ? member.unreachedText : member.ailment?.text
+                return reason.map { ["name": .string(member.name), "reason": .string($0)] }
             })
     }
 }

@@ -35,6 +35,8 @@ public struct NodeOptions: Sendable {
     public var connectionHolders: ConnectionHolders?
     /// How much memory and CPU the node has for pods; zero for no limit.
     public var capacity = ResourceAmounts()
+    /// The node runs pods, but neither votes nor keeps copies.
+    public var isWorker: Bool = false
     /// The most pods on a node. The same on all nodes.
     public var podLimit: Int = Limits.podsPerNode
     /// The node's pods go on when its process ends, and the next process takes them over.

@@ -85,7 +85,10 @@ extension NodeCore {
             // First the leader removes this node from the voters, then the driver is told to stop.
             guard case .request = origin else { return }
             orders.leaves(now: now)
-            carryOut(["verb": "remove", "node": .string(options.id.description), "self": true], origin: origin)
+            let force: JSONValue = .bool(order["force"] == true)
+            carryOut(
+                ["verb": "remove", "node": .string(options.id.description), "self": true, "force": force],
+                origin: origin)
         case "trace", "traces":
             guard case .request(let id) = origin else { return }
             reply(origin, trace(id, isBeginning: verb == "trace"))
@@ -103,6 +106,9 @@ extension NodeCore {
     /// Which member an order means if two have the same name, which happens when a node restarts with an empty data
     /// directory and so gets a new id.
     private enum Namesake { case present, toRemove, toForget }
+
+    /// The member that `remove` means by this name or id.
+    public func member(toRemove name: String) -> NodeID? { memberID(name, .toRemove) }
 
     private func memberID(_ name: String, _ namesake: Namesake = .present) -> NodeID? {
         let configured = raft?.configuration.members ?? []
@@ -146,6 +152,7 @@ extension NodeCore {
             return reply(origin, .done)
         }
         if let refusal = refusal(toRemove: node, prune: prune) { return reply(origin, .failure(refusal)) }
+        if order["force"] != true, let refusal = refusal(toLoseDataOf: node) { return reply(origin, .failure(refusal)) }
         submit(.scheduling(.retire(node, forget: prune)))
         orders.removes(node, for: origin, now: now)
         reconciler.runSoon(now: now)
@@ -159,9 +166,12 @@ extension NodeCore {
                 hint: "stop it first, or remove it without --prune")
         }
         let left = raft.configuration.voters.filter { $0 != node }
-        if left.isEmpty { return CoterieError(.conflict, "\(displayName(node)) is the only voter") }
         guard raft.configuration.isVoter(node) else { return nil }
-        let plan = VoterPlan(raft, membership, now: now)
+        var plan = VoterPlan(raft, membership, now: now)
+        plan.noteLearners(raft, roster)
+        guard !left.isEmpty else {
+            return plan.keepingUp.isEmpty ? CoterieError(.conflict, "\(displayName(node)) is the only voter") : nil
+        }
         guard plan.canDecide(left) else {
             let there = left.count { plan.inContact.contains($0) && !plan.absent.contains($0) }
             return CoterieError(
@@ -170,6 +180,17 @@ extension NodeCore {
                 hint: "bring another voter back, or remove one that is dead")
         }
         return nil
+    }
+
+    /// The command line has moved the data by now. This guards against other clients, and against two removals at once.
+    private func refusal(toLoseDataOf node: NodeID) -> CoterieError? {
+        guard state.level >= NodeMark.featureLevel, membership.member(node)?.state == .alive,
+            case let data = roster.departure(of: node, from: state.scatter), data.soleBytes > 0
+        else { return nil }
+        return CoterieError(
+            .conflict,
+            "\(displayName(node)) has the only copy of data of \(counted(data.soleJobs.count, "scatter job"))",
+            hint: "move it with: coterie drain --finish \(shellQuoted(displayName(node))), or give it up with --force")
     }
 
     /// Answers the orders that are carried out, or that take too long.

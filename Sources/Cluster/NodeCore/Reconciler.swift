@@ -28,6 +28,7 @@ struct Reconciler: Sendable {
         var queues: QueueMachine
         var leases: LeaseMachine
         var membership: Membership
+        var level: Int
         /// See ``NodeCore/levelToJoin``.
         var levelToJoin: Int
         /// This node is about to end, so it gets no further pods.
@@ -56,6 +57,9 @@ struct Reconciler: Sendable {
     var doubtedSince: [UInt64: MonotonicTime] = [:]
     /// The uids of the leaves on such nodes whose shards no other node could run.
     var immovableLeaves: Set<UInt64> = []
+    /// Live members that lack committed entries: how far their logs go, and since when.
+    var stalled: [NodeID: (match: UInt64, since: MonotonicTime)] = [:]
+    var nextMarks: MonotonicTime = .zero
     /// When this leader was last asked to confirm a read, by node. Only by such a read does a node extend the leases of its pods.
     private var lastReads: [NodeID: MonotonicTime] = [:]
     /// The first turn of this leader. Those before it have confirmed no read since.
@@ -121,6 +125,7 @@ struct Reconciler: Sendable {
         goneHolders = [:]
         doubtedSince = [:]
         immovableLeaves = []
+        stalled = [:]
         (lastReads, leadsSince) = ([:], nil)
     }
 
@@ -136,6 +141,7 @@ struct Reconciler: Sendable {
         leadsSince = leadsSince ?? view.now
         var effects: [Effect] = []
         if !view.raft.isChangingConfiguration, let step = voterPlan(view).next { effects.append(.configure(step)) }
+        effects += tendMarks(view).map { .submit(.scheduling($0)) }
         effects += clearLostPods(view).map { .submit($0) }
         effects += tendWorkloads(view).map { .submit(.scheduling(.workload($0))) }
         // This plan says which leaves may be placed.
@@ -152,7 +158,7 @@ struct Reconciler: Sendable {
     mutating func proposed(_ step: VoterPlan.Step, now: MonotonicTime) {
         switch step.kind {
         case .replace(_, _, atOnce: false), .demote: lastRemoval = now
-        case .replace, .remove, .prune, .admit, .promote, .exchange: break
+        case .replace, .remove, .prune, .admit, .promote, .exchange, .resign: break
         }
     }
 
@@ -166,7 +172,9 @@ struct Reconciler: Sendable {
         let alive = members.filter { $0.state == .alive }
         let known = Set(configuration.members)
         plan.newcomers = alive.filter { !known.contains($0.id) && mayJoin($0, view) }.map(\.id).sorted()
-        plan.target = alive.count >= 5 ? options.voterTargets.large : options.voterTargets.small
+        let roster: Roster = view.roster
+        plan.target =
+            alive.count { !roster.isWorker($0.id) } >= 5 ? options.voterTargets.large : options.voterTargets.small
         plan.minimum = members.compactMap { GossipMeta(decoding: $0.meta).map { Int($0.expect) } }.max() ?? 1
         plan.mayRemoveDead = lastRemoval.map { now - $0 >= options.deadVoterGrace } ?? true
         plan.leader = options.id
@@ -188,10 +196,9 @@ struct Reconciler: Sendable {
                 plan.supplanted.insert(id)
             }
         }
+        plan.noteLearners(raft, roster)
         plan.caughtUp = configuration.learners.filter { learner in
-            guard membership.member(learner)?.state == .alive, plan.inContact.contains(learner),
-                let match = raft.matchIndex(of: learner), match + 256 >= raft.commitIndex
-            else {
+            guard plan.keepingUp.contains(learner) else {
                 keptUpSince[learner] = nil
                 return false
             }
@@ -287,6 +294,7 @@ struct Reconciler: Sendable {
             view.nodes.map {
                 var node = ScatterNode($0, member: view.membership.member($0.id))
                 node.hasEnded = hasEnded($0.id, view)
+                if view.scheduling.has(.unreached, $0.id) { node.isPresent = false }
                 return node
             }
         }
@@ -329,12 +337,23 @@ struct Reconciler: Sendable {
 }
 
 extension Reconciler.View {
-    var nodes: [NodeView] { membership.nodeViews(scheduling, options, isStopping: isStopping) }
+    var roster: Roster {
+        Roster(membership: membership, scheduling: scheduling, configured: raft.configuration.members)
+    }
+
+    /// A new node gets pods once the log has reached it. The leader knows that before gossip does.
+    var nodes: [NodeView] {
+        membership.nodeViews(scheduling, options, isStopping: isStopping) { raft.matchIndex(of: $0) ?? 0 > 0 }
+    }
 }
 
 extension Membership {
     /// The members as the scheduler sees them.
-    func nodeViews(_ scheduling: SchedulingMachine, _ options: NodeOptions, isStopping: Bool) -> [NodeView] {
+    /// - Parameter hasLog: asked for a node that gossips that it belongs to no cluster yet.
+    func nodeViews(
+        _ scheduling: SchedulingMachine, _ options: NodeOptions, isStopping: Bool,
+        hasLog: (NodeID) -> Bool = { _ in true }
+    ) -> [NodeView] {
         let members = members
         // If no node can start pods, they are placed anyway, so that they fail with the host's own explanation.
         let hasSandbox = members.contains { $0.state == .alive && $0.ailment != .noSandbox }
@@ -347,6 +366,10 @@ extension Membership {
                 isAlive: member.state == .alive && !(member.id == options.id && isStopping), podLimit: options.podLimit)
             node.capacity = meta?.capacity ?? ResourceAmounts()
             node.ailment = meta?.ailment == .noSandbox && !hasSandbox ? nil : meta?.ailment?.text
+            if scheduling.has(.unreached, member.id) || meta?.state == .virgin && !hasLog(member.id) {
+                node.ailment = member.unreachedText
+            }
+            node.isWorker = meta?.role ?? .member != .member
             return node
         }
     }
@@ -363,6 +386,16 @@ extension VoterPlan {
         inContact.insert(raft.id)
         absent = Set(raft.configuration.members.filter { !(membership.member($0)?.state.isPresent ?? false) })
     }
+
+    mutating func noteLearners(_ raft: Raft, _ roster: Roster) {
+        workers = Set(configuration.members.filter(roster.isWorker))
+        keepingUp = configuration.learners.filter { learner in
+            guard roster.isReachable(learner), inContact.contains(learner), !workers.contains(learner),
+                let match = raft.matchIndex(of: learner)
+            else { return false }
+            return match > 0 && match + 256 >= raft.commitIndex
+        }
+    }
 }
 
 extension VoterPlan.Step {
@@ -371,6 +404,7 @@ extension VoterPlan.Step {
         func names(_ ids: [NodeID]) -> String { ids.map(name).joined(separator: " and ") }
         switch kind {
         case .remove(let node): return "\(name(node)) was removed and leaves the voters and learners"
+        case .resign(let node): return "\(name(node)) becomes a worker node and votes no longer"
         case .prune(let node): return "the learner \(name(node)) is gone and no longer kept"
         case .admit(let node): return "\(name(node)) becomes a learner"
         case .promote(let nodes): return "\(names(nodes)) shall vote"
@@ -394,6 +428,7 @@ extension NodeCore {
         endOrders()
         remindRemovedMembers()
         raiseLevel()
+        checkRoles()
         guard tendPodNetwork() else { return reconciler.runSoon(now: now + .milliseconds(10)) }
         for effect in housekeeping() {
             switch effect {
@@ -412,7 +447,7 @@ extension NodeCore {
         let view = Reconciler.View(
             options: options, lineage: lineage, raft: raft, scheduling: state.scheduling, scatter: state.scatter,
             queues: state.queues, leases: state.leases,
-            membership: membership, levelToJoin: levelToJoin,
+            membership: membership, level: state.level, levelToJoin: levelToJoin,
             isStopping: shutdown != nil, minute: minute, now: now)
         return reconciler.run(view, using: &generator)
     }

@@ -12,6 +12,8 @@ struct VoterPlan: Sendable {
         enum Kind: Hashable, Sendable {
             /// An operator ordered the removal.
             case remove(NodeID)
+            /// The voter has become a worker node.
+            case resign(NodeID)
             /// The learner is gone.
             case prune(NodeID)
             case admit(NodeID)
@@ -39,6 +41,10 @@ struct VoterPlan: Sendable {
     var newcomers: [NodeID] = []
     /// Learners that are alive, in contact, and have kept up with the log long enough. Sorted.
     var caughtUp: [NodeID] = []
+    /// The same for however short a time. No worker is among them.
+    var keepingUp: [NodeID] = []
+    /// Voters and learners that want to be worker nodes.
+    var workers: Set<NodeID> = []
     /// Voters and learners that have answered the leader lately, the leader included.
     var inContact: Set<NodeID> = []
     /// Members that gossip reports dead or gone now, even if they answered a moment ago.
@@ -63,7 +69,7 @@ struct VoterPlan: Sendable {
 
     /// The next step, or nil if nothing needs to or can be done.
     var next: Step? {
-        if let step = removal ?? pruning { return step }
+        if let step = removal ?? resignation ?? pruning { return step }
         if let newcomer = newcomers.first {
             return step(.admit(newcomer), configuration.voters, configuration.learners + [newcomer])
         }
@@ -85,11 +91,36 @@ struct VoterPlan: Sendable {
     private var removal: Step? {
         let members = configuration.members
         for node in retired where members.contains(node) {
-            var voters = configuration.voters.filter { $0 != node }
-            if configuration.isVoter(node), voters.count < target { voters += heirs(1, to: voters) }
-            if let step = step(.remove(node), voters, configuration.learners.filter { $0 != node }) { return step }
+            if let step = step(.remove(node), without: node, staysLearner: false) { return step }
         }
         return nil
+    }
+
+    private var resignation: Step? {
+        configuration.voters.lazy.filter(workers.contains).compactMap {
+            step(.resign($0), without: $0, staysLearner: true)
+        }
+        .first
+    }
+
+    /// The voters and learners that are neither workers nor removed.
+    private var fullMembers: [NodeID] {
+        configuration.members.filter { !workers.contains($0) && !retired.contains($0) }
+    }
+
+    /// A planned change. If it leaves two full members, one of them votes: two voters would stop if either failed.
+    private func step(_ kind: Step.Kind, without node: NodeID, staysLearner: Bool) -> Step? {
+        var voters: [NodeID] = configuration.voters.filter { $0 != node }
+        if configuration.isVoter(node), voters.count < target { voters += heirs(1, to: voters) }
+        if voters.isEmpty { voters = Array(keepingUp.filter { !retired.contains($0) }.prefix(1)) }
+        let reachable: [NodeID] = voters.filter { inContact.contains($0) && !absent.contains($0) }
+        if voters.count == 2, reachable.count == 2, Set(fullMembers) == Set(voters),
+            !workers.contains(node) || staysLearner
+        {
+            voters = [reachable.first { $0 == leader } ?? reachable[0]]
+        }
+        let learners: [NodeID] = configuration.members.filter { $0 != node || staysLearner }
+        return step(kind, voters, learners)
     }
 
     // MARK: Zones
@@ -151,6 +182,8 @@ struct VoterPlan: Sendable {
     private var pruning: Step? {
         for learner in configuration.learners
         where !inContact.contains(learner) && (goneLearners.contains(learner) || supplanted.contains(learner)) {
+            // Without the second full member, jobs would keep only one copy of their data.
+            if !supplanted.contains(learner), fullMembers.count == 2, fullMembers.contains(learner) { continue }
             let learners = configuration.learners.filter { $0 != learner }
             if let step = step(.prune(learner), configuration.voters, learners) { return step }
         }

@@ -29,6 +29,7 @@ extension StateCommand {
         case _ where withoutCauses != nil: Cause.featureLevel
         case .scatter(let command): command.neededLevel
         case .scheduling(.reportVolumes(let report)): report.hasReturned ? 3 : 2
+        case .scheduling(.mark): NodeMark.featureLevel
         case .scheduling(.giveUpAwaitedNodes): 3
         case .scheduling(let command) where command.newPods.contains(where: \.needsLevel3): 3
         case .scheduling(.workload(.apply(let seed))) where seed.rules.needsLevel3: 3

@@ -8,6 +8,8 @@ public struct ReplicaPeer: Sendable {
     public var name: String
     public var address: SocketAddress
     public var isAlive: Bool
+    /// False for a worker, and for a node that is being emptied.
+    public var keepsCopies: Bool = true
 
     public init(id: NodeID, name: String = "a node", address: SocketAddress, isAlive: Bool) {
         (self.id, self.name, self.address, self.isAlive) = (id, name, address, isAlive)

@@ -5,7 +5,7 @@ import Model
 /// Logs a lasting problem once.
 public struct ProblemLog {
     private let log: (String) -> Void
-    private var last: String?
+    public private(set) var last: String?
 
     public init(_ log: @escaping (String) -> Void) { self.log = log }
 
@@ -34,6 +34,9 @@ public final class Repairer {
 
     public init(loop: EventLoop, log: @escaping (String) -> Void) { (self.loop, problems) = (loop, ProblemLog(log)) }
 
+    /// Why the last repair has failed.
+    public var problem: String? { problems.last }
+
     public func stop() { isStopped = true }
 
     /// Calls `body` in the next turn of the loop, and again `pause` after each return.
@@ -48,7 +51,8 @@ public final class Repairer {
 
     /// Starts the steps, one after another, unless earlier ones are still running. A failure does not hold up the next step.
     public func repair(_ steps: [Step]) {
-        guard !isRepairing, !steps.isEmpty else { return }
+        guard !isRepairing else { return }
+        guard !steps.isEmpty else { return problems.report(nil) }
         isRepairing = true
         loop.spawn { [self] in
             var problem: String?

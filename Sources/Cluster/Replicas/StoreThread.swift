@@ -47,6 +47,12 @@ public final class StoreThread<Store: ReplicaStore> {
         }
     }
 
+    /// Sendable, because `take` is called on its loop only.
+    private struct Reply<Answer>: @unchecked Sendable {
+        let loop: EventLoop
+        let take: (Answer) -> Void
+    }
+
     private let inside: Inside
     private let thread: WorkerThread
 
@@ -68,6 +74,17 @@ public final class StoreThread<Store: ReplicaStore> {
     /// Calls `body` on the store's thread.
     public func post(_ body: @escaping @Sendable (Store) -> Void) {
         inside.loop.post { [inside] in inside.store.map(body) }
+    }
+
+    /// Calls `body` on the store's thread, and `then` with its result on `loop`, which is the caller's.
+    public func ask<Answer: Sendable>(
+        _ body: @escaping @Sendable (Store) -> Answer, on loop: EventLoop, then: @escaping (Answer) -> Void
+    ) {
+        let reply: Reply<Answer> = Reply(loop: loop, take: then)
+        post { store in
+            let answer: Answer = body(store)
+            reply.loop.post { reply.take(answer) }
+        }
     }
 
     /// Takes over the stream of a client whose permission has been checked. Closes it if that would exceed the client's quota.

@@ -127,7 +127,7 @@ extension ClusterAPI {
         }
         if let file { request.template = try await leafTemplate(file, onWarning: onWarning) }
         request.template?.constrain(&request.spec)
-        if seesSubmittersFiles { await request.identifyDirectory(on: loop) }
+        if seesSubmittersFiles { await request.identifyDirectory(on: loop, onWarning: onWarning) }
         return request
     }
 

@@ -21,6 +21,8 @@ public final class LogStore: ReplicaStore {
     private static let queryLimit = 16
 
     let peers: ReplicaPeers
+    /// False while this node's own copies do not count.
+    var keepsCopies: Bool = true
     private let loop: EventLoop
     private let node: NodeID
     private let archive: LogArchive
@@ -98,7 +100,24 @@ public final class LogStore: ReplicaStore {
 
     /// The nodes to offer a copy to, starting behind this one in the order of ids. A write waits for two at most.
     private var partners: [NodeID] {
-        Array(peers.candidates { ($0 > node) == ($1 > node) ? $0 < $1 : $0 > node }.prefix(2))
+        let leaving: Set<NodeID> = leaving
+        let all: [NodeID] = peers.candidates { ($0 > node) == ($1 > node) ? $0 < $1 : $0 > node }
+        return Array(all.filter { !leaving.contains($0) }.prefix(2))
+    }
+
+    private var leaving: Set<NodeID> { Set(peers.all.filter { !$0.keepsCopies }.map(\.id)) }
+
+    /// The segments that no other node keeps. A node that gives up its own does not count on one that is down.
+    private var lonely: [ContentDigest: LogArchive.File] {
+        let (leaving, grace): (Set<NodeID>, TimeSpan) = (leaving, keepsCopies ? LogStore.repairDelay : .zero)
+        return archive.files.filter { _, file in
+            file.index.holders.allSatisfy { $0 == node || leaving.contains($0) || peers.isLost($0, after: grace) }
+        }
+    }
+
+    /// The size of those segments and of the lines that are not written yet, and why they could not be copied.
+    var unsafe: (bytes: Int, obstacle: String?) {
+        (lonely.values.reduce(pendingBytes) { $0 + $1.size }, repairer.problem)
     }
 
     /// Returns the segment that another node has synced.
@@ -119,10 +138,7 @@ public final class LogStore: ReplicaStore {
     /// Copies some of the segments that no other living node has.
     private func copyLonelySegments() async throws(CoterieError) {
         guard !partners.isEmpty else { return }
-        let lonely = archive.files.filter { _, file in
-            file.index.holders.allSatisfy { $0 == node || peers.isLost($0, after: LogStore.repairDelay) }
-        }
-        for digest in lonely.keys.prefix(32) {
+        for digest in lonely.keys.prefix(keepsCopies ? 32 : 512) {
             guard let chunks = archive.read(digest)?.chunks else { continue }
             try archive.add(try await copy(chunks), replacing: [digest])
         }
@@ -142,6 +158,7 @@ public final class LogStore: ReplicaStore {
         guard segment.holders.contains(node) else {
             throw CoterieError(.unavailable, "another node has taken its address")
         }
+        guard keepsCopies else { throw CoterieError(.unavailable, "the node takes no further copies") }
         try add(segment)
         return []
     }

@@ -20,7 +20,17 @@ extension StoreThread where Store == LogStore {
     }
 
     /// - Parameter peers: the other members that have not left.
-    public func follow(_ peers: [ReplicaPeer], key: ClusterKey) { post { $0.peers.follow(peers, key: key) } }
+    public func follow(_ peers: [ReplicaPeer], key: ClusterKey, keepsCopies: Bool = true) {
+        post {
+            $0.peers.follow(peers, key: key)
+            $0.keepsCopies = keepsCopies
+        }
+    }
+
+    /// How many bytes no other node keeps, and why they could not be copied.
+    public func askUnsafe(on loop: EventLoop, then: @escaping ((bytes: Int, obstacle: String?)) -> Void) {
+        ask({ $0.unsafe }, on: loop, then: then)
+    }
 
     /// - Parameter source: the pod that writes; nil for another node.
     public func serve(_ link: FrameLink, for source: LogSource?) {

@@ -21,7 +21,7 @@ package struct OutputWarnings {
     package mutating func add(_ warning: String?) { if let warning { texts.append(warning) } }
 
     package mutating func add(endOf job: ScatterJob) {
-        add(job.status.stoppedAttempts.warning)
+        texts += job.status.warnings
         add(OutputWarnings.missingShards(of: job))
     }
 

@@ -8,6 +8,7 @@ extension GatherMachine {
         durations.add(now - attempt.started)
         counts.bytesOut += bytes
         doneByNode[node(of: attempt.leaf), default: 0] += 1
+        noteEnd(of: attempt.shard, doneOn: node(of: attempt.leaf))
         effects.append(.accept(shard: attempt.shard, attempt.id))
         if shards[attempt.shard].copies > 0 {
             for other in attempts where other.shard == attempt.shard {
@@ -30,6 +31,10 @@ extension GatherMachine {
         if outcome == .cancelled { return lose(attempt, node: node(of: attempt.leaf), isRemoved: true, now: now) }
         let verdict = outcome.verdict
         let node = node(of: attempt.leaf)
+        if spares(shard, on: node, outcome, standardError: standardError, now: now) {
+            if shards[shard].copies == 0 { putBack(shard, due: now) }
+            return
+        }
         shards[shard].failures &+= 1
         avoid(attempt.leaf, for: shard, isUnfit: verdict == .retryElsewhere, now: now)
         if verdict == .final || Int(shards[shard].failures) > options.retries {
@@ -89,7 +94,7 @@ extension GatherMachine {
         retries.insert(Retry(due: due, shard: shard), at: at)
     }
 
-    private mutating func giveUp(
+    mutating func giveUp(
         _ shard: Int, node: String, _ outcome: AttemptOutcome, standardError: String = ""
     ) {
         let failure: GatherFailure = record(shard, node: node, error: outcome.text, standardError: standardError)
@@ -120,6 +125,7 @@ extension GatherMachine {
     /// `counts` of the state before are the caller's.
     mutating func settle(_ shard: Int, as state: ShardState, isAnnounced: Bool = true) {
         withdraw(shard)
+        if state != .done, !fitness.witnesses.isEmpty { noteEnd(of: shard, doneOn: nil) }
         if !holders.isEmpty { holders[shard] = nil }
         shards[shard].state = state
         shards[shard].avoid = []

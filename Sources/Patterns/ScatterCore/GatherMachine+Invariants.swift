@@ -31,7 +31,9 @@ extension GatherMachine {
         }
         let fresh = shards[nextFresh...].count(where: \.isFresh)
         precondition(counts.pending == retries.count + fresh + queued.count, "a shard that waits is in one list")
-        precondition(Set(waiting) == Set(leaves.filter { $0.asks > 0 }.map(\.id)), "leaves that asked wait")
+        precondition(
+            Set(waiting) == Set(leaves.filter { $0.asks > 0 && !fitness.shuns($0.node) }.map(\.id)),
+            "leaves that asked wait")
         precondition(Set(waiting).count == waiting.count)
     }
 }

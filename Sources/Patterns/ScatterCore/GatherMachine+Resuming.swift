@@ -8,11 +8,13 @@ extension GatherMachine {
     public init(claiming job: ScatterJob, elapsed: TimeSpan, now: MonotonicTime) {
         var options = GatherOptions(job.spec)
         options.deadline = options.deadline.map { max($0 - elapsed, .zero) }
+        options.observesFitness = job.leafPod != nil
         self.init(options: options, now: now)
         // Leaves offer attempts of earlier roots, whose ids must differ from ours.
         nextAttempt = UInt64(max(job.epoch - 1, 0) & 0xF_FFFF) << 32 + 1
         (counts.retried, counts.hedged) = (job.status.retried, job.status.hedged)
         for share in job.status.nodes { doneByNode[share.node] = share.done }
+        fitness.nodes = job.status.unfitNodes.filter(\.isProven)
         follow(job, now: now)
         if job.hasFailedFast { abort() }
     }
@@ -42,6 +44,7 @@ extension GatherMachine {
         guard state == .running, shards.indices.contains(shard), !shards[shard].state.isFinal else { return nil }
         let at = index(of: leaf)
         if at == leaves.count || leaves[at].id != leaf { leaves.insert(Leaf(id: leaf, node: node), at: at) }
+        noteReady(leaf, node: node)
         if shards[shard].state == .pending {
             withdraw(shard)
             retries.removeAll { $0.shard == shard }

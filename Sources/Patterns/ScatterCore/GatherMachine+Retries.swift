@@ -43,11 +43,11 @@ extension GatherMachine {
         let avoid: [Place] = shards[shard].avoid.filter { $0.until > now }
         if avoid.contains(where: { $0.node == own }), hasLeaf(outside: avoid) { return true }
         return avoid.contains { $0.leaf == leaf }
-            && leaves.contains { other in avoid.allSatisfy { $0.leaf != other.id } }
+            && leaves.contains { other in !fitness.shuns(other.node) && avoid.allSatisfy { $0.leaf != other.id } }
     }
 
     private func hasLeaf(outside places: [Place]) -> Bool {
-        leaves.contains { leaf in places.allSatisfy { $0.node != leaf.node } }
+        leaves.contains { leaf in !fitness.shuns(leaf.node) && places.allSatisfy { $0.node != leaf.node } }
     }
 
     /// The first time from which a leaf that waits can take a retry.

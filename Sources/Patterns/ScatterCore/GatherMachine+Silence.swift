@@ -19,6 +19,7 @@ extension GatherMachine {
     /// The leaf gets no more shards, and all but its oldest attempt move. That one can still be hedged, time out or be
     /// adopted, and moves with ``lost(_:now:)``.
     public mutating func fellSilent(_ leaf: LeafID, now: MonotonicTime) {
+        fitness.preparing[leaf] = nil
         let at = index(of: leaf)
         guard state == .running, at < leaves.count, leaves[at].id == leaf else { return }
         leaves[at].asks = 0

@@ -115,6 +115,7 @@ public struct GatherMachine: Sendable {
     var counts = GatherProgress()
     /// How many shards each node has finished.
     var doneByNode: [String: Int] = [:]
+    var fitness: NodeFitness = NodeFitness()
 
     public init(options: GatherOptions, now: MonotonicTime) {
         self.options = options
@@ -186,16 +187,20 @@ public struct GatherMachine: Sendable {
     ) {
         guard state == .running else { return }
         let at = index(of: leaf)
-        if at == leaves.count || leaves[at].id != leaf { leaves.insert(Leaf(id: leaf, node: node), at: at) }
+        if at == leaves.count || leaves[at].id != leaf {
+            leaves.insert(Leaf(id: leaf, node: node), at: at)
+            noteReady(leaf, node: node)
+        }
         (leaves[at].store, leaves[at].reportsStarts) = (store, reportsStarts)
         leaves[at].asks += 1
-        if leaves[at].asks == 1 { waiting.append(leaf) }
+        if leaves[at].asks == 1, !fitness.shuns(node) { waiting.append(leaf) }
         assign(now)
     }
 
     /// The connection to a leaf is gone. Its attempts are started again on other leaves. Such losses do not count as
     /// failures of a shard, up to ``GatherOptions/lossLimit``.
     public mutating func lost(_ leaf: LeafID, now: MonotonicTime) {
+        fitness.preparing[leaf] = nil
         let at = index(of: leaf)
         guard at < leaves.count, leaves[at].id == leaf else { return }
         let node = leaves[at].node

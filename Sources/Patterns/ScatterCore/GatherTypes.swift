@@ -17,6 +17,9 @@ public struct GatherOptions: Hashable, Sendable {
     /// The attempts write into one directory, so a silent leaf keeps all that it may have started.
     public var isExclusive: Bool = false
 
+    /// A missing program or a failed setup is first tried on other nodes.
+    public var observesFitness: Bool = false
+
     // The following settings are not available to users. Tests use small values.
 
     /// Copies beside the first attempt. Two, since with one copy the 99th percentile at a fan-out of 64 still waits for
@@ -122,6 +125,8 @@ public enum AttemptOutcome: Hashable, Sendable {
         }
     }
 
+    var isMissingProgram: Bool { self == .exited(126) || self == .exited(127) }
+
     /// A command ran and did not succeed: what it wrote last may say why.
     public var hasReason: Bool {
         switch self {
@@ -216,6 +221,8 @@ public enum GatherEffect: Hashable, Sendable {
     case discard(AttemptID)
     /// The shard has failed for good, with the outcome of its last attempt.
     case gaveUp(GatherFailure, AttemptOutcome)
+    /// The setup has failed on every node that was tried, so the driver fails the job.
+    case setupFailed
     /// The shard is final: its input is not needed any more. After ``accept(shard:_:)``, if there is a result.
     case settled(shard: Int, ShardState)
     /// All shards are final. Nothing follows.

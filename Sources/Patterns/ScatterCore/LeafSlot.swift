@@ -39,10 +39,14 @@ struct LeafSlot {
 
     private(set) var state: State
 
+    /// A leaf that takes no turns only tells its node that it can be dismissed.
+    private var owesReady: Bool = false
+
     init(isNeeded: Bool) { state = isNeeded ? .dialling : .unneeded }
 
     mutating func handle(_ event: SlotEvent, now: MonotonicTime) {
-        guard state != .unneeded, state != .dismissed else { return }
+        if state == .unneeded, event != .dismissed { return owesReady = event == .connected }
+        guard state != .dismissed else { return }
         switch event {
         case .connected: state = .connected
         case .lost: state = .unreachable
@@ -53,8 +57,9 @@ struct LeafSlot {
 
     /// The leaf has a program, so it may ask for slots and be dismissed.
     mutating func sayReady(_ effects: inout FIFO<LeafEffect>) {
-        guard state == .connected else { return }
-        state = .free
+        guard state == .connected || owesReady else { return }
+        if state == .connected { state = .free }
+        owesReady = false
         effects.append(.slot(.ready))
     }
 

@@ -43,6 +43,8 @@ public struct GatherLeafOptions: Sendable {
     public var scratch = environmentVariable("TMPDIR") ?? "/tmp"
     public var name = ProgramIdentity.current.name
     public var node = environmentVariable("COTERIE_NODE") ?? ""
+    /// False in a pool, where no node gives out slots.
+    public var hasNode: Bool = true
     /// The time between SIGTERM and SIGKILL for a command that has run too long.
     public var grace = TimeSpan.seconds(2)
     /// After this long without a message from the root, the leaf connects again.

@@ -2,6 +2,7 @@
 import CentralLogs
 import EventLoop
 import Glibc
+import Membership
 import Model
 import NodeCore
 import Protocol
@@ -67,11 +68,17 @@ extension Agent {
         guard !stopped else { throw CoterieError(.unavailable, "the node is stopping") }
         let store: LogThread = if let logs { logs } else { try startLogStore() }
         logs = store
-        let others = core.membership.members.filter { $0.id != directory.id && $0.state != .left }
-        // A suspected node is still asked, because logs would otherwise be confirmed with one copy, or read incompletely.
-        store.follow(
-            others.map { ReplicaPeer(id: $0.id, name: $0.name, address: $0.address, isAlive: $0.state.isPresent) },
-            key: broker.key)
+        let others: [Member] = core.membership.members.filter {
+            $0.id != directory.id && $0.state != .left && ($0.state.isPresent || !core.isWorker($0.id))
+        }
+        let peers: [ReplicaPeer] = others.map { member in
+            // A suspected node is still asked, because logs would otherwise be confirmed with one copy, or read incompletely.
+            let isAlive: Bool = member.state.isPresent && !core.isUnreached(member.id)
+            var peer = ReplicaPeer(id: member.id, name: member.name, address: member.address, isAlive: isAlive)
+            peer.keepsCopies = !core.givesUpCopies(member.id)
+            return peer
+        }
+        store.follow(peers, key: broker.key, keepsCopies: !core.givesUpCopies(directory.id))
         return store
     }
 

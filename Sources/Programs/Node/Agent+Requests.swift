@@ -69,6 +69,7 @@ extension Agent {
         case let verb where TokenDesk.verbs.contains(verb): return { self.tokenOrder(order, id, authority) }
         case "credential-key": return { self.clients.respond(id, self.credentialKey(order)) }
         case "log-level": return { self.clients.respond(id, self.logLevel(order)) }
+        case "handover": return { self.answerHandover(order, id) }
         case "attempts": return { self.clients.respond(id, self.recordAttempts(order)) }
         case "replacement-key": return { self.clients.respond(id, self.replacementKey(order)) }
         case "stop":

@@ -27,6 +27,7 @@ extension Agent {
         settings.snapshotBytes = min(settings.snapshotBytes, max(options.queueMemory / 2, 8 << 20))
         settings.dataDirectory = absolutePath(options.dataDirectory)
         settings.deadVoterGrace = options.deadVoterGrace
+        settings.isWorker = options.isWorker
         settings.podLimit = options.podLimit
         settings.silentNodeGrace = options.silentNodeGrace
         settings.podNetwork = (options.podNetwork ?? HostRoutes().freeRange, isChosen: options.podNetwork != nil)

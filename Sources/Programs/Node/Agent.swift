@@ -32,6 +32,10 @@ public final class Agent {
     let scatter = ScatterHost()
     /// Started when it is first needed.
     var logs: LogThread?
+    lazy var imageHandover: ImageHandover = ImageHandover(
+        loop: loop, directory: directory, program: options.programs.coterie)
+    var hasHandedOver: Bool = false
+    lazy var gpuWatch: GPUWatch = GPUWatch(loop: loop, options: options)
     let watches: Watches
     let queueServer: QueueServer
     var exports = SnapshotDownloads()
@@ -96,6 +100,11 @@ public final class Agent {
         formerPeers = opened.recovery.hasNeverBelonged ? knownPeers.beforeReset(options, own: advertise) : []
 
         let expect: Int = options.expect ?? (joins || !formerPeers.isEmpty ? 0 : 1)
+        if options.isWorker, expect > 0, opened.recovery.hasNeverBelonged {
+            throw CoterieError(
+                .badInput, "a worker node cannot found a cluster", hint: "give it --join with a member, and no --expect"
+            )
+        }
         var settings = Agent.settings(
             options, directory, expect: expect, address: advertise, queuePort: bound.queueAddress?.port ?? 0)
         var system = SystemRandomNumberGenerator()
@@ -308,6 +317,8 @@ public final class Agent {
             self?.followAccess()
             self?.followScatterJobs()
             self?.followLogs()
+            self?.followHandover()
+            self?.lookForGPUs()
             self?.audit.tick()
             self?.tellTime()
             self?.watchJoining()
@@ -582,6 +593,7 @@ public final class Agent {
         broker.stop()
         scatter.stop()
         logs?.stop()
+        imageHandover.stop()
         clients.stop()
         peers.stop()
         socket.close()

@@ -66,6 +66,9 @@ public struct AgentOptions: Sendable {
     /// See ``PodRuntimeOptions/sharedDirectories``.
     public var sharedDirectories: [String] = []
     public var gpus: GPUInventory = GPUInventory()
+    /// Looks for them again. Nil if pods get none.
+    public var findGPUs: (@Sendable () -> GPUInventory)?
+    public var isWorker: Bool = false
     public var keyFile: String?
     public var version: String = "0"
     /// Paths of the other programs: `coterie` itself, `coterie-console`, `coterie-init`, `coterie-unpack`.

@@ -83,7 +83,18 @@ public final class DataDirectory: DataPaths {
         }
         counter += 1
         startCounter = counter
-        try writeFileDurably(identityPath, DataDirectory.encodeIdentity(id, counter), mode: 0o600)
+        let identity: [UInt8] = DataDirectory.encodeIdentity(id, counter)
+        do { try writeFileDurably(identityPath, identity, mode: 0o600) } catch {
+            guard !isNew, DataDirectory.overwrite(identityPath, with: identity) else { throw error }
+        }
+    }
+
+    /// A full disk has no room for a second file. The bytes lie within one sector, so a crash leaves the old or the new ones.
+    private static func overwrite(_ path: String, with bytes: [UInt8]) -> Bool {
+        let descriptor: Int32 = open(path, O_WRONLY | O_CLOEXEC | O_NOFOLLOW)
+        guard descriptor >= 0 else { return false }
+        defer { close(descriptor) }
+        return pwrite(descriptor, bytes, bytes.count, 0) == bytes.count && fsync(descriptor) == 0
     }
 
     deinit { close(lock) }

@@ -121,6 +121,14 @@ final class PodAgent {
         }
     }
 
+    func use(_ gpus: GPUInventory) {
+        for warning in gpus.warnings { onLog?(.warning, warning) }
+        if let vendor = gpus.vendor {
+            onLog?(.info, "GPUs for pods (\(vendor.resource)): \(gpus.names.joined(separator: ", "))")
+        }
+        runtime?.use(gpus)
+    }
+
     /// Tests which sandbox the kernel supports. Pods start after the test.
     func start() {
         if let refusal {
@@ -128,10 +136,7 @@ final class PodAgent {
             isProbed = true
             return
         }
-        for warning in options.gpus.warnings { onLog?(.warning, warning) }
-        if let vendor = options.gpus.vendor {
-            onLog?(.info, "GPUs for pods (\(vendor.resource)): \(options.gpus.names.joined(separator: ", "))")
-        }
+        use(options.gpus)
         runtime?.onStatus = { [weak self] key, status in self?.statusChanged(key, status) }
         runtime?.onGone = { [weak self] key in self?.gone(key) }
         runtime?.onPodConnection = { [weak self] key, stream in

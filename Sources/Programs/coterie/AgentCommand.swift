@@ -44,6 +44,8 @@ struct AgentCommand: ParsableCommand {
     var interface: String?
     @Option(help: "HOST or HOST:PORT of a member; may be repeated.") var join: [String] = []
     @Option(help: "How many founders there will be: 1, 3 or 5.") var expect: Int?
+    @Flag(help: "Run pods and shards, but never vote or keep copies, so that the host may be off at any time.")
+    var worker: Bool = false
     @Option(help: "The cluster's name (default coterie).") var cluster: String?
     @Option(help: "The data directory.") var data: String?
     @Option(help: "HOST:PORT of the console and its API, or off (default off).") var http: String?
@@ -116,7 +118,7 @@ struct AgentCommand: ParsableCommand {
         "log-level": .choice(LogLevel.allCases.map(\.rawValue)),
         "log-format": .choice(AgentLog.Format.allCases.map(\.rawValue)), "dead-voter-grace": .duration,
         "queue-memory": .size, "silent-node-grace": .duration, "min-free-disk": .string,
-        "job-storage": .size, "log-storage": .size, "log-retention": .duration,
+        "worker": .boolean, "job-storage": .size, "log-storage": .size, "log-retention": .duration,
     ]
 
     @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
@@ -240,6 +242,10 @@ struct AgentCommand: ParsableCommand {
                     .badInput, "--expect \(expect): the founders are 1, 3 or 5", hint: "further nodes only --join")
             }
             options.expect = expect
+        }
+        if let (text, origin) = settings.text("worker", flag: worker ? "true" : nil, variable: nil) {
+            guard let isWorker = Bool(text) else { throw CoterieError(.badInput, "\(origin): true or false is needed") }
+            options.isWorker = isWorker
         }
         if let (cluster, origin) = settings.text("cluster", flag: cluster) {
             try AgentCommand.checkName(cluster, what: origin)

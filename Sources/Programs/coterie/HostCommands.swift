@@ -101,28 +101,42 @@ struct JoinCommand: ParsableCommand {
 
     @Argument(help: "A join token from `coterie init` or `coterie token join`; - reads standard input.") var token:
         String
+    @Flag(
+        help:
+            "Join as a worker node, which runs pods and shards, but never votes or keeps copies. On a member: become one."
+    )
+    var worker: Bool = false
     @OptionGroup var host: HostFlags
     @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
 
     func run() throws {
         let token = try AccessToken.read(token, kind: .join)
         let setup = try HostSetup(host)
+        let isWorker: Bool = worker || setup.isWorker
         if let refusal = LeftFile.refusal(in: setup.data) { throw refusal }
         try Invocation.runLoop { loop in
             let (grant, members) = try await token.redeem(loop: loop)
             guard let key = Base64.decode(grant.string("key")).flatMap({ try? ClusterKey($0) }) else {
                 throw CoterieError(.failed, "the node's answer contains no key")
             }
+            // Nodes of earlier releases do not say who is a worker.
+            if isWorker, members.contains(where: { $0["worker"] == nil }) {
+                throw CoterieError(
+                    .conflict, "a worker node needs feature level 4", hint: "upgrade the other nodes first")
+            }
             if setup.hasNode, (try? KeyFile.read(setup.keyFile)) != key { throw setup.occupied }
             let client = setup.client(loop)
             defer { client.close() }
             let present = setup.isRunning ? try? await client.query(.status, deadline: .seconds(5)) : nil
             let isMember = present?["cluster"]?["id"] == grant["cluster"]?["id"]
-            if !isMember { try JoinCommand.prepare(setup, grant, members, key: key) }
-            let isChanged: Bool = try !isMember || setup.changeAddresses()
+            if !isMember { try JoinCommand.prepare(setup, grant, members, key: key, isWorker: isWorker) }
+            var isChanged: Bool = try !isMember || setup.changeAddresses()
+            if isWorker, try setup.becomeWorker() { isChanged = true }
             let next = "It joins by itself. To watch it, run: coterie status --address unix:\(setup.data)/agent.sock"
             guard try await setup.start(anew: isChanged, then: next, loop: loop) else { return }
-            let hosts = members.count { $0["state"] == "alive" && $0.string("name") != setup.name } + 1
+            let hosts =
+                members.count { $0["state"] == "alive" && $0.string("name") != setup.name && $0["worker"] != true }
+                + (isWorker ? 0 : 1)
             let status = try await JoinCommand.settled(
                 try await setup.untilMember(client, loop), hosts: hosts, client, loop)
             let document: JSONValue = [
@@ -134,7 +148,9 @@ struct JoinCommand: ParsableCommand {
         }
     }
 
-    private static func prepare(_ setup: HostSetup, _ grant: JSONValue, _ members: [JSONValue], key: ClusterKey)
+    private static func prepare(
+        _ setup: HostSetup, _ grant: JSONValue, _ members: [JSONValue], key: ClusterKey, isWorker: Bool
+    )
         throws(CoterieError)
     {
         let given = try AccessToken.givenAddresses?.lookUp() ?? []
@@ -158,7 +174,8 @@ struct JoinCommand: ParsableCommand {
         if !setup.hasNode { try setup.store(key) }
         var seen: Set = [own]
         let others = seeds.filter { seen.insert($0).inserted }.map(\.description)
-        try setup.writeConfig(cluster: grant["cluster"]?.string("name") ?? "", addresses, seeds: others)
+        try setup.writeConfig(
+            cluster: grant["cluster"]?.string("name") ?? "", addresses, seeds: others, isWorker: isWorker)
         setup.tellChoice(addresses)
     }
 
@@ -171,7 +188,8 @@ struct JoinCommand: ParsableCommand {
         var status = first
         while loop.now < deadline {
             // Other hosts may be joining at the same time.
-            let alive = max(Int64(hosts), status["members"]?.int("alive") ?? 0)
+            let members: [JSONValue] = try await client.query(.members).list("members")
+            let alive: Int = max(hosts, members.count { $0["state"] == "alive" && $0["worker"] != true })
             if status.list("voters").count >= (alive >= 5 ? 5 : alive >= 3 ? 3 : 1) { break }
             await loop.sleep(.milliseconds(200))
             status = try await client.query(.status)

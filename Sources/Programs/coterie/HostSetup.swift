@@ -30,7 +30,7 @@ struct HostFlags: ParsableArguments, Sendable {
 
 struct HostSetup: Sendable {
     /// The keys that these commands decide for a new node, beside its addresses. All others in an existing file are kept.
-    private static let nodeKeys: Set<String> = ["name", "cluster", "join", "expect", "key", "data"]
+    private static let nodeKeys: Set<String> = ["name", "cluster", "join", "expect", "key", "data", "worker"]
 
     let config: String
     let data: String
@@ -156,10 +156,13 @@ struct HostSetup: Sendable {
     }
 
     /// Writes the configuration of a new node.
-    func writeConfig(cluster: String, _ addresses: NodeAddresses, seeds: [String]) throws(CoterieError) {
-        let own: [JSONValue.Member] = [
-            .init("name", .string(name)), .init("cluster", .string(cluster)), .init("data", .string(data)),
-        ]
+    func writeConfig(cluster: String, _ addresses: NodeAddresses, seeds: [String], isWorker: Bool = false)
+        throws(CoterieError)
+    {
+        let own: [JSONValue.Member] =
+            [
+                .init("name", .string(name)), .init("cluster", .string(cluster)), .init("data", .string(data)),
+            ] + (isWorker ? [.init("worker", true)] : [])
         let join: [JSONValue.Member] = seeds.isEmpty ? [] : [.init("join", .array(seeds.map { .string($0) }))]
         let kept: [JSONValue.Member] = storedMembers.filter { !HostSetup.nodeKeys.contains($0.key) }
         try write(moving(own + join + kept, to: addresses, addsConsole: true))
@@ -178,10 +181,21 @@ struct HostSetup: Sendable {
         return true
     }
 
+    var isWorker: Bool { stored("worker") == "true" }
+
+    /// Makes the node of the existing file a worker. Returns whether that has changed anything.
+    func becomeWorker() throws -> Bool {
+        let current: HostSetup = try HostSetup(flags)
+        guard !current.isWorker else { return false }
+        try write(current.storedMembers.filter { $0.key != "worker" } + [.init("worker", true)])
+        return true
+    }
+
     /// The settings in the existing file, sorted by key.
     private var storedMembers: [JSONValue.Member] {
         AgentCommand.keys.sorted { $0.key < $1.key }.compactMap { key, kind in
             guard let text = stored(key) else { return nil }
+            if kind == .boolean { return .init(key, .bool(text == "true")) }
             guard kind == .strings else { return .init(key, .string(text)) }
             return .init(key, .array(file.texts(key, flags: [], variable: nil).values.map { .string($0) }))
         }

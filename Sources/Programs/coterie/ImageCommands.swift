@@ -23,7 +23,9 @@ struct ImageGroup: ParsableCommand {
             coterie image pull nginx:1.25
             coterie image list
             """,
-        subcommands: [ImageList.self, ImageImport.self, ImagePull.self, ImageRemove.self, ImageFetch.self])
+        subcommands: [
+            ImageList.self, ImageImport.self, ImagePull.self, ImageRemove.self, ImageFetch.self, ImageHandOver.self,
+        ])
 }
 
 struct ImageList: ParsableCommand {

@@ -17,12 +17,14 @@ struct LeaveCommand: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "leave", abstract: "Take a node out of the cluster for good and stop it.",
         discussion:
-            "The node that is asked is the one that leaves: name it. It can only come back as a new node, after coterie reset. On its own host, its systemd service is disabled. Claims whose data are on it become Lost.\n\ncoterie leave --address unix:/var/lib/coterie/agent.sock"
+            "The node that is asked is the one that leaves: name it. It first gives other nodes its job data, logs and images. It can only come back as a new node, after coterie reset. On its own host, its systemd service is disabled. Claims whose data are on it become Lost.\n\ncoterie leave --address unix:/var/lib/coterie/agent.sock"
     )
 
+    @Flag(help: "Leave at once, even if data is lost that no other node has.") var force: Bool = false
     @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
 
     func run() throws {
+        let force: Bool = force
         let addresses = try Invocation.endpoints().addresses
         guard addresses.count == 1 else {
             throw CoterieError(
@@ -33,7 +35,8 @@ struct LeaveCommand: ParsableCommand {
             let node: JSONValue = try await client.query(.status)["node"] ?? .null
             let name: String = node.string("name")
             let lost: [String] = await claims(on: name, client)
-            _ = try await client.admin(["verb": "leave"])
+            try await remove(
+                node.string("id"), by: ["verb": "leave", "force": .bool(force)], force: force, client, loop)
             warnOfLoss(lost, on: name)
             _ = try await client.admin(["verb": "stop", "left": true])
             let service: AgentService? = await LeaveCommand.service(of: node.string("id"), loop: loop)
@@ -63,6 +66,15 @@ struct LeaveCommand: ParsableCommand {
     }
 }
 
+private func remove(_ node: String, by order: JSONValue, force: Bool, _ client: ClusterClient, _ loop: EventLoop)
+    async throws(CoterieError)
+{
+    func send() async throws(CoterieError) { _ = try await client.admin(order) }
+    // A node that is to be forgotten has stopped, or the order is refused.
+    guard let departure = try await Departure(of: node, client, loop) else { return try await send() }
+    try await departure.remove(force: force || order["prune"] == true, by: send)
+}
+
 /// The names of the claims whose data are on the node with this name. Empty if the caller may not list claims.
 private func claims(on node: String, _ client: ClusterClient) async -> [String] {
     let all: [JSONValue] = (try? await client.query(.volumeClaims, deadline: .seconds(5)))?.list("items") ?? []
@@ -81,8 +93,8 @@ struct RemoveCommand: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "remove", abstract: "Take a node out of the voters and learners.",
         discussion: """
-            For a node that will not come back: it is never taken in again under its id, whoever leads. If it still runs, its agent \
-            ends. A learner that has kept up takes a voter's place in the same step. Refused where the voters that would be left \
+            For a node that will not come back: it is never taken in again under its id, whoever leads. If it still runs, it first gives other \
+            nodes its job data, logs and images, and then its agent ends. A learner that has kept up takes a voter's place in the same step. Refused where the voters that would be left \
             could decide nothing. Answered when it is done.
 
             coterie remove node3
@@ -92,6 +104,7 @@ struct RemoveCommand: ParsableCommand {
     @Flag(help: "Also forget it as a member; only if it does not run.") var prune = false
     @Flag(help: "Instead of one node, give up those that have not returned since a restore or recovery.")
     var missing = false
+    @Flag(help: "Remove a running node at once, even if data is lost that no other node has.") var force: Bool = false
     @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
 
     func run() throws {
@@ -100,9 +113,10 @@ struct RemoveCommand: ParsableCommand {
                 .badInput, "remove needs either a node or only --missing", hint: "see coterie remove --help")
         }
         guard let node else { return try giveUpMissingNodes() }
-        let prune = prune
-        try Invocation.withClient { client in
+        let (prune, force): (Bool, Bool) = (prune, force)
+        try Invocation.withClientAndLoop { client, loop in
             var order: [JSONValue.Member] = [.init("verb", "remove"), .init("node", .string(node))]
+            if force { order.append(.init("force", true)) }
             if prune { order.append(.init("prune", true)) }
             let members: [JSONValue] =
                 (try? await client.query(.members, deadline: .seconds(5)))?.list("members") ?? []
@@ -110,7 +124,7 @@ struct RemoveCommand: ParsableCommand {
             // Of two nodes with one name, the document of a claim does not tell which has it.
             let isUnique: Bool = members.count { $0.string("name") == name } == 1
             let lost: [String] = isUnique ? await claims(on: name, client) : []
-            _ = try await client.admin(.object(order))
+            try await remove(node, by: .object(order), force: force, client, loop)
             warnOfLoss(lost, on: name)
             Invocation.show(["removed": .string(node)]) { _ in "\(node) is removed\n" }
         }
@@ -177,7 +191,8 @@ func schedule(_ command: SchedulingCommand, _ client: ClusterClient) async throw
 
 struct CordonCommand: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "cordon", abstract: "Place no new pods on a node.", discussion: "coterie cordon node1")
+        commandName: "cordon", abstract: "Give a node no further pods, shards or copies.",
+        discussion: "coterie cordon node1")
     @Argument(help: "The node's name or id.") var node: String
     @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
 
@@ -207,15 +222,26 @@ struct UncordonCommand: ParsableCommand {
 
 struct DrainCommand: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "drain", abstract: "Cordon a node and move its pods elsewhere.", discussion: "coterie drain node1")
+        commandName: "drain", abstract: "Cordon a node and move its pods and data elsewhere.",
+        discussion: "coterie drain node1\ncoterie drain --finish node1")
     @Argument(help: "The node's name or id.") var node: String
+    @Flag(help: "First let running shards, queue jobs and Jobs end, and return when the node is empty.") var finish:
+        Bool = false
     @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
 
     func run() throws {
-        let node = node
-        try Invocation.withClient { client in
-            _ = try await schedule(.drain(try await memberID(node, client)), client)
-            Invocation.show(["draining": .string(node)]) { _ in "\(node) is cordoned and its pods move\n" }
+        let (node, finish): (String, Bool) = (node, finish)
+        try Invocation.withClientAndLoop { client, loop in
+            let id: NodeID = try await memberID(node, client)
+            guard finish else {
+                _ = try await schedule(.drain(id), client)
+                return Invocation.show(["draining": .string(node)]) { _ in "\(node) is cordoned and its pods move\n" }
+            }
+            guard let departure = try await Departure(of: id.description, client, loop) else {
+                throw CoterieError(.conflict, "drain --finish needs feature level 4", hint: "upgrade all nodes first")
+            }
+            try await departure.finish()
+            Invocation.show(["draining": .string(node), "empty": true]) { _ in "\(node) is cordoned and empty\n" }
         }
     }
 }

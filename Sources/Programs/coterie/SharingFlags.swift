@@ -49,9 +49,13 @@ struct SharingFlags: ParsableArguments {
         options.sharedDirectories = shared
         // Plain processes see all devices, so none could be given to one pod alone.
         guard options.sandbox != .none, !gpus.contains("none") else { return }
-        options.gpus = GPUDiscovery.find(in: cdi.isEmpty ? GPUDiscovery.standardDirectories : cdi) {
-            try ConfigurationFile.document(file: $0, text: $1)
+        let find: @Sendable () -> GPUInventory = {
+            var found: GPUInventory = GPUDiscovery.find(in: cdi.isEmpty ? GPUDiscovery.standardDirectories : cdi) {
+                try ConfigurationFile.document(file: $0, text: $1)
+            }
+            if !gpus.isEmpty { found.keep(gpus) }
+            return found
         }
-        if !gpus.isEmpty { options.gpus.keep(gpus) }
+        (options.gpus, options.findGPUs) = (find(), find)
     }
 }

@@ -29,7 +29,7 @@ struct StatusCommand: ParsableCommand {
         let cluster = status["cluster"] ?? .null
         let node = status["node"] ?? .null
         var table = Table("cluster", "\(cluster.cell("name"))")
-        table.add("node", "\(node.cell("name"))  \(node.cell("address"))  \(node.cell("role"))")
+        table.add("node", "\(node.cell("name"))  \(node.cell("address"))  \(shownRole(of: node))")
         if let leader = status["leader"], !leader.isNull {
             table.add("leader", "\(leader.cell("name"))  \(leader.cell("address"))  term \(status.cell("term"))")
         } else {
@@ -49,8 +49,10 @@ struct StatusCommand: ParsableCommand {
                 + (missing > 0
                     ? Invocation.colored("  \(missing) not alive, \(quorum.int("needed")) needed", .yellow) : "")
                 + (quorum.int("voters") > 0 && missing * 2 < quorum.int("voters") ? "  " + tolerance(status) : ""))
-        let learners = status.list("learners")
-        if !learners.isEmpty { table.add("learners", status.cell("learners")) }
+        let workers: [JSONValue] = status.list("workers")
+        let learners: [String] = status.list("learners").filter { !workers.contains($0) }.compactMap(\.stringValue)
+        if !learners.isEmpty { table.add("learners", learners.joined(separator: ", ")) }
+        if !workers.isEmpty { table.add("workers", status.cell("workers")) }
         func counts(_ key: String) -> String {
             (status[key]?.objectValue ?? []).map { "\($0.value.intValue ?? 0) \($0.key)" }.joined(separator: "  ")
         }
@@ -121,7 +123,7 @@ struct MembersCommand: ParsableCommand {
                 + (isCordoned ? Invocation.colored(",cordoned", .yellow) : "")
             let tags = member["tags"]?.objectValue?.isEmpty ?? true ? "-" : member.cell("tags")
             table.add(
-                member.cell("name"), state, member.cell("role"), member.cell("address"), rtt, tags,
+                member.cell("name"), state, shownRole(of: member), member.cell("address"), rtt, tags,
                 String(member.cell("id").prefix(12)))
         }
         return table.text()
@@ -262,4 +264,9 @@ struct EventsCommand: ParsableCommand {
                 .joined(separator: " ")
         }
     }
+}
+
+/// To Raft a worker node is a learner, and so it is in documents.
+private func shownRole(of node: JSONValue) -> String {
+    node["worker"] == true && ["learner", "none"].contains(node.string("role")) ? "worker" : node.cell("role")
 }

@@ -56,6 +56,8 @@ extension World {
         public var silentLeaves: Int = 0
         /// Leaves of jobs with `here` whose lease ended while they ran a shard.
         public var fencedLeaves: Int = 0
+        public var emptiedNodes: Int = 0
+        public var unfitNodes: Int = 0
         /// Writes that waited because a node's budget was used up.
         public var refusedWrites: Int = 0
         /// Claims that deposed a root, and commits of deposed roots that were refused.
@@ -121,6 +123,8 @@ extension World {
             a.dismissedLeaves += b.dismissedLeaves
             a.silentLeaves += b.silentLeaves
             a.fencedLeaves += b.fencedLeaves
+            a.emptiedNodes += b.emptiedNodes
+            a.unfitNodes += b.unfitNodes
             a.refusedWrites += b.refusedWrites
             a.replacedRoots += b.replacedRoots
             a.fencedCommits += b.fencedCommits

@@ -30,6 +30,7 @@ extension World {
             startCounter: UInt64(host.startsBefore + life), version: "1")
         if settings.quickGossip { options.membership = .quick }
         options.highestLevel = host.level
+        options.isWorker = isWorker(i)
         options.queueMemory = settings.queueMemory
         if settings.scatterJobs {
             let cpuMilli: UInt64 = UInt64(settings.cores) * 1_000

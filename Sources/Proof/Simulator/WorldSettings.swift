@@ -25,6 +25,8 @@ public struct WorldSettings: Sendable, CustomStringConvertible {
     public var diskFaults = true
     /// Every fault cuts off a node that runs a shard, often for longer than the grace period, and every scatter job has `here`.
     public var hasLongOutages: Bool = false
+    /// Nodes are cordoned and emptied, and the last of four is a worker. Outside healthy worlds, one lacks the jobs' program.
+    public var hasPlannedChanges: Bool = false
     public enum Damage: String, Sendable {
         case none
         /// A minority of the voters is damaged. Every committed entry has an intact copy, so everything must heal.

@@ -91,7 +91,9 @@ extension WorldSettings {
             self = .quiet(seed: seed)
             chaos = .seconds(6)
             isHealthy = true
+            hasPlannedChanges = seed % 16 == 10
         case 4:
+            (nodes, hasPlannedChanges) = (4, true)
             wallClockSteps = true
             reflections = 0.5
         case 6:

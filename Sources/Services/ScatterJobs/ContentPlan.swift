@@ -15,7 +15,7 @@ public struct ContentPlan: Sendable {
     public struct Repair: Sendable {
         public var job: String
         public var blob: Blob
-        /// The holders that count, this node included, and how many more are needed.
+        /// The holders that count, and how many more are needed.
         public var holders: [NodeID]
         public var missing: Int
 
@@ -41,11 +41,13 @@ public struct ContentPlan: Sendable {
     /// - Parameters:
     ///   - stored: the node's files, by the key of their job and their name.
     ///   - known: keys of jobs that this node has seen in the state. Others may be too new for it to know.
-    ///   - living: the nodes whose copies count: those that are up, or have not been down for long.
+    ///   - living: the nodes that are up, or have not been down for long.
+    ///   - leaving: the nodes that give up their copies.
     public init(
         node: NodeID, jobs: ScatterJobMachine, stored: [UInt64: [String: Stored]], known: Set<UInt64>,
-        living: Set<NodeID>, members: Int
+        living: Set<NodeID>, leaving: Set<NodeID> = [], members: Int
     ) {
+        let stores: Stores = Stores(living: living, counting: living.subtracting(leaving), members: members)
         var unknown = stored
         for job in jobs.jobs {
             let files = unknown.removeValue(forKey: job.key) ?? [:]
@@ -55,7 +57,7 @@ public struct ContentPlan: Sendable {
                 if blob.isReleased {
                     released.insert(name)
                 } else if needed.insert(name).inserted {
-                    examine(blob, of: job, isHere: files[name] != nil, node, living, members)
+                    examine(blob, of: job, isHere: files[name] != nil, node, stores)
                 }
             }
             // A running job may yet commit what it has stored, and so may a retry.
@@ -71,18 +73,24 @@ public struct ContentPlan: Sendable {
         }
     }
 
-    private mutating func examine(
-        _ blob: Blob, of job: ScatterJob, isHere: Bool, _ node: NodeID, _ living: Set<NodeID>, _ members: Int
-    ) {
+    private struct Stores {
+        var living: Set<NodeID>
+        var counting: Set<NodeID>
+        var members: Int
+    }
+
+    private mutating func examine(_ blob: Blob, of job: ScatterJob, isHere: Bool, _ node: NodeID, _ stores: Stores) {
         guard isHere else {
-            if blob.holders.contains(node) { fetches.append((job.id, blob)) }
+            if blob.holders.contains(node), stores.counting.contains(node) { fetches.append((job.id, blob)) }
             return
         }
-        var holders = blob.holders.filter(living.contains)
-        let wanted = ContentPlan.copies(of: job.spec, members: members)
+        let sources: [NodeID] = blob.holders.filter(stores.living.contains)
+        var holders: [NodeID] = sources.filter(stores.counting.contains)
+        var wanted: Int = ContentPlan.copies(of: job.spec, members: stores.members)
+        if sources.count > holders.count { wanted = min(wanted, stores.counting.count) }
         // One node acts: the first holder, or anyone with the file if the holders are gone, as after a recovery.
-        guard holders.count < wanted, holders.first ?? node == node else { return }
-        if holders.isEmpty { holders = [node] }
+        guard holders.count < wanted, holders.first ?? sources.first ?? node == node else { return }
+        if holders.isEmpty, stores.counting.contains(node) { holders = [node] }
         repairs.append(Repair(job: job.id, blob: blob, holders: holders, missing: wanted - holders.count))
     }
 }

@@ -1,6 +1,6 @@
 // The causes in a job's record and commands. Older releases cannot read a field that they do not know, so causes stay out of the log
-// below their feature level, and reach a follower of the job beside its record. The same holds for the two other explanations of
-// that level: stopped attempts, and a setup's output.
+// below their feature level, and reach a follower of the job beside its record. The same holds for the other explanations of
+// that level: stopped attempts, unfit nodes, and a setup's output.
 import Model
 import Wire
 
@@ -11,6 +11,12 @@ extension Cause: TaggedValue {
 }
 
 extension RootStatus {
+    /// For a job's document, as far as there are any.
+    var explanations: [JSONValue.Member] {
+        (stoppedAttempts == .absent ? [] : [.init("stoppedAttempts", stoppedAttempts.document)])
+            + (unfitNodes.isEmpty ? [] : [.init("unfitNodes", .array(unfitNodes.map(\.document)))])
+    }
+
     /// Why the root cannot store or fetch data at present; empty if it can.
     public var waits: [WaitReason] {
         waiting.isEmpty ? [] : WaitReason.list([waiting], causes: waitingCause.map { [$0] } ?? [])
@@ -43,8 +49,8 @@ extension ScatterJobCommand {
         case .commit(var commit):
             remove(&commit.status.waitingCause)
             commit.failures.changeCauses(remove)
-            hadCause = hadCause || commit.status.stoppedAttempts != .absent
-            commit.status.stoppedAttempts = .absent
+            hadCause = hadCause || commit.status.stoppedAttempts != .absent || !commit.status.unfitNodes.isEmpty
+            (commit.status.stoppedAttempts, commit.status.unfitNodes) = (.absent, [])
             plain.action = .commit(commit)
         case .finish(let epoch, var end):
             end.changeCauses(remove)
@@ -72,13 +78,11 @@ extension ScatterJobUpdate {
         var plain: ScatterJobUpdate = self
         var causes: [JSONValue] = []
         plain.job.changeCauses { causes.append(JSONValue($0.take()?.name)) }
-        plain.job.status.stoppedAttempts = .absent
+        (plain.job.status.stoppedAttempts, plain.job.status.unfitNodes) = (.absent, [])
         plain.job.end.setupOutput = ""
         var members: [JSONValue.Member] = [.init("update", .string(Base64.encode(plain.encoded)))]
         if withCauses { members.append(.init("causes", .array(causes))) }
-        if job.status.stoppedAttempts != .absent {
-            members.append(.init("stoppedAttempts", job.status.stoppedAttempts.document))
-        }
+        members += job.status.explanations
         if !job.end.setupOutput.isEmpty { members.append(.init("setupOutput", .string(job.end.setupOutput))) }
         return .object(members)
     }
@@ -92,6 +96,7 @@ extension ScatterJobUpdate {
         var causes: ArraySlice<JSONValue> = (document["causes"]?.arrayValue ?? [])[...]
         job.changeCauses { $0 = Cause(document: causes.popFirst()) }
         job.status.stoppedAttempts = StoppedAttempts(document: document["stoppedAttempts"])
+        job.status.unfitNodes = document["unfitNodes"]?.arrayValue?.map(UnfitNode.init(document:)) ?? []
         job.end.setupOutput = document["setupOutput"]?.stringValue ?? ""
     }
 }

@@ -169,6 +169,7 @@ public struct RootStatus: TaggedRecord, Sendable {
     public var runningShards: [RunningShard] = []
     /// From feature level 4.
     public var stoppedAttempts: StoppedAttempts = .absent
+    public var unfitNodes: [UnfitNode] = []
 
     public init() {}
     public static var absent: RootStatus { RootStatus() }
@@ -182,6 +183,7 @@ public struct RootStatus: TaggedRecord, Sendable {
         field(6, &runningShards)
         field(7, &waitingCause)
         field(8, &stoppedAttempts)
+        field(9, &unfitNodes)
     }
 }
 

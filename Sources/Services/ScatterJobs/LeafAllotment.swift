@@ -66,6 +66,10 @@ public struct LeafAllotment {
         guard let node = census.nodes.firstIndex(where: { $0.view.id == id }) else { return [:] }
         var limits: [UInt64: LeafLimit] = [:]
         for (job, share) in zip(census.jobs, shares) {
+            guard !census.mustLeave(job, node) else {
+                limits[job.record.key] = LeafLimit(count: 0, endsTurn: false)
+                continue
+            }
             let count: Int = share.leaves[node] ?? 0
             guard job.presence[node]?.leaves ?? 0 > count else { continue }
             let isInTheWay: Bool =
@@ -168,7 +172,7 @@ public struct LeafAllotment {
 
     private mutating func addSharingLeaves(_ position: Int) {
         let job: LeafCensus.Job = census.jobs[position]
-        var count: Int = job.working
+        var count: Int = census.staying(job)
         // A job that has its share, but on other nodes, adds leaves only on idle cores.
         for (node, isIdle) in shares[position].missing where count < (isIdle ? job.demand : shares[position].total) {
             if !actualRoom.fits(job.requests, at: node) {
@@ -183,7 +187,9 @@ public struct LeafAllotment {
         }
         // If all its nodes have turned a leaf away, those leaves say why the job waits.
         let isTurnedAway: Bool = !job.avoided.isEmpty && shares[position].candidates.isEmpty
-        if count == 0, job.demand > 0, job.placeholder == nil, !isTurnedAway { shares[position].new.append(nil) }
+        if count == 0, job.working == 0, job.demand > 0, job.placeholder == nil, !isTurnedAway {
+            shares[position].new.append(nil)
+        }
     }
 
     /// The leaves of `--parallel` take no turns, and the scheduler places them.
@@ -191,8 +197,13 @@ public struct LeafAllotment {
         let job: LeafCensus.Job = census.jobs[position]
         let leaves: [PodRecord] = job.leaves
         let unenforced: UnenforcedLimits = UnenforcedLimits(leaves, leaf: job.leaf, census.nodes)
-        let others: [String] = unenforced.otherNodes
+        var others: [String] = unenforced.otherNodes
         let present: Int = leaves.count - (others.isEmpty ? 0 : unenforced.leaves.count)
+        if !job.unfit.isEmpty {
+            let unfit: [String] = job.unfit.map { census.nodes[$0].view.name }
+            others = census.places(for: job.record.id).filter { !unfit.contains($0) }
+            guard !others.isEmpty else { return }
+        }
         // Leaves that wait for a node take no place, so they must not grow without bound.
         guard present < job.demand, !leaves.contains(where: { $0.isUnbound && !$0.pendingReasons.isEmpty }) else {
             return

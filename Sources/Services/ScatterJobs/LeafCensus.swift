@@ -27,8 +27,9 @@ public struct LeafCensus {
         /// The sum of the leaves in ``presence``, and the uid of the newest.
         var working = 0
         var newest: UInt64 = 0
-        /// Nodes where one of its leaves cannot start.
+        /// Nodes where one of its leaves cannot start, or that its root has found unfit.
         var avoided: Set<Int> = []
+        var unfit: Set<Int> = []
         /// An unbound leaf that names no node. Its uid is the job's place in the queue for room.
         var placeholder: PodRecord?
         /// Unbound leaves whose room another pod has taken.
@@ -90,6 +91,10 @@ public struct LeafCensus {
         }
         let byID = Dictionary(nodes.indices.map { (nodes[$0].view.id, $0) }) { first, _ in first }
         let byName = Dictionary(nodes.indices.filter { nodes[$0].isPresent }.map { (nodes[$0].view.name, $0) }) { $1 }
+        for job in jobs.indices {
+            jobs[job].unfit = Set(jobs[job].record.status.unfitNodes.compactMap { byName[$0.node] })
+            jobs[job].avoided = jobs[job].unfit
+        }
         let pods: [PodRecord] = scheduling.pods
         for pod in pods where !pod.isUnbound { count(pod, boundTo: pod.node.flatMap { byID[$0] }, scheduling) }
         for pod in pods where pod.isUnbound { count(unbound: pod, naming: pod.spec.nodeName.flatMap { byName[$0] }) }
@@ -173,7 +178,7 @@ public struct LeafCensus {
         places.take(at: node, for: pod.deleting ? nil : job.map { jobs[$0].record.owner })
         room.take(requests, at: node)
         if case .gather = pod.owner, pod.shouldStop { return }
-        if let job, takesTurns, !cannotStart {
+        if let job, takesTurns, !cannotStart, !jobs[job].unfit.contains(node) {
             if nodes[node].isPresent { addLeaf(pod, of: job, at: node) }
         } else {
             sharedRoom.take(requests, at: node)

@@ -60,9 +60,7 @@ extension ScatterJob {
             members.append(.init("account", .string(account)))
         }
         if let checksum = leafPod?.templateChecksum { members.append(.init("templateChecksum", .string(checksum))) }
-        if status.stoppedAttempts != .absent {
-            members.append(.init("stoppedAttempts", status.stoppedAttempts.document))
-        }
+        members += status.explanations
         if state.isTerminal, hasReleasedResults { members.append(.init("resultsRemoved", true)) }
         var waits: [WaitReason] = scheduling.waits(ofPods: pods) + status.waits
         let known: [String] = waits.map(\.text)

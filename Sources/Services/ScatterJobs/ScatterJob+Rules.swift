@@ -132,6 +132,7 @@ extension ScatterJob {
         (status.retried, status.hedged) = (min(status.retried, 1 << 31), min(status.hedged, 1 << 31))
         status.waiting = status.waiting.clipped(SchedulingLimits.reasonBytes)
         if !status.stoppedAttempts.isValid { status.stoppedAttempts = .absent }
+        status.unfitNodes = status.unfitNodes.prefix(UnfitNode.limit).filter(\.isValid)
         status.nodes = status.nodes.prefix(64).filter { $0.node.utf8.count <= Limits.nameBytes }
         status.runningShards = status.runningShards.prefix(ScatterGatherSpec.parallelLimit).filter {
             max($0.pod.utf8.count, $0.node.utf8.count) <= Limits.nameBytes
@@ -169,6 +170,7 @@ extension ScatterJob {
         if !retry.files.isEmpty { (files, filesDigest) = (retry.files, "") }
         (run, firstBatchOfRun, startedAt) = (run + 1, results.count, now)
         (end, failures, rootFailures, delivered, isCollected) = (.absent, [], 0, 0, false)
+        status.unfitNodes = []
         // A root of the last run may still be alive.
         epoch += 1
         derive()

@@ -18,7 +18,7 @@ public struct ScatterNode: Sendable {
     }
 
     /// Whether the node takes new pods.
-    var isUsable: Bool { view.isAlive && !view.isCordoned && view.ailment == nil }
+    public var isUsable: Bool { view.isAlive && !view.isCordoned && view.ailment == nil }
 
     /// How many shards this node runs at a time: its part of its machine's cores, and at least one.
     /// It has one for each of its GPUs too, as far as the machine has cores.
@@ -54,6 +54,8 @@ public struct ScatterPods: Sendable {
     /// By the uid of the pod.
     private var rejectedSince: [UInt64: MonotonicTime] = [:]
 
+    private var directories: AbsentDirectories = AbsentDirectories()
+
     public init() {}
 
     public static func rootName(_ id: String) -> String { "gather-\(id)-root" }
@@ -80,6 +82,7 @@ public struct ScatterPods: Sendable {
         }
         proposed = proposed.filter { owned[$0.key] != nil && now - $0.value.at < ScatterPods.repetition }
         (heldBack, served) = ([], [:])
+        directories.forget(allBut: jobs.running)
         guard !owned.isEmpty else { return [] }
         let allotment: LeafAllotment = LeafAllotment(LeafCensus(jobs, scheduling, nodes: nodes()))
         let expired: Set<UInt64> = expiredRejections(owned.values.joined(), now: now)
@@ -91,10 +94,12 @@ public struct ScatterPods: Sendable {
                 let (job, new): (LeafCensus.Job, [String?]) = (
                     allotment.census.jobs[position], allotment.shares[position].new
                 )
-                let unwanted: Set<UInt64> = expired.union(review(job, adding: new, allotment.census))
+                let absent: (isAwaited: Bool, due: [UInt64]) = directories.review(job, allotment.census.nodes, now: now)
+                let unwanted: Set<UInt64> = expired.union(
+                    review(job, adding: new, allotment.census) + allotment.census.unfitLeaves(of: job) + absent.due)
                 planned = ScatterPods.keep(
                     job.record, pods, allotment.census.nodes, adding: new, deleting: unwanted,
-                    awaitsNode: !allotment.census.awaitedNodes(for: job).isEmpty)
+                    awaitsNode: !allotment.census.awaitedNodes(for: job).isEmpty, awaitsDirectory: absent.isAwaited)
             }
             let state: [UInt64] = [isRunning ? 1 : 0] + pods.flatMap { [$0.uid, $0.deleting ? 0 : $0.generation] }
             guard proposed[id]?.pods != state else { continue }
@@ -132,11 +137,15 @@ public struct ScatterPods: Sendable {
 
     private static func keep(
         _ job: ScatterJob, _ pods: [PodRecord], _ nodes: [ScatterNode], adding leaves: [String?],
-        deleting unwanted: Set<UInt64>, awaitsNode: Bool
+        deleting unwanted: Set<UInt64>, awaitsNode: Bool, awaitsDirectory: Bool
     ) -> [Step] {
         guard var root = job.rootPod, let leaf = job.leafPod else { return [] }
         (root.name, root.nodeName) = (rootName(job.id), job.nodeForRoot(pods, nodes))
-        let waitingRoot: UInt64? = job.rootAwaitingNode(pods)
+        let refusedRoot: UInt64? = pods.first {
+            $0.name == root.name && $0.status.reason == PodStatus.directoryNotShared
+        }?.uid
+        let hasLeaf: Bool = pods.contains { $0.status.phase == .running }
+        let waitingRoot: UInt64? = awaitsDirectory && !hasLeaf ? refusedRoot : job.rootAwaitingNode(pods)
         func isUsable(_ name: String?) -> Bool {
             name == nil
                 || nodes.contains {
@@ -150,7 +159,7 @@ public struct ScatterPods: Sendable {
                     || $0.spec.nodeSelector != leaf.nodeSelector)
         }
         let unwanted: Set<UInt64> = unwanted.union(outdated.map(\.uid))
-        if outdated.isEmpty, !awaitsNode, let end = UnenforcedLimits(pods, leaf: leaf, nodes).end {
+        if outdated.isEmpty, !awaitsNode, !awaitsDirectory, let end = UnenforcedLimits(pods, leaf: leaf, nodes).end {
             return [.job(ScatterJobCommand(job.id, key: job.key, .finish(epoch: job.epoch, end)))]
         }
         // A pod that ended belongs to an earlier run, or has failed. One that is tied to a lost node cannot start again.

@@ -20,6 +20,8 @@ public struct NodeView: Hashable, Sendable {
     public var capacity = ResourceAmounts()
     /// Why the node gets no pods although it is alive, such as "the disk is full".
     public var ailment: String?
+    /// It may be gone at any time, so it gets a claim only by name, and a scatter job's root only if no other node can.
+    public var isWorker: Bool = false
 
     public init(
         id: NodeID, name: String, tags: [String: String] = [:], architecture: String = "", isCordoned: Bool = false,
@@ -39,6 +41,15 @@ public struct NodeView: Hashable, Sendable {
     /// Whether the node has the GPUs that a pod asks for, free or not.
     func hasGPUs(for spec: PodSpec) -> Bool {
         spec.requests.gpus <= capacity.gpus && spec.gpuVendor ?? capacity.gpuVendor == capacity.gpuVendor
+    }
+
+    /// Whether the pod asks for this very node, and not just for its kind.
+    func isNamed(by spec: PodSpec) -> Bool {
+        let key: String = "kubernetes.io/hostname"
+        var other: NodeView = self
+        other.name = ""
+        other.tags[key] = nil
+        return spec.nodeName == name || spec.nodeSelector[key] != nil || !spec.affinity.accepts(other)
     }
 
     /// The node's value for a label: a tag, or one of the labels that Kubernetes gives every node.
@@ -170,20 +181,24 @@ private struct PlacementRound {
         let siblings = record.owner.flatMap { ofOwner[$0] }
         let requests = record.spec.requests
         var best: [Int] = []
-        var bestScore = (Int.max, Int.max)
+        var bestScore = (Int.max, Int.max, Int.max)
+        let makesClaim: Bool = home == nil && !record.spec.volumeClaims.isEmpty
+        // The whole job waits for a lost root.
+        let isRoot: Bool = if case .gather = record.owner { record.name.hasSuffix("-root") } else { false }
         var obstacles: [Obstacle: [String]] = [:]
         for (i, node) in nodes.enumerated() where home == nil || home?.node == i {
-            let found =
+            var found: [Obstacle] =
                 self.obstacles(record.spec, node, load: load[i])
                 + neighbours.reasons(against: record.spec, at: i).map { .affinity($0) }
                 + room.shortages(requests, at: i).filter { $0 != .gpu || node.hasGPUs(for: record.spec) }.map {
                     .lacks($0)
                 }
+            if makesClaim, node.isWorker, !node.isNamed(by: record.spec) { found.append(.worker) }
             guard found.isEmpty else {
                 for obstacle in found { obstacles[obstacle, default: []].append(node.name) }
                 continue
             }
-            let score = (siblings?[i] ?? 0, load[i])
+            let score = (isRoot && node.isWorker ? 1 : 0, siblings?[i] ?? 0, load[i])
             if score < bestScore {
                 bestScore = score
                 best = [i]
@@ -207,6 +222,7 @@ private struct PlacementRound {
         case dead
         case unhealthy(String)
         case cordoned
+        case worker
         case affinity(Neighbourhoods.Reason)
         case full
         case lacks(CountedResource)
@@ -258,6 +274,8 @@ private struct PlacementRound {
             case .dead: add("\(who) \(isOne ? "is" : "are") not alive")
             case .unhealthy(let ailment): add("\(who) \(isOne ? "is" : "are") unhealthy: \(ailment)")
             case .cordoned: add("\(who) \(isOne ? "is" : "are") cordoned")
+            case .worker:
+                add("\(who) \(isOne ? "is a worker node" : "are worker nodes"), which a pod with a claim must name")
             case .affinity(let reason): add("\(who) \(reason.text(isOne: isOne))")
             case .full:
                 add("\(who) \(isOne ? "has" : "have") as many pods as \(isOne ? "it takes" : "they take")")

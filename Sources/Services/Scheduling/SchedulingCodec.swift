@@ -156,6 +156,11 @@ extension SchedulingCommand {
         case .drain(let node):
             writer.u8(15)
             writer.nodeID(node)
+        case .mark(let node, let mark, let isSet):
+            writer.u8(31)
+            writer.nodeID(node)
+            writer.u8(mark.rawValue)
+            writer.bool(isSet)
         case .retire(let node, let forget):
             writer.u8(16)
             writer.nodeID(node)
@@ -271,6 +276,10 @@ extension SchedulingCommand {
             report.hasReturned = true
             self = .reportVolumes(report)
         case 29: self = .giveUpAwaitedNodes
+        case 31:
+            let node: NodeID = try reader.nodeID()
+            guard let mark = NodeMark(rawValue: try reader.u8()) else { throw .invalid(at: at, what: "mark of a node") }
+            self = .mark(node, mark, try reader.bool())
         case 50: self = .setPodNetwork(try CIDR(decoding: &reader))
         default: throw .invalid(at: at, what: "scheduling command")
         }
@@ -430,7 +439,7 @@ extension SchedulingMachine {
     private static let versionWithAddresses: UInt8 = 8
     /// Written only while nodes are awaited after a restore. They follow the addresses, which are optional here.
     private static let versionWithAwaitedNodes: UInt8 = 9
-    /// Written only if a workload has unsent logs. They follow the awaited nodes, which are optional here.
+    /// Written only if a workload has unsent logs or a node has marks. They follow the awaited nodes, which are optional here.
     private static let versionWithUnsentLogs: UInt8 = 10
 
     public func encode(into writer: inout ByteWriter) {
@@ -445,7 +454,7 @@ extension SchedulingMachine {
         if !volumeClaims.deleted.isEmpty { version = SchedulingMachine.versionWithDeletions }
         if podNetwork != nil { version = SchedulingMachine.versionWithAddresses }
         if volumeClaims.awaited != nil { version = SchedulingMachine.versionWithAwaitedNodes }
-        if hasUnsentLogs { version = SchedulingMachine.versionWithUnsentLogs }
+        if hasUnsentLogs || !marks.isEmpty { version = SchedulingMachine.versionWithUnsentLogs }
         writer.u8(version)
         writer.varint(lastUID)
         let pods = pods
@@ -473,7 +482,9 @@ extension SchedulingMachine {
         if podNetwork != nil { encodeAddresses(into: &writer) }
         if version >= SchedulingMachine.versionWithUnsentLogs { writer.bool(volumeClaims.awaited != nil) }
         volumeClaims.awaited?.encode(into: &writer)
-        if version >= SchedulingMachine.versionWithUnsentLogs { encodeUnsentLogs(into: &writer) }
+        guard version >= SchedulingMachine.versionWithUnsentLogs else { return }
+        encodeUnsentLogs(into: &writer)
+        encodeMarks(into: &writer)
     }
 
     public init(decoding reader: inout ByteReader) throws(WireError) {
@@ -535,6 +546,8 @@ extension SchedulingMachine {
         if try reader.bool() { try decodeAddresses(from: &reader) }
         let hasAwaited: Bool = version == SchedulingMachine.versionWithAwaitedNodes ? true : try reader.bool()
         if hasAwaited { volumeClaims.awaited = try AwaitedNodes(decoding: &reader) }
-        if version >= SchedulingMachine.versionWithUnsentLogs { try decodeUnsentLogs(from: &reader) }
+        guard version >= SchedulingMachine.versionWithUnsentLogs else { return }
+        try decodeUnsentLogs(from: &reader)
+        try decodeMarks(from: &reader)
     }
 }

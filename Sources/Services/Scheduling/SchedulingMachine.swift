@@ -41,6 +41,8 @@ public struct SchedulingMachine: Sendable {
     public internal(set) var podNetwork: CIDR?
     var podAddresses: Set<UInt32> = []
     public internal(set) var cordoned: Set<NodeID> = []
+    /// Empty below feature level 4.
+    var marks: [NodeID: Set<NodeMark>] = [:]
     /// Nodes that an operator removed from the cluster, oldest first.
     public internal(set) var retired: [NodeID] = []
     var lastUID: UInt64 = 0
@@ -192,7 +194,10 @@ public struct SchedulingMachine: Sendable {
             forget(gather)
             return .done
         case .cordon(let node, let isCordoned): return cordon(node, isCordoned)
-        case .drain(let node): return drain(node)
+        case .drain(let node):
+            if level >= NodeMark.featureLevel { _ = mark(node, .emptying, true) }
+            return drain(node)
+        case .mark(let node, let kind, let isSet): return mark(node, kind, isSet)
         case .retire(let node, let forget): return retire(node, forget: forget)
         case .workload(let command): return apply(command, index: index, now: now, level: level)
         case .applyClaim(let spec, let seconds): return applyClaim(spec, seconds: seconds, index: index, level: level)
@@ -212,10 +217,11 @@ public struct SchedulingMachine: Sendable {
 
     // MARK: - Nodes
 
-    private mutating func cordon(_ node: NodeID, _ isCordoned: Bool) -> SchedulingResult {
+    mutating func cordon(_ node: NodeID, _ isCordoned: Bool) -> SchedulingResult {
         guard cordoned.contains(node) != isCordoned else { return .unchanged }
         if !isCordoned {
             cordoned.remove(node)
+            for kind in NodeMark.allCases where kind.isOrdered { _ = mark(node, kind, false) }
             for record in pods(on: node) where record.leaving { change(record.name) { $0.leaving = false } }
         } else if cordoned.count < SchedulingLimits.cordons {
             cordoned.insert(node)
@@ -248,6 +254,7 @@ public struct SchedulingMachine: Sendable {
         if forget { forgotten.append(node) }
         guard !isRetired(node) else { return .unchanged }
         for record in pods(on: node) { lose(record, mayReturn: false) }
+        marks[node] = nil
         // Forget the oldest nodes first: they are the least likely to come back.
         if retired.count >= SchedulingLimits.retired { retired.removeFirst() }
         retired.append(node)

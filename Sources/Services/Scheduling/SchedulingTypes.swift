@@ -241,6 +241,8 @@ public enum SchedulingCommand: Hashable, Sendable {
     case cordon(NodeID, Bool)
     /// Cordons the node and moves its pods to other nodes.
     case drain(NodeID)
+    /// Sets or clears a mark.
+    case mark(NodeID, NodeMark, Bool)
     /// Records that an operator removed the node from the cluster. The node gets no new pods, loses those it has, and
     /// can never join again under this id. With `forget`, the gossip layer also forgets the member.
     case retire(NodeID, forget: Bool)

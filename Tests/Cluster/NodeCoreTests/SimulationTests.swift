@@ -214,7 +214,7 @@ import Testing
         #expect(total.committedShards > 500 && total.retriedGathers > 2 && total.reclaims > 10, "\(total)")
         #expect(total.replacedRoots > 10 && total.adoptedShards > 2, "\(total)")
         #expect(total.recalls > 10 && total.returnedShards > 10 && total.silentLeaves > 0, "\(total)")
-        #expect(total.fencedLeaves > 0, "\(total)")
+        #expect(total.fencedLeaves > 0 && total.emptiedNodes > 0 && total.unfitNodes > 0, "\(total)")
         #expect(total.slotWaits > 100 && total.dismissedLeaves > 0 && total.refusedWrites > 0, "\(total)")
         #expect(total.fencedCommits > 0 && total.losses > 0 && total.copies > 0 && total.damages > 0, "\(total)")
         #expect(total.lostStores > 3 && total.restoredCopies > 10, "\(total)")

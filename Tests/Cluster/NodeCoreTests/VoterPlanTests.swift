@@ -25,6 +25,29 @@ import Testing
         #expect(plan.next == nil)
     }
 
+    @Test func aPlannedChangeThatLeavesTwoFullMembersLeavesOneVoter() {
+        var plan = VoterPlanTests.plan([1, 2, 3], learners: [4])
+        (plan.leader, plan.workers, plan.retired) = (node(2), [node(4)], nodes(3))
+        #expect(plan.next?.voters == nodes(2) && plan.next?.learners == nodes(1, 4))
+        (plan.workers, plan.retired) = ([node(3), node(4)], [])
+        #expect(plan.next == .init(kind: .resign(node(3)), voters: nodes(2), learners: nodes(1, 3, 4)))
+        #expect(VoterPlanTests.plan([1, 2]).next == nil)
+    }
+
+    @Test func theOnlyVoterHandsItsVoteToALearner() {
+        var plan = VoterPlanTests.plan([1], learners: [2])
+        (plan.retired, plan.keepingUp) = (nodes(1), nodes(2))
+        #expect(plan.next == .init(kind: .remove(node(1)), voters: nodes(2), learners: []))
+    }
+
+    @Test func anAbsentWorkerIsForgottenButNotTheSecondFullMember() {
+        var plan = VoterPlanTests.plan([1], learners: [2, 3])
+        (plan.inContact, plan.goneLearners, plan.workers) = ([node(1)], Set(nodes(2, 3)), [node(3)])
+        #expect(plan.next?.kind == .prune(node(3)))
+        plan.configuration = RaftConfiguration(voters: nodes(1), learners: nodes(2))
+        #expect(plan.next == nil)
+    }
+
     @Test func aNewcomerBecomesALearner() {
         var plan = VoterPlanTests.plan([1, 2, 3], learners: [5])
         plan.newcomers = nodes(4, 6)

@@ -162,6 +162,7 @@ private final class World {
                 #expect(settled.insert(shard).inserted)
                 #expect((state == .done) == (accepted[shard] != nil))
             case .gaveUp(let failure, _): #expect(failure.shard.map(settled.contains) == false)
+            case .setupFailed: Issue.record("these leaves have no setup")
             case .finished(let state): finished = state
             }
         }

@@ -154,6 +154,23 @@ class Faults:
         self.cluster.ask("uncordon", node)
         return node
 
+    def finish(self) -> str:
+        """a node is emptied with drain --finish, and then uncordoned"""
+        node = self.victim()
+        self.cluster.ask("drain", "--finish", node)
+        self.cluster.ask("uncordon", node)
+        return node
+
+    def replace(self) -> str:
+        """a running host is removed, and a new one with an empty disk takes its place"""
+        self.cluster.await_repair(self.unrepaired)
+        node = self.victim()
+        self.cluster.ask("remove", node, through=self.cluster.others(node))
+        self.cluster.kill([node], with_pods=True)
+        self.unrepaired = self.cluster.wipe(node)
+        self.cluster.start([node])
+        return f"{node}: {len(self.unrepaired)} files"
+
     def wipe(self) -> str:
         """a host is killed and returns with an empty disk, once the previous wipe is repaired"""
         self.cluster.await_repair(self.unrepaired)
@@ -168,5 +185,6 @@ class Faults:
 WEIGHTS: dict[Callable[[Faults], str], int] = {
     Faults.kill_root: 3, Faults.cut_root: 1, Faults.kill_host: 4, Faults.kill_agent: 3, Faults.power_cut: 2,
     Faults.freeze: 2, Faults.partition: 2, Faults.drain: 2, Faults.wipe: 1, Faults.long_cut: 1, Faults.slow_disk: 1,
+    Faults.finish: 1, Faults.replace: 1,
 }
 KINDS = {fault.__name__.replace("_", "-"): fault for fault in WEIGHTS}

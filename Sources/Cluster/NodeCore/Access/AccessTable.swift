@@ -317,6 +317,7 @@ public enum AccessTable {
             .claims([.pods])
         case .updateGather(let id, _), .finishGather(let id, _, _): .claims([.gather(id, reports: true)])
         case .cordon, .drain: .claims([.nodes])
+        case .mark(_, let mark, _): .claims([mark.isOrdered ? .nodes : .admin])
         case .giveUpAwaitedNodes: .claims([.admin])
         case .workload(.apply(let seed)): .claims([.pods] + seed.template.claims)
         case .workload(.scale), .workload(.undo), .workload(.revert), .workload(.restart): .claims([.pods])

@@ -144,6 +144,7 @@ public struct AuditFact: Hashable, Sendable {
         case .forgetGather(let id): ("gather.forget", id, true)
         case .cordon(let node, let isOn): (isOn ? "node.cordon" : "node.uncordon", node.description, true)
         case .drain(let node): ("node.drain", node.description, true)
+        case .mark(let node, _, let isSet): (isSet ? "node.drain" : "node.uncordon", node.description, true)
         case .retire(let node, _): ("node.retire", node.description, true)
         case .giveUpAwaitedNodes: ("node.retire", "missing", true)
         case .applyClaim(let spec, _): ("volumeclaim.apply", spec.name, true)

@@ -6,7 +6,7 @@ import Wire
 struct Problem: Sendable {
     /// In the order of the list: a cause comes before what it may cause.
     enum Kind: String, CaseIterable, Sendable {
-        case nodeDown, nodeUnhealthy, noNftables, lostClaim
+        case nodeDown, nodeUnreachable, nodeUnhealthy, noNftables, lostClaim, lostData, fewCopies
         case outOfMemory, crashLoop, failingRequests, failingProbe, cannotStart, podFailed, jobFailed, cannotShip
         case unsentLogs, cannotConvert, outdatedImage, scatterFailed, scatterWaiting
         case noWorkers, failingJobs, buriedJobs

@@ -1,6 +1,7 @@
 // The problems of nodes.
 import Membership
 import Model
+import Scheduling
 import Wire
 
 /// What gossip says is wrong with a node.
@@ -9,6 +10,7 @@ struct NodeFault: Sendable {
         case down
         case ailment(Ailment)
         case noNftables
+        case unreached(SocketAddress)
     }
 
     var id: NodeID
@@ -25,20 +27,23 @@ struct NodeFaultTimes: Sendable {
 
     func start(of cause: NodeFault.Cause, on node: NodeID) -> MonotonicTime? { times[node]?[cause] }
 
-    mutating func follow(_ membership: Membership, now: MonotonicTime) {
+    mutating func follow(_ membership: Membership, _ scheduling: SchedulingMachine, now: MonotonicTime) {
         guard now >= nextLook else { return }
         nextLook = now + .seconds(1)
         let earlier: [NodeID: [NodeFault.Cause: MonotonicTime]] = times
         times = [:]
         for member in membership.members {
-            for cause in member.faults { times[member.id, default: [:]][cause] = earlier[member.id]?[cause] ?? now }
+            for cause in member.faults(scheduling) {
+                times[member.id, default: [:]][cause] = earlier[member.id]?[cause] ?? now
+            }
         }
     }
 }
 
 extension Member {
-    fileprivate var faults: [NodeFault.Cause] {
-        if state == .dead { return [.down] }
+    fileprivate func faults(_ scheduling: SchedulingMachine) -> [NodeFault.Cause] {
+        if state == .dead { return scheduling.has(.worker, id) ? [] : [.down] }
+        if state.isPresent, scheduling.has(.unreached, id) { return [.unreached(address)] }
         guard state.isPresent, let meta = GossipMeta(decoding: meta) else { return [] }
         return (meta.ailment.map { [.ailment($0)] } ?? []) + (meta.lacksNftables ? [.noNftables] : [])
     }
@@ -52,7 +57,7 @@ extension NodeCore {
         return members.flatMap { member -> [NodeFault] in
             guard member.state.isPresent || !present.contains(member.name) && !state.scheduling.isRetired(member.id)
             else { return [] }
-            return member.faults.map { cause in
+            return member.faults(state.scheduling).map { cause in
                 let age: TimeSpan = now - (health.faultTimes.start(of: cause, on: member.id) ?? now)
                 let since: UInt64 = time.wall(ago: UInt64(clamping: age.milliseconds))
                 return NodeFault(id: member.id, name: member.name, cause: cause, since: since)
@@ -92,6 +97,12 @@ extension ProblemList {
                 return problem(
                     .nodeDown, "is down", "it does not answer",
                     "start its agent, or if it is lost for good: coterie remove \(shellQuoted(node.name))",
+                    ["describe", "node", node.name])
+            case .unreached(let address):
+                return problem(
+                    .nodeUnreachable, "cannot be reached at \(address)",
+                    "it answers gossip, but the leader's log does not arrive",
+                    "open TCP port \(address.port) there for the other nodes, or correct its --advertise",
                     ["describe", "node", node.name])
             case .ailment(.diskFull):
                 return problem(

@@ -29,13 +29,13 @@ struct ProblemList {
     let nodes: [NodeFault]
     let time: Time
     let census: LeafCensus?
+    var stores: Stores?
 
     /// `{"total","items":[…]}`, by kind and then the newest first.
     func document(mayRead: (Query) -> Bool) -> JSONValue {
-        let all: [Problem] = (nodeProblems + claimProblems + workloadProblems + scatterProblems + queueProblems).filter
-        {
-            mayRead($0.source)
-        }
+        let all: [Problem] = [
+            nodeProblems, claimProblems, copyProblems, workloadProblems, scatterProblems, queueProblems,
+        ].joined().filter { mayRead($0.source) }
         let byKind: [Problem.Kind: [Problem]] = Dictionary(grouping: all, by: \.kind)
         let items: [Problem] = Problem.Kind.allCases.flatMap { kind in
             byKind[kind, default: []].sorted { ($1.since ?? 0, $0.message) < ($0.since ?? 0, $1.message) }
@@ -51,7 +51,7 @@ extension NodeCore {
     public func problems(for authority: Authority, wallClock: UInt64) -> Result<JSONValue, CoterieError> {
         if let fenceError { return .failure(fenceError) }
         let time = ProblemList.Time(wall: wallClock, log: presentLogTime, queue: queueTime)
-        let list = ProblemList(state: state, nodes: nodeFaults(time), time: time, census: leafCensus)
+        let list = ProblemList(state: state, nodes: nodeFaults(time), time: time, census: leafCensus, stores: stores)
         return .success(list.document { AccessTable.verdict(on: .query($0), by: authority, state) == .allowed })
     }
 }

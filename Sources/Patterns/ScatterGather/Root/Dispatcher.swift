@@ -50,6 +50,9 @@ final class Dispatcher {
     /// What each leaf has sent of its failed setup's standard output, and that of the leaf which has failed the job.
     private var setupOutputs: [LeafID: String] = [:]
     private var setupOutput: String = ""
+    /// The first failed setup, while other nodes try theirs.
+    private var failedSetup: (why: String, node: String, standardError: String, output: String)?
+    private var unfitCount: Int = 0
     private var isCancelled = false
     private var mayOpen = false
     private var isOpen = false
@@ -100,7 +103,9 @@ final class Dispatcher {
         (status.running, status.retried, status.hedged) = (machine.busyCount, progress.retried, progress.hedged)
         (status.nodes, status.waiting) = (machine.nodeShares, handle.obstacle.map { "\($0)" } ?? "")
         status.stoppedAttempts = silent.stoppedAttempts
+        status.unfitNodes = machine.unfitNodes
         if status.waiting.isEmpty { status.waiting = silent.obstacle(now: loop.now) ?? "" }
+        if status.waiting.isEmpty, !machine.needsPlaces { status.waiting = machine.awaitedFitNode ?? "" }
         if status.waiting.isEmpty, let reason = machine.awaitedNode(now: loop.now) {
             // The leader adds leaves on other nodes once a job has a retry.
             (status.waiting, status.retried) = (reason, max(status.retried, 1))
@@ -159,9 +164,17 @@ final class Dispatcher {
 
     /// The leaf can run no shard of this job.
     func gaveUp(_ leaf: LeafLink, _ why: String, standardError: String) {
-        if machine.state == .running { setupOutput = setupOutputs[leaf.id] ?? "" }
-        fail(why, on: leaf.node, standardError: standardError)
+        let output: String = setupOutputs[leaf.id] ?? ""
+        let lastLine: Substring? = standardError.split(separator: "\n").last
+        let reason: String = why + (lastLine.map { ": \($0)" } ?? "")
+        guard change({ $0.failedToPrepare(leaf.id, why: reason, now: $1) }) else {
+            if machine.state == .running { setupOutput = output }
+            return fail(why, on: leaf.node, standardError: standardError)
+        }
+        failedSetup = failedSetup ?? (why, leaf.node, standardError, output)
     }
+
+    func welcomed(_ leaf: LeafLink) { machine.connected(leaf.id, node: leaf.node) }
 
     func endEarly() { change { machine, _ in machine.abort() } }
 
@@ -207,15 +220,16 @@ final class Dispatcher {
     }
 
     private func pollDocument() {
-        guard !isPolling, silent.needsDocument else { return }
+        guard !isPolling, silent.needsDocument || machine.needsPlaces else { return }
         isPolling = true
         loop.spawn { [self] in
-            while !isClosed, silent.needsDocument {
+            while !isClosed, silent.needsDocument || machine.needsPlaces {
                 let askedAt: MonotonicTime = loop.now
                 if let document = try? await transport.gather(options.gather), !isClosed {
                     changeSilent { $0.read(document, askedAt: askedAt, machine: &$1, now: $2) }
+                    change { $0.read(places: document, now: $1) }
                 }
-                await loop.sleep(SilentLeaves.pollInterval)
+                await loop.sleep(machine.needsPlaces ? .milliseconds(100) : SilentLeaves.pollInterval)
             }
             isPolling = false
         }
@@ -364,6 +378,11 @@ final class Dispatcher {
         isScheduled = false
         guard !isClosed else { return }
         recorder.tellSoon()
+        if machine.needsPlaces { pollDocument() }
+        if case let count = machine.unfitNodes.count, count != unfitCount {
+            unfitCount = count
+            writer.tellStatusSoon()
+        }
         guard let next = machine.nextDeadline else { return tick.stop() }
         tick.start(at: next) { [weak self] in self?.change { $0.tick(now: $1) } }
     }
@@ -418,6 +437,10 @@ final class Dispatcher {
                 label: last?.head.label ?? "", error: failure.error, facts: facts)
             writer.add(head, last?.body ?? ResultBuffer(directory: scratch), failure: failure)
         case .settled(let shard, _): if !lastFailures.isEmpty { lastFailures[shard] = nil }
+        case .setupFailed:
+            guard let failedSetup, machine.state == .running else { return }
+            setupOutput = failedSetup.output
+            fail(failedSetup.why, on: failedSetup.node, standardError: failedSetup.standardError)
         case .finished: writer.endResults()
         }
     }

@@ -88,6 +88,7 @@ final class LeafLink {
     func welcome() {
         guard saidHello, !isWelcomed, !isStopped, let dispatcher, dispatcher.handle.job.isOpen else { return }
         isWelcomed = true
+        dispatcher.welcomed(self)
         loop.spawn { [self] in
             do throws(CoterieError) {
                 if let legacy = dispatcher.legacy {

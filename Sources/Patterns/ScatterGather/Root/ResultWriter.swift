@@ -56,6 +56,7 @@ final class ResultWriter {
     private var committed: (batches: Int, shards: ShardSet)
     private var serial: UInt64 = 0
     private var isEnded = false
+    private var isStatusUrgent: Bool = false
     private var failure: CoterieError?
     private let hasWork = LoopCondition()
 
@@ -97,6 +98,12 @@ final class ResultWriter {
         (batch.count, batch.lowest) = (batch.count + 1, min(batch.lowest, head.shard))
     }
 
+    /// The leader must act on the status.
+    func tellStatusSoon() {
+        isStatusUrgent = true
+        hasWork.signal()
+    }
+
     /// No more results will come.
     func endResults() {
         isEnded = true
@@ -115,11 +122,13 @@ final class ResultWriter {
             let surplus: Int = max(0, committed.batches - 2 * handle.job.input.count)
             let gathering = max(
                 segmentDelay(after: surplus), handle.job.inputEnded ? ResultWriter.commitInterval : .zero)
-            let delay: TimeSpan = batches.isEmpty ? .milliseconds(500) : isDue ? .zero : gathering
+            let delay: TimeSpan =
+                isStatusUrgent ? .zero : batches.isEmpty ? .milliseconds(500) : isDue ? .zero : gathering
             if loop.now < toldAt + delay {
                 await hasWork.wait(atMost: toldAt + delay - loop.now, on: loop)
                 continue
             }
+            isStatusUrgent = false
             let (stored, problem) = await storeRound(isShortOfRoom: blockedSince != nil)
             blockedSince = problem == nil ? nil : blockedSince ?? loop.now
             if let problem, !problem.isTransient, problem.code != .tooLarge { throw problem }
@@ -220,6 +229,7 @@ final class ResultWriter {
                 var recorded: RootStatus = handle.job.status
                 recorded.waitingCause = commit.status.waitingCause
                 recorded.stoppedAttempts = commit.status.stoppedAttempts
+                recorded.unfitNodes = commit.status.unfitNodes
                 if commit.status != recorded { try await handle.send(.commit(commit)) }
                 await loop.sleep(.milliseconds(500))
             }

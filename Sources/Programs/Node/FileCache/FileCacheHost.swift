@@ -51,7 +51,7 @@ extension Agent {
         else {
             // After a restart, pods dial before the node knows their jobs again.
             throw CoterieError(
-                core.contentView.isCurrent ? .notAllowed : .unavailable, "only the pods of a scatter job get its files")
+                core.isCurrent ? .notAllowed : .unavailable, "only the pods of a scatter job get its files")
         }
         let isLeaf: Bool = name != ScatterPods.rootName(job.id)
         let container: String = isLeaf ? "leaf" : "root"
@@ -74,7 +74,7 @@ extension Agent {
             return pod.name != ScatterPods.rootName(id) || core.scatterJobs[id]?.spec.merge != nil ? id : nil
         }
         let view = FileCache.View(
-            jobs: core.scatterJobs, present: Set(present), isCurrent: pods.hasTakenOver && core.contentView.isCurrent)
+            jobs: core.scatterJobs, present: Set(present), isCurrent: pods.hasTakenOver && core.isCurrent)
         if let thread = scatter.files {
             thread.post { $0.follow(view) }
             return thread

@@ -6,6 +6,7 @@ import Protocol
 import Replicas
 import ScatterCore
 import ScatterJobs
+import Scheduling
 import Security
 import Wire
 
@@ -14,6 +15,8 @@ final class ContentCopies {
     struct Job: Sendable {
         var key: UInt64
         var owner: String
+        /// The nodes that its leaves do not select. They get copies last.
+        var unused: Set<NodeID> = []
     }
 
     let node: NodeID
@@ -26,6 +29,7 @@ final class ContentCopies {
     let offers: ReplicaPeers
     private(set) var view: ContentView
     var refused = RefusedWrites()
+    var speeds: LinkSpeeds = LinkSpeeds()
     let loop: EventLoop
     private let startedAt: MonotonicTime
 
@@ -54,6 +58,26 @@ final class ContentCopies {
             (preferred.contains(id) ? 0 : 1, (id.low ^ salt) &* 0x9E37_79B9_7F4A_7C15)
         }
         return [node] + peers.candidates { rank($0) < rank($1) }
+    }
+
+    func job(_ record: ScatterJob) -> Job {
+        let unused: [NodeView] = record.leafPod.map { leaf in view.nodes.filter { !$0.selects(leaf) } } ?? []
+        return Job(key: record.key, owner: record.owner, unused: Set(unused.map(\.id)))
+    }
+
+    /// The nodes that may get a copy, the best first. Within a rank they keep their order.
+    func ranked(_ nodes: [NodeID], for job: Job) -> [[NodeID]] {
+        let slow: Set<NodeID> = speeds.slowNodes(now: loop.now)
+        let ranks: [Int: [NodeID]] = Dictionary(grouping: nodes.filter { view.stores[$0] != .worker }) { id in
+            switch view.stores[id] ?? .store {
+            case .emptying, .worker: 5
+            case _ where peers.isAvoided(id): 4
+            case .reserve: 3
+            // This node's own copy costs no transfer.
+            case .store: slow.contains(id) ? 2 : job.unused.contains(id) && id != node ? 1 : 0
+            }
+        }
+        return ranks.sorted { $0.key < $1.key }.map(\.value)
     }
 
     /// Carries out a request on this node's own disk. A put answers with one byte: whether the file is new.
@@ -111,24 +135,33 @@ final class ContentCopies {
         }
         // Another node may have taken over the address.
         request.node = id
-        return try await (request.kind == .offer ? offers : peers).send(
+        let began: MonotonicTime = loop.now
+        let answer: [UInt8] = try await (request.kind == .offer ? offers : peers).send(
             request.encoded, attachment: request.bytes, to: id)
+        speeds.note(request.bytes.count, to: id, took: loop.now - began, now: loop.now)
+        return answer
     }
 
     /// Returns when `copies` nodes, none of them in `holders`, have synced the bytes. Throws `tooLarge` if there is no room
     /// and `unavailable` if there are too few nodes, and then leaves no copy behind.
-    /// - Parameter holders: empty, unless this is a repair, for which no job has to make room.
+    /// - Parameters:
+    ///   - holders: the nodes that have it already. For them no job has to make room.
+    ///   - isRepair: only nodes that keep their copies get one.
     func store(
         _ bytes: [UInt8], copies: Int, besides holders: [NodeID] = [], as contentClass: ContentClass, for job: Job,
-        pieces: [ContentPiece] = [], stripe: Int = 0
+        pieces: [ContentPiece] = [], stripe: Int = 0, isRepair: Bool = false
     ) async throws(CoterieError) -> Blob {
         let digest = try await ContentCopies.digest(of: bytes, on: loop)
         var blob = Blob(digest: digest, size: bytes.count, holders: [])
         var request = ContentRequest(.put, blob, bytes: bytes, as: contentClass)
         request.pieces = pieces.map { ContentPiece($0.digest, offset: $0.offset, count: $0.count) }
         let isSpread: Bool = stripe > 0 && view.level >= 3
-        let nodes: [NodeID] = (isSpread ? candidates(forStripe: stripe, of: job) : candidates(for: digest))
-            .filter { !holders.contains($0) }
+        let all: [NodeID] =
+            isSpread
+            ? candidates(forStripe: stripe, of: job) : Array(ranked(candidates(for: digest), for: job).joined())
+        let nodes: [NodeID] = all.filter {
+            !holders.contains($0) && (!isRepair || view.stores[$0]?.keepsCopies == true)
+        }
         let chain: [NodeID] = isSpread && nodes.count >= copies ? nodes.prefix(copies).filter { $0 != node } : []
         let relayed: LoopFuture<[NodeID: [UInt8]]>? =
             chain.count < 2 ? nil : LoopFuture(on: loop) { await self.relay(request, through: chain, for: job) }
@@ -143,7 +176,7 @@ final class ContentCopies {
         let full = placed.failed.filter { $0.error.code == .tooLarge }
         if let refusal = full.map(\.error).min(by: { $0.message < $1.message }) {
             let wish = ContentRequest(.makeRoom, Blob(digest: digest, size: blob.size, holders: []), as: contentClass)
-            if holders.isEmpty, view.level >= 3 {
+            if holders.isEmpty, !isRepair, view.level >= 3 {
                 try await announce(wish, to: full.map(\.node), copies: copies, for: job)
             }
             let remedies: [String] =
@@ -158,7 +191,8 @@ final class ContentCopies {
             .unavailable,
             "the job's data needs \(copies) copies, and \(usable) \(usable == 1 ? "node" : "nodes") can take one"
                 + (placed.failed.first.map { " (\($0.error.message))" } ?? ""),
-            hint: "start another node, or submit the job with a lower --copies")
+            hint: "start another node, or submit the job with --copies \(max(1, usable)); "
+                + "a host that is often off should be a worker node: coterie join --worker")
     }
 
     /// Tells the full nodes of a write that waits. Throws if waiting cannot help, because too few members could ever take it.

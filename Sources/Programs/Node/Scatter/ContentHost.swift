@@ -49,6 +49,11 @@ final class ContentHost {
         thread.serve(link) { ContentSession(loop: $0.loop, copies: $0.copies, authority: authority, job: job) }
     }
 
+    /// Why copies could not be made.
+    func askObstacle(on loop: EventLoop, then: @escaping (String?) -> Void) {
+        thread.ask({ $0.keeper.obstacle }, on: loop, then: then)
+    }
+
     func stop() { thread.stop() }
 }
 

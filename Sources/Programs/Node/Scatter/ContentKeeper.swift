@@ -20,7 +20,7 @@ final class ContentKeeper {
     private let client: ClusterClient
     private let repairer: Repairer
     private var known: Set<UInt64> = []
-    private var planned: (revision: Int, living: Set<NodeID>, at: MonotonicTime)?
+    private var planned: (revision: Int, living: Set<NodeID>, leaving: Set<NodeID>, at: MonotonicTime)?
 
     init(loop: EventLoop, copies: ContentCopies, client: ClusterClient, log: @escaping @Sendable (String) -> Void) {
         (self.loop, self.copies, self.client, repairer) = (loop, copies, client, Repairer(loop: loop, log: log))
@@ -28,6 +28,9 @@ final class ContentKeeper {
         repairer.schedule(every: .seconds(1)) { copies.disk.restIfIdle() }
         repairer.schedule(every: ContentKeeper.scrubInterval) { [self] in await scrub() }
     }
+
+    /// Why copies could not be made.
+    var obstacle: String? { repairer.problem }
 
     func stop() {
         repairer.stop()
@@ -50,19 +53,22 @@ final class ContentKeeper {
         guard view.isCurrent else { return }
         let others: [NodeID] = view.peers.map(\.id).filter { !copies.peers.isLost($0, after: ContentKeeper.grace) }
         let living: Set<NodeID> = Set(others + [copies.node])
+        let leaving: Set<NodeID> = living.filter { view.stores[$0]?.keepsCopies == false }
         let wishes: [ScatterJobCommand.Reclaim] = copies.wishes
         // Planning looks at every blob, so it is rare unless something has changed or room is short.
         let isChanged = planned?.revision != view.jobs.revision || planned?.living != living
         var pause: TimeSpan = !isChanged ? .seconds(10) : wishes.isEmpty ? .seconds(2) : .zero
+        if planned?.leaving != leaving { pause = .zero }
         copies.refused.expire(now: now)
         if !copies.refused.isEmpty { pause = min(pause, .milliseconds(500)) }
         guard planned.map({ now - $0.at >= pause }) ?? true else { return }
-        planned = (view.jobs.revision, living, now)
+        planned = (view.jobs.revision, living, leaving, now)
 
         let jobs = view.jobs.jobs
         noteOwners(of: jobs)
         let plan = ContentPlan(
             node: copies.node, jobs: view.jobs, stored: copies.disk.stored, known: known, living: living,
+            leaving: leaving,
             members: view.members)
         known = Set(jobs.map(\.key))
         for (key, names) in plan.removals { await copies.disk.remove(names, key: key, isJobGone: !known.contains(key)) }
@@ -120,21 +126,21 @@ final class ContentKeeper {
     private func replicate(_ repairs: [ContentPlan.Repair], of id: String) async throws(CoterieError) {
         guard let job = copies.view.jobs[id] else { return }
         var moved: [Blob] = []
+        var recordedAt: MonotonicTime = loop.now
         func record() {
             if !moved.isEmpty {
                 client.command(.scatter(ScatterJobCommand(id, key: job.key, .relocate(moved)))) { _ in }
             }
-            moved = []
+            (moved, recordedAt) = ([], loop.now)
         }
         defer { record() }
         for repair in repairs where !repairer.isStopped {
             // Reading proves that the file is sound before it is passed on.
             guard let bytes = await copies.disk.read(repair.blob.digest, key: job.key) else { continue }
             let added = try await copies.store(
-                bytes, copies: repair.missing, besides: repair.holders, as: .next,
-                for: .init(key: job.key, owner: job.owner))
+                bytes, copies: repair.missing, besides: repair.holders, as: .next, for: copies.job(job), isRepair: true)
             moved.append(repair.repaired(adding: added.holders))
-            if moved.count == 64 { record() }
+            if moved.count == 64 || loop.now - recordedAt >= .seconds(1) { record() }
         }
     }
 

@@ -10,12 +10,12 @@ extension ContentCopies {
     /// In the answer to a `put` with a relay, which has a byte for each node: that node has no copy.
     private static let notStored: UInt8 = 2
 
-    /// The living nodes, beginning with those whose turn this stripe of a job's input is. Those that have just failed come last.
+    /// The best nodes, beginning with those whose turn this stripe of a job's input is, and then the others.
     func candidates(forStripe stripe: Int, of job: Job) -> [NodeID] {
-        let others: [NodeID] = peers.candidates(by: <)
-        let ring: [NodeID] = ([node] + others.filter { !peers.isAvoided($0) }).sorted()
+        let ranks: [[NodeID]] = ranked(([node] + peers.candidates(by: <)).sorted(), for: job)
+        guard let ring = ranks.first else { return [] }
         let start: Int = (Int(job.key % 65_536) + stripe) % ring.count
-        return ring[start...] + ring[..<start] + others.filter(peers.isAvoided)
+        return Array(ring[start...] + ring[..<start]) + ranks.dropFirst().flatMap { $0 }
     }
 
     /// Stores a blob on the nodes by way of the first. Returns what those that have stored it answer to a `put`.
@@ -23,7 +23,11 @@ extension ContentCopies {
         guard let first = nodes.first else { return [:] }
         var put: ContentRequest = put
         (put.key, put.owner, put.node, put.relay) = (job.key, job.owner, first, Array(nodes.dropFirst()))
+        let began: MonotonicTime = loop.now
         let answer: [UInt8] = (try? await relays.send(put.encoded, attachment: put.bytes, to: first)) ?? []
+        for (id, byte) in zip(nodes, answer) where byte != ContentCopies.notStored {
+            speeds.note(put.bytes.count, to: id, took: loop.now - began, now: loop.now)
+        }
         return Dictionary(zip(nodes, answer).filter { $1 != ContentCopies.notStored }.map { ($0, [$1]) }) { $1 }
     }
 

@@ -6,8 +6,10 @@ import Replicas
 import ScatterJobs
 
 extension ContentCopies {
-    /// The nodes to ask. Those of an earlier release cannot be.
-    private var searched: [NodeID] { [node] + (view.level >= 3 ? offers.candidates(by: <) : []) }
+    /// The nodes to ask. Those of an earlier release cannot be, and those that give up their copies must not add any.
+    private var searched: [NodeID] {
+        ([node] + (view.level >= 3 ? offers.candidates(by: <) : [])).filter { view.stores[$0]?.keepsCopies ?? true }
+    }
 
     private func ask(_ offer: ContentRequest, for job: Job) -> [(node: NodeID, answer: LoopFuture<OfferAnswer>)] {
         askEach(searched, on: loop) { id throws(CoterieError) in

@@ -46,7 +46,7 @@ final class ContentSession: StoreSession {
         if request.cache != .absent {
             return try await copies.answer(request.cache, request, of: record, by: authority)
         }
-        let owner = ContentCopies.Job(key: key, owner: record.owner)
+        let owner: ContentCopies.Job = copies.job(record)
         let count = ContentPlan.copies(of: record.spec, members: copies.view.members)
         // Only the owner itself: a job's own pods must not reach the data of its owner's other jobs.
         let mayReuse: Bool = authority.jobOwner == record.owner

@@ -108,10 +108,8 @@ final class ResultPrinter {
     /// What may be wrong with the result.
     func warnings(_ job: ScatterJob) -> [String] {
         let missingProgram: String? = hasMissingProgram && job.failures.isEmpty ? GatherReport.shippingHint : nil
-        return [
-            headerWarning, folderWarning, files.warning(job: job.id), missingProgram,
-            job.status.stoppedAttempts.warning,
-        ].compactMap { $0 }
+        return [headerWarning, folderWarning, files.warning(job: job.id), missingProgram].compactMap { $0 }
+            + job.status.warnings
     }
 
     /// What else the user should know beside the job's outcome.

@@ -49,12 +49,16 @@ extension World {
     func isWorking(_ i: Int) -> Bool { hosts[i].isUp && hosts[i].pausedUntil <= now }
     func canTalk(_ i: Int, _ j: Int) -> Bool { isWorking(i) && isWorking(j) && reaches(i, j) && reaches(j, i) }
 
-    /// Node `i`, and then in random order the nodes that it knows as alive and that answer.
-    private func contentPeers(of i: Int) -> [Int] {
+    /// Node `i`, and then in random order the nodes that it knows as alive and that answer, as far as their standings allow.
+    private func contentPeers(of i: Int, isRepair: Bool) -> [Int] {
         guard isWorking(i), !hosts[i].isCopy, let view = hosts[i].core?.contentView else { return [] }
         let alive = Set(view.peers.filter(\.isAlive).map(\.id))
         let others: [Int] = hosts.indices.filter { alive.contains(hosts[$0].id) && !hosts[$0].isCopy && canTalk(i, $0) }
-        return [i] + others.shuffled(using: &generator)
+        func standing(_ host: Int) -> ContentStanding { view.stores[hosts[host].id] ?? .store }
+        let all: [Int] = [i] + others.shuffled(using: &generator)
+        return all.filter { isRepair ? standing($0).keepsCopies : standing($0) != .worker }.sorted {
+            standing($0) < standing($1)
+        }
     }
 
     /// The bytes that must leave a node before a write fits into its budget. Faults leave blobs behind that no job names, and
@@ -91,10 +95,13 @@ extension World {
     }
 
     private func copy(
-        _ blob: Blob, as contentClass: ContentClass, of key: UInt64, from i: Int, count: Int, besides holders: [NodeID]
+        _ blob: Blob, as contentClass: ContentClass, of key: UInt64, from i: Int, count: Int, besides holders: [NodeID],
+        isRepair: Bool = false
     ) throws -> [NodeID]? {
-        let peers: [(node: Int, shortage: Int)] = try contentPeers(of: i).filter { !holders.contains(hosts[$0].id) }
-            .map { ($0, try shortage(of: blob.size, as: contentClass, for: key, at: $0)) }
+        let peers: [(node: Int, shortage: Int)] = try contentPeers(of: i, isRepair: isRepair).filter {
+            !holders.contains(hosts[$0].id)
+        }
+        .map { ($0, try shortage(of: blob.size, as: contentClass, for: key, at: $0)) }
         let targets: [Int] = peers.filter { $0.shortage == 0 }.prefix(count).map(\.node)
         guard targets.count == count else {
             for (node, shortage) in peers where shortage > 0 {
@@ -104,6 +111,7 @@ extension World {
             }
             return nil
         }
+        if targets.contains(where: isWorker) { throw Violation("a worker gets a copy") }
         for target in targets { scatter.stores[target].write(blob, of: key, now: now) }
         return targets.map { hosts[$0].id }
     }
@@ -148,7 +156,7 @@ extension World {
         }
         let plan = ContentPlan(
             node: host.id, jobs: view.jobs, stored: stored, known: store.known, living: Set(living + [host.id]),
-            members: view.members)
+            leaving: Set(view.stores.filter { !$0.value.keepsCopies }.keys), members: view.members)
         store.known = Set(view.jobs.jobs.map(\.key))
         for (key, names) in plan.removals { try remove(names, of: key, at: i) }
         for (id, blob) in plan.fetches {
@@ -160,8 +168,11 @@ extension World {
         }
         for job in view.jobs.jobs {
             let moved = try plan.repairs.filter { $0.job == job.id }.compactMap { repair in
-                try copy(repair.blob, as: .next, of: job.key, from: i, count: repair.missing, besides: repair.holders)
-                    .map { repair.repaired(adding: $0) }
+                try copy(
+                    repair.blob, as: .next, of: job.key, from: i, count: repair.missing, besides: repair.holders,
+                    isRepair: true
+                )
+                .map { repair.repaired(adding: $0) }
             }
             figures.movedCopies += moved.count
             if !moved.isEmpty { tell(i, ScatterJobCommand(job.id, key: job.key, .relocate(moved))) }
@@ -192,11 +203,13 @@ extension World {
     }
 
     /// A keeper's command to its own node. It ignores the answer, and plans again.
-    private func tell(_ i: Int, _ command: ScatterJobCommand) {
+    private func tell(_ i: Int, _ command: ScatterJobCommand) { tell(i, .scatter(command)) }
+
+    func tell(_ i: Int, _ command: StateCommand) {
         let number = scatter.nextSession
         scatter.nextSession += 1
         let full = ClientCommand(
-            session: SessionID(high: 2, low: number), sequence: 1, firstOutstanding: 1, command: .scatter(command))
+            session: SessionID(high: 2, low: number), sequence: 1, firstOutstanding: 1, command: command)
         feed(i, .request(RequestID(connection: 0, channel: UInt32(number) + 1), .command(full), .operator))
     }
 }

@@ -86,6 +86,7 @@ final class SimulatedDispatcher {
         var status: RootStatus = RootStatus()
         status.running = machine.busyCount
         status.retried = machine.progress(now: now).retried
+        status.unfitNodes = machine.unfitNodes
         status.runningShards = machine.oldestAttempts(startedBy: now - SilentLeaves.youngShard).compactMap {
             attempt in
             guard let link = link(attempt.leaf) else { return silent[attempt.leaf] }
@@ -163,18 +164,23 @@ extension World {
             let isSilent: Bool = now - link.lastHeard > SimulatedDispatcher.leafSilence
             if isSilent { lose(link, of: root, isSilent: true) } else { write(.alive, to: link.outgoing) }
         }
-        guard dispatcher.silent.needsDocument, !dispatcher.isReadingDocument else { return }
+        guard dispatcher.silent.needsDocument || dispatcher.machine.needsPlaces, !dispatcher.isReadingDocument else {
+            return
+        }
         dispatcher.isReadingDocument = true
         readDocument(of: root.job.id, through: root.place.host) { world, document in
             dispatcher.isReadingDocument = false
             guard let document, !root.client.isDone else { return }
             dispatcher.silent.read(document, askedAt: now, machine: &dispatcher.machine, now: world.time(at: root))
+            if dispatcher.machine.needsPlaces { world.figures.unfitNodes += 1 }
+            dispatcher.machine.read(places: document, now: world.time(at: root))
         }
     }
 
     private func welcome(_ link: SimulatedDispatcher.Link, at root: SimulatedRoot) {
         guard !link.pod.isEmpty, !link.isWelcomed, root.job.isOpen else { return }
         link.isWelcomed = true
+        root.dispatcher?.machine.connected(link.id, node: link.node)
         write(.durable(epoch: root.epoch), to: link.outgoing)
     }
 
@@ -263,6 +269,7 @@ extension World {
             dispatcher.results[shard] = .init(value: value, holder: (attempt.leaf, id))
         case .discard(let id): dispatcher.attempts[id] = nil
         case .gaveUp(let failure, _): if let shard = failure.shard { dispatcher.results[shard] = .init() }
+        case .setupFailed: dispatcher.machine.abort()
         case .settled, .finished: break
         }
     }

@@ -309,6 +309,7 @@ extension World {
     }
 
     private func beginWork(at leaf: SimulatedLeaf) {
+        if lacksProgram(leaf.place.host) { return finishWork(at: leaf, as: .exited(127), after: random(100..<4_000)) }
         let usual: Range<Int64> = leaf.job?.spec.leaf == Submission.quickCommand ? 100..<4_000 : 0..<60_000
         // Some shards outlast the grace period of a silent node.
         let isLong: Bool = leaf.job?.spec.here != nil && !isCalm && chance(settings.hasLongOutages ? 0.5 : 0.1)

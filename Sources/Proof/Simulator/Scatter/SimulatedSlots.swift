@@ -155,7 +155,7 @@ extension World {
     /// The programs that work on a node fit into its slots, unless one works alone.
     func checkSlots(afterStartAt leaf: SimulatedLeaf) throws {
         leaf.idleInSlot = .zero
-        guard leaf.slots != nil else { return }
+        guard leaf.slots != nil, leaf.job?.spec.sharesSlots == true else { return }
         leaf.usesSlot = true
         let weights: [Int] = scatter.leaves.compactMap {
             let isNeighbour: Bool = $0.place.host == leaf.place.host && $0.place.life == leaf.place.life

@@ -55,6 +55,7 @@ extension World {
         scatter.stores = hosts.map { _ in SimulatedContent() }
         every(10_000..<30_000) { try $0.runPrograms() }
         for i in hosts.indices { every(100_000..<400_000) { try $0.keepContent(of: i) } }
+        if settings.hasPlannedChanges { every(200_000..<800_000) { try $0.changePlans() } }
         every(500_000..<2_500_000) { world in
             // A voter that dies for good takes one copy of its blobs along, so the other must be safe.
             guard !world.isCalm, world.settings.losses == 0 else { return }

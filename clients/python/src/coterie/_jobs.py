@@ -272,7 +272,7 @@ class Job(Retrier):
         if (missing := stream.end["shards"]["successful"] - done) > 0:
             raise CoterieError("notFound", f"{missing} results of job {self.id} are lost", "submit the job again")
         self._warn_if_partial(stream.end, stacklevel=4)
-        if warning := stopped_attempts(stream.end):
+        for warning in filter(None, [stopped_attempts(stream.end), unfit_nodes(stream.end)]):
             warnings.warn(f"job {self.id}: {warning}", JobWarning, stacklevel=3)
         self._has_read_shards = True
         return stream.end
@@ -372,6 +372,15 @@ def stopped_attempts(status: dict[str, Any]) -> str | None:
     others = f" (and so were {stopped['count'] - 1} more)" * (stopped["count"] > 1)
     attempt = f"an attempt of shard {stopped['firstShard']} was stopped with its leaf on node {stopped['firstNode']}"
     return f"{attempt}{others}; the shard started again afterwards, without using a retry"
+
+
+def unfit_nodes(status: dict[str, Any]) -> str | None:
+    """A warning if the job has left out nodes on which its program is missing or its setup fails."""
+    if not (proven := [node for node in status.get("unfitNodes", []) if node["proven"]]):
+        return None
+    names = ", ".join(node["node"] for node in proven)
+    who = f"node {names} was" if len(proven) == 1 else f"nodes {names} were"
+    return f"{who} left out, because the job works elsewhere but not there ({proven[0]['node']}: {proven[0]['reason']})"
 
 
 def job_path(id: str) -> str:

@@ -1,0 +1,175 @@
+// A missing program or a failed setup may be the fault of one node, or of the job. The node is suspected and gets no shards, and
+// the other nodes decide:
+//
+//     suspected ──the same work succeeds elsewhere──▶ left out
+//         ├──────the same shard fails elsewhere─────▶ used again
+//         └──────no other node is left to try───────▶ the shard or the job fails, as it would have at once
+import Model
+import ScatterJobs
+import Wire
+
+struct NodeFitness: Sendable {
+    /// A shard whose program was not found.
+    struct Witness: Sendable {
+        var node: String
+        var outcome: AttemptOutcome
+        var standardError: String
+    }
+
+    /// Without retries no shard is tried elsewhere, so a node is suspected only after this many failures without a success.
+    static let strikesWithoutRetries: Int = 3
+
+    var strikes: [String: Int] = [:]
+    /// In the order of their failures.
+    var nodes: [UnfitNode] = []
+    /// The suspected nodes on which the setup has failed.
+    var failedSetups: Set<String> = []
+    /// The shards that wait for another node, and have used no retry for that.
+    var witnesses: [Int: Witness] = [:]
+    /// The nodes on which a leaf has got ready.
+    var prepared: Set<String> = []
+    /// Leaves that have connected, and are not ready yet.
+    var preparing: [LeafID: String] = [:]
+    var lastNews: MonotonicTime = .zero
+    /// The program was missing wherever it was tried, so no further shard waits until one has succeeded.
+    var failsEverywhere: Bool = false
+
+    var hasSuspects: Bool { nodes.contains { !$0.isProven } }
+    func shuns(_ node: String) -> Bool { nodes.contains { $0.node == node } }
+}
+
+extension GatherMachine {
+    /// The leader ends the job's leaves on these nodes, so a node is listed only when its shards have ended.
+    public var unfitNodes: [UnfitNode] {
+        fitness.nodes.filter { unfit in !leaves.contains { $0.node == unfit.node && $0.running + $0.queued > 0 } }
+    }
+
+    /// While this is true, the driver passes the job's document to ``read(places:now:)`` again and again.
+    public var needsPlaces: Bool { state == .running && fitness.hasSuspects }
+
+    /// The reason if shards wait because all leaves are on unfit nodes.
+    public var awaitedFitNode: String? {
+        guard let unfit = fitness.nodes.first, counts.pending > 0, leaves.allSatisfy({ fitness.shuns($0.node) }) else {
+            return nil
+        }
+        return "the job cannot run on node \(unfit.node) (\(unfit.reason)), and waits for a leaf on another node"
+    }
+
+    // MARK: - Inputs
+
+    public mutating func connected(_ leaf: LeafID, node: String) {
+        if position(of: leaf) == nil { fitness.preparing[leaf] = node }
+    }
+
+    /// Returns false if the job must fail at once. Otherwise ``GatherEffect/setupFailed`` may follow.
+    public mutating func failedToPrepare(_ leaf: LeafID, why: String, now: MonotonicTime) -> Bool {
+        guard state == .running, let node = fitness.preparing.removeValue(forKey: leaf) else { return false }
+        if fitness.shuns(node) { return true }
+        guard !fitness.prepared.contains(node), suspect(node, why: why, now: now) else { return false }
+        fitness.failedSetups.insert(node)
+        if !fitness.prepared.isEmpty { leaveOut(node) }
+        return true
+    }
+
+    public mutating func read(places document: JSONValue, now: MonotonicTime) {
+        guard needsPlaces else { return }
+        let places: [String] = document["places"]?.arrayValue?.compactMap(\.stringValue) ?? []
+        let isTrying: Bool =
+            leaves.contains { $0.running + $0.queued > 0 && !fitness.shuns($0.node) && !isBlocked($0) }
+            || fitness.preparing.values.contains { !fitness.shuns($0) }
+        if isTrying { fitness.lastNews = now }
+        let others: [String] = places.filter { !fitness.shuns($0) }
+        // If the job has worked on a node, it is worth waiting for, however busy that is.
+        let mayCome: Bool =
+            others.contains(where: hasSucceeded) && !fitness.witnesses.isEmpty
+            || !others.isEmpty && now - fitness.lastNews < options.strictNodePatience
+        guard !mayCome, !isTrying || others.isEmpty else { return }
+        blameJob(now: now)
+    }
+
+    // MARK: - For the rest of the machine
+
+    /// Returns true if the shard is to run elsewhere, and this attempt does not count.
+    mutating func spares(
+        _ shard: Int, on node: String, _ outcome: AttemptOutcome, standardError: String, now: MonotonicTime
+    )
+        -> Bool
+    {
+        guard outcome.isMissingProgram, !hasSucceeded(node), !fitness.failsEverywhere else { return false }
+        fitness.strikes[node, default: 0] += 1
+        guard options.retries > 0 || fitness.strikes[node, default: 0] >= NodeFitness.strikesWithoutRetries,
+            fitness.shuns(node) || suspect(node, why: outcome.text, now: now)
+        else { return false }
+        guard options.retries > 0 else {
+            if counts.successful > 0 { leaveOut(node) }
+            return false
+        }
+        if fitness.witnesses[shard] == nil {
+            fitness.witnesses[shard] = .init(node: node, outcome: outcome, standardError: standardError)
+        }
+        return true
+    }
+
+    mutating func noteReady(_ leaf: LeafID, node: String) {
+        fitness.preparing[leaf] = nil
+        guard !fitness.shuns(node), fitness.prepared.insert(node).inserted else { return }
+        for other in fitness.failedSetups.sorted() { leaveOut(other) }
+    }
+
+    /// - Parameter node: where the shard has succeeded; nil if it has ended otherwise.
+    mutating func noteEnd(of shard: Int, doneOn node: String?) {
+        if node != nil { fitness.failsEverywhere = false }
+        let witness: NodeFitness.Witness? = fitness.witnesses.removeValue(forKey: shard)
+        guard fitness.hasSuspects else { return }
+        for suspect in fitness.nodes where !suspect.isProven && !fitness.failedSetups.contains(suspect.node) {
+            let isAbout: Bool = witness != nil || options.retries == 0
+            if suspect.node == node {
+                clear(suspect.node)
+            } else if node != nil, isAbout {
+                leaveOut(suspect.node)
+            } else if witness != nil, fitness.witnesses.isEmpty {
+                clear(suspect.node)
+            }
+        }
+    }
+
+    // MARK: - Verdicts
+
+    private func hasSucceeded(_ node: String) -> Bool { doneByNode[node] ?? 0 > 0 }
+    private func isBlocked(_ leaf: Leaf) -> Bool { leaf.isBlocked && leaf.running == 0 }
+
+    private mutating func suspect(_ node: String, why: String, now: MonotonicTime) -> Bool {
+        guard options.observesFitness, fitness.nodes.count < UnfitNode.limit else { return false }
+        fitness.nodes.append(UnfitNode(node: node, reason: why, isProven: false))
+        fitness.lastNews = now
+        for leaf in leaves where leaf.node == node {
+            waiting.removeAll { $0 == leaf.id }
+            if leaf.queued > 0 { effects.append(.recall(leaf.id)) }
+        }
+        return true
+    }
+
+    private mutating func leaveOut(_ node: String) {
+        fitness.failedSetups.remove(node)
+        for at in fitness.nodes.indices where fitness.nodes[at].node == node { fitness.nodes[at].isProven = true }
+    }
+
+    private mutating func clear(_ node: String) {
+        fitness.nodes.removeAll { $0.node == node }
+        waiting += leaves.filter { $0.node == node && $0.asks > 0 }.map(\.id)
+    }
+
+    private mutating func blameJob(now: MonotonicTime) {
+        guard fitness.failedSetups.isEmpty else { return effects.append(.setupFailed) }
+        fitness.failsEverywhere = true
+        for suspect in fitness.nodes where !suspect.isProven { clear(suspect.node) }
+        for (shard, witness) in fitness.witnesses.sorted(by: { $0.key < $1.key })
+        where state == .running && shards[shard].state == .pending {
+            retries.removeAll { $0.shard == shard }
+            counts.pending -= 1
+            giveUp(shard, node: witness.node, witness.outcome, standardError: witness.standardError)
+        }
+        finishIfDone()
+        assign(now)
+    }
+}

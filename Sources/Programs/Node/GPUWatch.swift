@@ -1,0 +1,39 @@
+// At a boot, the driver or its CDI file may come after the agent. So a node looks for further GPUs now and then.
+import EventLoop
+import Model
+import NodeCore
+import Pods
+
+final class GPUWatch {
+    private static let interval: TimeSpan = .seconds(5)
+
+    private let loop: EventLoop
+    private let find: (@Sendable () -> GPUInventory)?
+    private var known: GPUInventory
+    private var nextLook: MonotonicTime
+
+    init(loop: EventLoop, options: AgentOptions) {
+        (self.loop, find, known, nextLook) = (loop, options.findGPUs, options.gpus, loop.now)
+    }
+
+    /// Calls `then` if the GPUs have changed. Pods may hold the known ones, so none of these may be missing.
+    func look(then: @escaping (GPUInventory) -> Void) {
+        guard let find, loop.now >= nextLook else { return }
+        nextLook = .distantFuture
+        loop.blocking(find) { [self] found in
+            nextLook = loop.now + GPUWatch.interval
+            guard found != known, found.contains(known) else { return }
+            known = found
+            then(found)
+        }
+    }
+}
+
+extension Agent {
+    func lookForGPUs() {
+        gpuWatch.look { [weak self] found in
+            self?.pods.use(found)
+            self?.input(.gpus(count: found.names.count, vendor: found.vendor))
+        }
+    }
+}

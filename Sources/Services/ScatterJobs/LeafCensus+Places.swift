@@ -1,0 +1,46 @@
+// Where else a job could run, for a node that is cordoned or unfit.
+import Model
+import Scheduling
+
+extension LeafCensus {
+    /// The nodes that may get a leaf of the job, whether or not its root has found them unfit.
+    private func places(for job: Job) -> [Int] {
+        guard job.leaf.volumeClaims.isEmpty else { return [] }
+        let refusing: Set<NodeID?> = Set(job.pods.filter(\.isTurnedAway).map(\.node))
+        return job.selected.filter { node in
+            !refusing.contains(nodes[node].view.id) && (job.unfit.contains(node) || !job.avoided.contains(node))
+        }
+    }
+
+    public func places(for id: String) -> [String] {
+        positions[id].map { places(for: jobs[$0]).map { nodes[$0].view.name } } ?? []
+    }
+
+    /// False only for a running job that no other node can take.
+    public func hasOtherNodes(_ id: String, than node: NodeID) -> Bool {
+        guard let job = positions[id].map({ jobs[$0] }) else { return true }
+        return places(for: job).contains { nodes[$0].view.id != node && !job.unfit.contains($0) }
+    }
+
+    /// Whether the job's leaves on a cordoned node are to end after their shards.
+    func mustLeave(_ job: Job, _ node: Int) -> Bool {
+        guard nodes[node].view.isCordoned else { return false }
+        let others: [Int] = places(for: job).filter { !job.unfit.contains($0) }
+        let running: Set<NodeID?> = Set(job.leaves.filter { $0.status.phase == .running }.map(\.node))
+        if others.contains(where: { running.contains(nodes[$0].view.id) }) { return true }
+        // A job that takes turns gets a leaf elsewhere first. One with `--parallel` must not have a leaf more.
+        return !job.sharesSlots && job.leaf.here == nil && others.contains { room.fits(job.requests, at: $0) }
+    }
+
+    /// The number of the job's leaves that are on nodes without a cordon.
+    func staying(_ job: Job) -> Int {
+        job.presence.reduce(0) { $0 + (nodes[$1.key].view.isCordoned ? 0 : $1.value.leaves) }
+    }
+
+    /// The uids of the job's leaves on unfit nodes.
+    func unfitLeaves(of job: Job) -> [UInt64] {
+        let unfit: Set<NodeID?> = Set(job.unfit.map { nodes[$0].view.id })
+        let names: Set<String?> = Set(job.unfit.map { nodes[$0].view.name })
+        return job.leaves.filter { unfit.contains($0.node) || names.contains($0.spec.nodeName) }.map(\.uid)
+    }
+}
