@@ -216,7 +216,7 @@ def one_writer(programs, rounds=1, jobs=2):
                 done = others.attempt("gather", "result", name)
                 has_moved = is_long and name in struck
                 facts = (done.returncode, (shared / name / "overlap").exists(), (shared / name / "table").read_text(), len(starts(name)))
-                expect((name, *facts), (name, 0, False, "begun\nended\n", 1 + has_moved))
+                assert facts == (0, False, "begun\nended\n", 1 + has_moved), f"{name}: {facts}: {done.stderr}"
                 expect((name, f"was stopped with its leaf on node {node}" in done.stderr), (name, has_moved))
 
 
