@@ -94,7 +94,8 @@ def replace_all(programs):
         for name in ("one", "two"):
             assert client.run("gather", "result", name) == data, name
         for name in ("h1", "h2", "h3"):
-            expect(client.run("logs", "--stored", f"talk-{name}").split()[-500:][::499], [f"{name}-1", f"{name}-500"])
+            lines = client.run("logs", "--stored", f"talk-{name}").splitlines()
+            expect([line.split()[-1] for line in lines if "[main]" in line], [f"{name}-{number}" for number in range(1, 501)])
         expect(client.run("scatter", "--image", "localhost/small/plain:1", "--index", "1", "--leaf", "echo runs"), "runs\n")
         expect(problems(client), [])
 
@@ -203,6 +204,19 @@ def firewall(programs):
         until("the problem has gone", lambda: not problems(client))
 
 
+def late_firewall(programs):
+    """The same holds for a firewall that is switched on later, and so spares the connections of the log."""
+    with Cluster(programs, 3, hosts=True) as cluster:
+        closed = cluster.leader()
+        client = cluster.client(cluster.others(closed))
+        hosts.run(cluster.inside(closed, "iptables", "-A", "INPUT", "-i", "eth0", "-p", "tcp", "--syn", "-j", "DROP"))
+        until("it is named", lambda: problems(client) == [("nodeUnreachable", closed)])
+        for _ in range(3):
+            expect(client.run(*SQUARES, stdin=NUMBERS), SQUARED)
+        hosts.run(cluster.inside(closed, "iptables", "-F"))
+        until("the problem has gone", lambda: not problems(client))
+
+
 def unfit(programs):
     """A node without the program, or with a failing setup, is left out. A job that fails everywhere fails."""
     with Cluster(programs, 3, "--cores", "6") as cluster:
@@ -214,6 +228,9 @@ def unfit(programs):
             expect(ends(client.attempt(*SQUARES[:3], slowly, "--setup", setup, *flags, stdin=NUMBERS), 0, "node n1 was left out", "no compiler"), SQUARED)
         for name in cluster.names:
             expect(client.run("scatter", "--index", "1", "--leaf", f"[ $COTERIE_NODE = {name} ] || exit 127; echo $COTERIE_NODE"), f"{name}\n")
+            merge = f"[ $COTERIE_NODE = {name} ] || exit 127; cat"
+            expect(client.run(*SQUARES, "--merge", merge, stdin=NUMBERS), SQUARED)
+        ends(client.attempt(*SQUARES, "--merge", "no-such-program", stdin=NUMBERS), 1, "no-such-program: not found")
         done = client.attempt("scatter", "--index", "60", "--retries", "0", "--leaf", "[ $COTERIE_NODE != n1 ] || exit 127; sleep 0.1; echo")
         assert len(ends(done, 7, "node n1 was left out")) > 45, done.stderr
         done = client.attempt("scatter", "--index", "12", "--leaf", "[ $COTERIE_SHARD != 0 ] || exit 127; sleep 0.1; echo")
@@ -252,7 +269,7 @@ def finish(programs):
         for name in ("shared", "fixed", "tied"):
             expect((len(client.run("gather", "result", name).split()), len(list(board.glob(f"{name}-*")))), (8, 8))
         expect({path.name for path in board.glob("[sfq]*-n1-*")}, before)
-        expect([client.json("queue", "stats", "q")[key] for key in ("ready", "reserved")], [2, 0])
+        expect([client.json("queue", "stats", "q")[f"current-jobs-{key}"] for key in ("ready", "reserved")], [2, 0])
         client.run("delete", "pod", "worker")
         expect(client.run("drain", "--finish", "n1"), "n1 is cordoned and empty\n")
 
@@ -304,7 +321,7 @@ def late_boot(programs):
         (hidden / "go").touch()
         hidden.rename(study)
         expect(client.run("gather", "result", "j"), "0\n1\n")
-        stand_ins.describe_gpus(cluster.directory).rename(cdi)
+        cdi.symlink_to(stand_ins.describe_gpus(cluster.directory))
         expect(client.run("scatter", "--gpus", "1", "--index", "1", "--leaf", "ls /dev/nvidia[0-9] | wc -l"), "1\n")
 
 
@@ -343,7 +360,7 @@ def slow_link(programs):
         note(str(times | {"off": [seconds() for _ in range(3)]}))
 
 
-CASES = (replace_all, no_home, workers, many_absences, become_worker, firewall, unfit, finish, equal_disks, late_boot, full_disk, slow_link)
+CASES = (replace_all, no_home, workers, many_absences, become_worker, firewall, late_firewall, unfit, finish, equal_disks, late_boot, full_disk, slow_link)
 
 if __name__ == "__main__":
     sys.exit(run_script(lambda: {case.__name__: case for case in CASES}[sys.argv[2]](Path(sys.argv[1]))))

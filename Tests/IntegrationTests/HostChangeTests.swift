@@ -20,6 +20,7 @@ extension Integration {
         @Test func workersComeAndGo() async throws { try await run("workers") }
         @Test func aMemberBecomesAWorker() async throws { try await run("become_worker") }
         @Test func aFirewalledHostIsNamedAndGetsNoWork() async throws { try await run("firewall") }
+        @Test func soIsOneWhoseFirewallComesLater() async throws { try await run("late_firewall") }
         @Test func anUnfitNodeIsLeftOut() async throws { try await run("unfit") }
         @Test func aDrainCanLetWorkFinish() async throws { try await run("finish") }
         @Test func anEqualLocalDiskIsNotShared() async throws { try await run("equal_disks") }

@@ -33,6 +33,8 @@ public struct GossipMeta: Hashable, Sendable {
     /// The host has no `nft`, so its pods cannot use Services. It still gets pods.
     public var lacksNftables: Bool = false
     public var role: Role = .member
+    /// A live node to which this one cannot connect. See ``PortWatch``.
+    public var closedNode: NodeID?
 
     /// The raw values are gossiped.
     public enum Role: UInt8, Sendable {
@@ -70,7 +72,8 @@ public struct GossipMeta: Hashable, Sendable {
         writer.u16(queuePort)
         writer.bool(cordoned)
         writer.u64(lineage.rawValue)
-        let hasCapacity = capacity != ResourceAmounts() || ailment != nil || lacksNftables || role != .member
+        let hasRole: Bool = role != .member || closedNode != nil
+        let hasCapacity = capacity != ResourceAmounts() || ailment != nil || lacksNftables || hasRole
         let isLater = level > 0 || keepsPods || hasCapacity
         if !architecture.isEmpty || queueMemory > 0 || connectionRun > 0 || isLater { writer.string(architecture) }
         if queueMemory > 0 || connectionRun > 0 || isLater { writer.varint(queueMemory) }
@@ -81,14 +84,15 @@ public struct GossipMeta: Hashable, Sendable {
             writer.varint(capacity.cpuMilli)
             writer.varint(capacity.memoryBytes)
         }
-        let hasGPUs: Bool = capacity.gpus > 0 || role != .member
+        let hasGPUs: Bool = capacity.gpus > 0 || hasRole
         if ailment != nil || lacksNftables || hasGPUs { writer.u8(ailment?.rawValue ?? 0) }
         if lacksNftables || hasGPUs { writer.bool(lacksNftables) }
         if hasGPUs {
             writer.varint(capacity.gpus)
             writer.u8(capacity.gpuVendor?.rawValue ?? 0)
         }
-        if role != .member { writer.u8(role.rawValue) }
+        if hasRole { writer.u8(role.rawValue) }
+        if let closedNode { writer.nodeID(closedNode) }
         return writer.bytes
     }
 
@@ -115,5 +119,6 @@ public struct GossipMeta: Hashable, Sendable {
         capacity.gpus = (try? reader.varint()) ?? 0
         capacity.gpuVendor = (try? reader.u8()).flatMap(GPUVendor.init(rawValue:))
         role = (try? reader.u8()).flatMap(Role.init(rawValue:)) ?? .member
+        closedNode = try? reader.nodeID()
     }
 }

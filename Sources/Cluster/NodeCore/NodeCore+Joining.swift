@@ -89,6 +89,8 @@ extension NodeCore {
         current.ailment = ownAilment
         current.lacksNftables = health.lacksNftables
         current.capacity = health.capacity
+        if health.ports.hasFailed { health.ports.follow(watchedMember?.id) }
+        current.closedNode = health.ports.closedNode
         if options.isWorker, health.hasHandedOver { current.role = .worker }
         guard current != gossipMeta else { return }
         gossipMeta = current

@@ -134,12 +134,14 @@ extension NodeCore {
         // From these the root learns how long to wait for a silent leaf.
         var podNodes: [String: String] = [:]
         for pod in pods where pod.canBeSpared { podNodes[pod.name] = pod.node.map(membership.displayName) }
+        var wantedPods: [String: String] = [:]
+        for pod in pods where !pod.shouldStop { wantedPods[pod.name] = pod.node.map(membership.displayName) }
         // Below this level the leader would not learn which nodes the root has left out.
         let names: [String] = state.level >= NodeMark.featureLevel ? census?.places(for: id) ?? [] : []
         let places: [JSONValue.Member] = [.init("places", .array(names.map { .string($0) }))]
         return .object(
             (document.objectValue ?? []) + [
-                .init("podNodes", JSONValue(podNodes)),
+                .init("podNodes", JSONValue(podNodes)), .init("wantedPods", JSONValue(wantedPods)),
                 .init("graceMilliseconds", .int(options.silentNodeGrace.milliseconds)),
             ] + (leafLeases(of: job, pods: pods).map { [$0.member] } ?? []) + places)
     }

@@ -161,6 +161,7 @@ public struct NodeCore: Sendable {
         case .ailment(let ailment): health.observed = ailment
         case .lacksNftables(let isMissing): health.lacksNftables = isMissing
         case .gpus(let count, let vendor): (health.capacity.gpus, health.capacity.gpuVendor) = (UInt64(count), vendor)
+        case .dialled(let id, let isOpen): health.ports.dialled(id, isOpen: isOpen)
         case .handedOver: health.hasHandedOver = true
         case .peerFrame(let kind, let payload, let from): receive(kind, payload, from: from)
         case .peerLost(let peer, let crashed):

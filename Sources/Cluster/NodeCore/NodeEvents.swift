@@ -41,6 +41,8 @@ public enum NodeInput: Sendable {
     case lacksNftables(Bool)
     /// The node has found other GPUs than at its start.
     case gpus(count: Int, vendor: GPUVendor?)
+    /// The outcome of an attempt to connect to ``NodeCore/watchedMember``.
+    case dialled(NodeID, isOpen: Bool)
     /// A worker node has no stored logs or images that the members lack.
     case handedOver
     /// A member refuses this process, because another one has the same id or name and still runs, or because this one's release

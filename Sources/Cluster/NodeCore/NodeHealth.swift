@@ -25,7 +25,7 @@ extension Member {
     var ailment: Ailment? { state.isPresent ? GossipMeta(decoding: meta)?.ailment : nil }
 
     /// Completes "node NAME is unhealthy:".
-    var unreachedText: String { "the leader's log does not reach it at \(address) (TCP port \(address.port))" }
+    var unreachedText: String { "connections do not reach it at \(address) (TCP port \(address.port))" }
 }
 
 /// The health of this node and of the voters' disks.
@@ -35,6 +35,7 @@ struct NodeHealth: Sendable {
     var lacksNftables: Bool = false
     var capacity: ResourceAmounts = ResourceAmounts()
     var hasHandedOver: Bool = false
+    var ports: PortWatch = PortWatch()
     /// Since when this worker node has known that its cluster has no roles.
     var lacksRolesSince: MonotonicTime?
     var faultTimes = NodeFaultTimes()

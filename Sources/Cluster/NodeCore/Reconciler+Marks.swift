@@ -1,4 +1,4 @@
-// The leader records what it observes of nodes: which have become workers, and which its log does not reach.
+// The leader records what it observes of nodes: which have become workers, and which its log or new connections do not reach.
 import Consensus
 import Membership
 import Model
@@ -15,9 +15,13 @@ extension Reconciler {
         let roster: Roster = view.roster
         let marked: [NodeID] = view.scheduling.nodes(with: .worker) + view.scheduling.nodes(with: .unreached)
         stalled = stalled.filter { view.membership.member($0.key)?.state == .alive }
+        let closed: Set<NodeID> = view.membership.closedNodes
         var commands: [SchedulingCommand] = []
         for id in Set(roster.configured + marked).sorted() where !view.scheduling.isRetired(id) {
-            for (mark, isSet) in [(NodeMark.worker, isWorker(id, view)), (.unreached, isUnreached(id, view))]
+            let isClosed: Bool = closed.contains(id) && view.membership.member(id)?.state.isPresent == true
+            for (mark, isSet) in [
+                (NodeMark.worker, isWorker(id, view)), (.unreached, isUnreached(id, view) || isClosed),
+            ]
             where isSet != view.scheduling.has(mark, id) { commands.append(.mark(id, mark, isSet)) }
         }
         let unstarted: [PodReport] = view.scheduling.nodes(with: .unreached).flatMap { unstartedPods(on: $0, view) }

@@ -55,6 +55,9 @@ extension GatherMachine {
         return "the job cannot run on node \(unfit.node) (\(unfit.reason)), and waits for a leaf on another node"
     }
 
+    /// The leaf has connected, and has not asked for a shard yet.
+    public func isPreparing(_ leaf: LeafID) -> Bool { fitness.preparing[leaf] != nil }
+
     // MARK: - Inputs
 
     public mutating func connected(_ leaf: LeafID, node: String) {

@@ -5,10 +5,10 @@ import ScatterJobs
 extension GatherMachine {
     /// The plan of the root that has just claimed the job.
     /// - Parameter elapsed: the time since the job's present run began.
-    public init(claiming job: ScatterJob, elapsed: TimeSpan, now: MonotonicTime) {
+    public init(claiming job: ScatterJob, elapsed: TimeSpan, observesFitness: Bool = false, now: MonotonicTime) {
         var options = GatherOptions(job.spec)
         options.deadline = options.deadline.map { max($0 - elapsed, .zero) }
-        options.observesFitness = job.leafPod != nil
+        options.observesFitness = observesFitness
         self.init(options: options, now: now)
         // Leaves offer attempts of earlier roots, whose ids must differ from ours.
         nextAttempt = UInt64(max(job.epoch - 1, 0) & 0xF_FFFF) << 32 + 1

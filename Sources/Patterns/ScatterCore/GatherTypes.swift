@@ -125,7 +125,7 @@ public enum AttemptOutcome: Hashable, Sendable {
         }
     }
 
-    var isMissingProgram: Bool { self == .exited(126) || self == .exited(127) }
+    public var isMissingProgram: Bool { self == .exited(126) || self == .exited(127) }
 
     /// A command ran and did not succeed: what it wrote last may say why.
     public var hasReason: Bool {

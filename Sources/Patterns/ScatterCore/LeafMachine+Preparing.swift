@@ -34,7 +34,7 @@ extension LeafMachine {
         effects.append(.setUp(job))
         // The root need not wait for the setup to learn that.
         endOffers()
-        if job.spec.sharesSlots || job.leafPod != nil { effects.append(.dialSlots) }
+        if job.spec.sharesSlots || ScatterPods.isLeaf(settings.pod, of: job.id) { effects.append(.dialSlots) }
     }
 
     public mutating func didSetUp(_ job: ScatterJob) {

@@ -30,6 +30,9 @@ public struct GatherRootOptions: Sendable {
     /// How long a result is kept for a client that fetches it.
     public var retention = TimeSpan.seconds(600)
 
+    /// The leader places the job's pods on nodes. That is not so in a pool, or for pods that were applied by hand.
+    var isPlacedByLeader: Bool { spec == nil && !node.isEmpty }
+
     public init(gather: String, spec: ScatterGatherSpec? = nil) { (self.gather, self.spec) = (gather, spec) }
 }
 
@@ -43,8 +46,6 @@ public struct GatherLeafOptions: Sendable {
     public var scratch = environmentVariable("TMPDIR") ?? "/tmp"
     public var name = ProgramIdentity.current.name
     public var node = environmentVariable("COTERIE_NODE") ?? ""
-    /// False in a pool, where no node gives out slots.
-    public var hasNode: Bool = true
     /// The time between SIGTERM and SIGKILL for a command that has run too long.
     public var grace = TimeSpan.seconds(2)
     /// After this long without a message from the root, the leaf connects again.

@@ -35,6 +35,7 @@ public final class Agent {
     lazy var imageHandover: ImageHandover = ImageHandover(
         loop: loop, directory: directory, program: options.programs.coterie)
     var hasHandedOver: Bool = false
+    lazy var portProbe: PortProbe = PortProbe(loop: loop)
     lazy var gpuWatch: GPUWatch = GPUWatch(loop: loop, options: options)
     let watches: Watches
     let queueServer: QueueServer
@@ -319,6 +320,7 @@ public final class Agent {
             self?.followLogs()
             self?.followHandover()
             self?.lookForGPUs()
+            self?.probeNextNode()
             self?.audit.tick()
             self?.tellTime()
             self?.watchJoining()
@@ -480,6 +482,7 @@ public final class Agent {
             if topics.contains(.pods) { pods.clusterChanged() }
             if topics.contains(.elections) { pods.electionsChanged() }
             if topics.contains(.credentials) { followAccess() }
+            if topics.contains(.gathers), !scatter.hasSeenJobs { followScatterJobs() }
             if topics.contains(.members) {
                 pods.membersChanged()
                 if scatter.content != nil { followScatterJobs() }

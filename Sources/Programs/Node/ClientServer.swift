@@ -194,9 +194,10 @@ final class ClientServer {
             }
             strangers.insert(number)
             stream.onFirstBytes = { [weak self, weak connection] bytes in
-                guard bytes.starts(with: PodPassage.preamble) else { return false }
+                let isProbe: Bool = bytes.starts(with: PortProbe.greeting)
+                guard isProbe || bytes.starts(with: PodPassage.preamble) else { return false }
                 if let self, let connection {
-                    if let descriptor = connection.link.stream.stream.descriptor {
+                    if !isProbe, let descriptor = connection.link.stream.stream.descriptor {
                         onPodPassage?(descriptor, Array(bytes))
                     }
                     drop(connection)

@@ -92,7 +92,8 @@ public struct LeafCensus {
         let byID = Dictionary(nodes.indices.map { (nodes[$0].view.id, $0) }) { first, _ in first }
         let byName = Dictionary(nodes.indices.filter { nodes[$0].isPresent }.map { (nodes[$0].view.name, $0) }) { $1 }
         for job in jobs.indices {
-            jobs[job].unfit = Set(jobs[job].record.status.unfitNodes.compactMap { byName[$0.node] })
+            let unfit: [UnfitNode] = jobs[job].record.status.unfitNodes.filter { !$0.isForMerge }
+            jobs[job].unfit = Set(unfit.compactMap { byName[$0.node] })
             jobs[job].avoided = jobs[job].unfit
         }
         let pods: [PodRecord] = scheduling.pods

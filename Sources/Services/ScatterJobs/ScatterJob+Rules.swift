@@ -61,6 +61,7 @@ extension ScatterJob {
         self.end.unfinished = ScatterJob.bounded(end.unfinished)
         (endedAt, status.running, status.waiting, status.runningShards) = (now, 0, "", [])
         status.waitingCause = nil
+        if end.state == .succeeded || end.state == .partial { status.noteMergeSucceeded() }
         return .done
     }
 
@@ -128,7 +129,9 @@ extension ScatterJob {
         for batch in commit.batches { append(batch) }
         if !commit.batches.isEmpty { rootFailures = 0 }
         if !commit.failures.isEmpty { failures = ScatterJob.bounded(failures + commit.failures) }
+        let earlier: RootStatus = status
         status = commit.status
+        status.keepMergeFindings(of: earlier)
         (status.retried, status.hedged) = (min(status.retried, 1 << 31), min(status.hedged, 1 << 31))
         status.waiting = status.waiting.clipped(SchedulingLimits.reasonBytes)
         if !status.stoppedAttempts.isValid { status.stoppedAttempts = .absent }

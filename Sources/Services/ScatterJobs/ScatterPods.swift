@@ -61,6 +61,9 @@ public struct ScatterPods: Sendable {
     public static func rootName(_ id: String) -> String { "gather-\(id)-root" }
     public static func leafName(_ id: String, _ number: Int) -> String { "gather-\(id)-leaf-\(number)" }
 
+    /// False for a leaf of a pool, and for one that was applied by hand under another name.
+    public static func isLeaf(_ pod: String, of id: String) -> Bool { pod.hasPrefix("gather-\(id)-leaf-") }
+
     public static func job(ofRoot pod: String) -> String? {
         guard pod.hasPrefix("gather-"), pod.hasSuffix("-root"), pod.count > 12 else { return nil }
         return String(pod.dropFirst(7).dropLast(5))

@@ -34,18 +34,21 @@ extension ScatterJob {
         bind(&leafPod)
     }
 
-    /// The node for a root that needs the directory: one on which a leaf runs, or after a failure each in turn. Nil leaves the
-    /// choice to the scheduler.
+    /// The node for a root that needs the directory: one on which a leaf runs, or after a failure each in turn. A root also
+    /// avoids the nodes that lack the merge's program. Nil leaves the choice to the scheduler.
     func nodeForRoot(_ pods: [PodRecord], _ nodes: [ScatterNode]) -> String? {
-        guard let rootPod, rootPod.here != nil else { return rootPod?.nodeName }
+        let avoided: [String] = status.nodesWithoutMerge
+        guard let rootPod, rootPod.here != nil || !avoided.isEmpty else { return rootPod?.nodeName }
         let refusing: [NodeID] = pods.filter { $0.status.reason == PodStatus.directoryNotShared }.compactMap(\.node)
         let usable: [NodeView] = nodes.map(\.view).filter {
             $0.isAlive && !$0.isCordoned && $0.ailment == nil && $0.selects(rootPod) && !refusing.contains($0.id)
+                && !avoided.contains($0.name)
         }
         let proven: NodeView? = usable.first { view in
             pods.contains { $0.node == view.id && $0.status.phase == .running }
         }
-        return (proven ?? (rootFailures == 0 || usable.isEmpty ? nil : usable[rootFailures % usable.count]))?.name
+        let isFree: Bool = rootFailures == 0 && avoided.isEmpty || usable.isEmpty
+        return (proven ?? (isFree ? nil : usable[rootFailures % usable.count]))?.name ?? rootPod.nodeName
     }
 
     /// The uid of a root that was refused the directory. It is not replaced while leaves still look for a node that has it.

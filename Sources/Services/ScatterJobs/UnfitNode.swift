@@ -11,6 +11,8 @@ public struct UnfitNode: TaggedRecord, Hashable, Sendable {
     public var reason: String
     /// The job works on another node. Until that is known, the fault may be the job's own.
     public var isProven: Bool
+    /// Only the merge's program is missing, so the node keeps its leaves and gets no root.
+    public var isForMerge: Bool = false
 
     public init(node: String, reason: String, isProven: Bool) {
         (self.node, self.reason, self.isProven) = (node, reason.clipped(200), isProven)
@@ -22,21 +24,49 @@ public struct UnfitNode: TaggedRecord, Hashable, Sendable {
         field(1, &node)
         field(2, &reason)
         field(3, &isProven)
+        field(4, &isForMerge)
     }
 
     var isValid: Bool { node.utf8.count <= Limits.nameBytes && reason.utf8.count <= SchedulingLimits.reasonBytes }
-    var document: JSONValue { ["node": .string(node), "reason": .string(reason), "proven": .bool(isProven)] }
+    var document: JSONValue {
+        ["node": .string(node), "reason": .string(reason), "proven": .bool(isProven), "merge": .bool(isForMerge)]
+    }
 
     init(document: JSONValue) {
         self.init(
             node: document["node"]?.stringValue ?? "", reason: document["reason"]?.stringValue ?? "",
             isProven: document["proven"] == true)
+        isForMerge = document["merge"] == true
     }
 }
 
 extension RootStatus {
+    /// A merge that is missing on so many nodes is taken to be missing everywhere.
+    private static let mergeTries: Int = 3
+
+    /// The nodes on which the merge's program was not found.
+    public var nodesWithoutMerge: [String] { unfitNodes.filter(\.isForMerge).map(\.node) }
+
+    /// Whether a merge whose program is not on `node` is to be tried on another of the job's `places`.
+    public func mayMoveMerge(from node: String, places: [String]) -> Bool {
+        let tried: [String] = nodesWithoutMerge
+        return !tried.contains(node) && tried.count + 1 < RootStatus.mergeTries
+            && places.contains { $0 != node && !tried.contains($0) }
+    }
+
+    /// A root reports only what it has found itself about the merge.
+    mutating func keepMergeFindings(of earlier: RootStatus) {
+        let known: [String] = nodesWithoutMerge
+        unfitNodes = earlier.unfitNodes.filter { $0.isForMerge && !known.contains($0.node) } + unfitNodes
+    }
+
+    mutating func noteMergeSucceeded() {
+        for at in unfitNodes.indices where unfitNodes[at].isForMerge { unfitNodes[at].isProven = true }
+    }
+
     private var leftOut: String? {
-        let proven: [UnfitNode] = unfitNodes.filter(\.isProven)
+        var seen: Set<String> = []
+        let proven: [UnfitNode] = unfitNodes.filter { $0.isProven && seen.insert($0.node).inserted }
         guard let first = proven.first else { return nil }
         let names: String = proven.map(\.node).joined(separator: ", ")
         return "\(proven.count == 1 ? "node \(names) was" : "nodes \(names) were") left out, because the job works "

@@ -42,7 +42,9 @@ struct NodeFaultTimes: Sendable {
 
 extension Member {
     fileprivate func faults(_ scheduling: SchedulingMachine) -> [NodeFault.Cause] {
-        if state == .dead { return scheduling.has(.worker, id) ? [] : [.down] }
+        // The log forgets a worker that stays away, long before gossip does.
+        let isWorker: Bool = scheduling.has(.worker, id) || GossipMeta(decoding: meta)?.role == .worker
+        if state == .dead { return isWorker ? [] : [.down] }
         if state.isPresent, scheduling.has(.unreached, id) { return [.unreached(address)] }
         guard state.isPresent, let meta = GossipMeta(decoding: meta) else { return [] }
         return (meta.ailment.map { [.ailment($0)] } ?? []) + (meta.lacksNftables ? [.noNftables] : [])
@@ -101,7 +103,7 @@ extension ProblemList {
             case .unreached(let address):
                 return problem(
                     .nodeUnreachable, "cannot be reached at \(address)",
-                    "it answers gossip, but the leader's log does not arrive",
+                    "it answers gossip, but takes no connections",
                     "open TCP port \(address.port) there for the other nodes, or correct its --advertise",
                     ["describe", "node", node.name])
             case .ailment(.diskFull):

@@ -95,7 +95,6 @@ public final class GatherLeaf: SuppliedContainer {
                 channel?.fail(error.message)
             }
         case .furnish: do { try furnish() } catch { channel?.fail(error.message) }
-        case .dialSlots where !options.hasNode: change { $0.slots(.lost, now: loop.now) }
         case .dialSlots:
             slot = SlotHolder(loop: loop, transport: transport) { [weak self, loop] event in
                 self?.change { $0.slots(event, now: loop.now) }

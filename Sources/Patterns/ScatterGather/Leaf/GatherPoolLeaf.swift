@@ -66,9 +66,7 @@ public final class GatherPoolLeaf: SuppliedContainer {
     private func work(_ words: [String]) {
         do throws(CoterieError) {
             let transport = ClusterGatherTransport(loop: loop, client: client)
-            var settings: GatherLeafOptions = try options(words)
-            settings.hasNode = false
-            leaf = GatherLeaf(loop: loop, options: settings, transport: transport, report: report)
+            leaf = GatherLeaf(loop: loop, options: try options(words), transport: transport, report: report)
             try leaf?.start()
         } catch { report("leaf: \(error)") }
     }

@@ -6,6 +6,7 @@ import PatternKit
 import ScatterClient
 import ScatterCore
 import ScatterJobs
+import Wire
 
 final class Dispatcher {
     private struct Attempt {
@@ -68,7 +69,8 @@ final class Dispatcher {
     ) {
         (self.handle, self.writer, self.options, self.scratch, self.legacy) = (handle, writer, options, scratch, legacy)
         (loop, epoch, input) = (handle.loop, writer.epoch, InputReader(handle))
-        var machine: GatherMachine = GatherMachine(claiming: handle.job, elapsed: elapsed, now: loop.now)
+        var machine: GatherMachine = GatherMachine(
+            claiming: handle.job, elapsed: elapsed, observesFitness: options.isPlacedByLeader, now: loop.now)
         var lastLeaf: UInt64 = 0
         func newLeaf() -> LeafID {
             lastLeaf += 1
@@ -162,8 +164,20 @@ final class Dispatcher {
         endEarly()
     }
 
-    /// The leaf can run no shard of this job.
+    /// The leaf can run no shard of this job. That says nothing about the job if the cluster has taken its pod away.
     func gaveUp(_ leaf: LeafLink, _ why: String, standardError: String) {
+        guard options.isPlacedByLeader, machine.isPreparing(leaf.id), ScatterPods.isLeaf(leaf.pod, of: handle.id) else {
+            return blame(leaf, why, standardError: standardError)
+        }
+        loop.spawn { [self] in
+            let wanted: JSONValue? = (try? await transport.gather(options.gather))?["wantedPods"]
+            if wanted == nil || wanted?[leaf.pod] == .string(leaf.node) {
+                blame(leaf, why, standardError: standardError)
+            }
+        }
+    }
+
+    private func blame(_ leaf: LeafLink, _ why: String, standardError: String) {
         let output: String = setupOutputs[leaf.id] ?? ""
         let lastLine: Substring? = standardError.split(separator: "\n").last
         let reason: String = why + (lastLine.map { ": \($0)" } ?? "")

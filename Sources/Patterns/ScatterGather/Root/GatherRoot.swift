@@ -92,6 +92,7 @@ public final class GatherRoot: SuppliedContainer {
         }
         self.merge = merge
         merge?.onFailure = { [weak dispatcher] in dispatcher?.endEarly() }
+        merge?.onMissingProgram = { [weak self] why in await self?.moveOn(handle, epoch: epoch, because: why) }
         var end = try await dispatcher.end()
         if writer.hasSucceeded { return }
         await handle.awaitInputAfterFailingFast()
@@ -99,9 +100,23 @@ public final class GatherRoot: SuppliedContainer {
             let limit = job.spec.deadline.map { max($0 - elapsed - dispatcher.runningTime, GatherRoot.mergeGrace) }
             try await merge.finish(&end, writer: writer, within: limit)
         }
+        guard !isStopped else { return }
         // A leaf that gives up marks the cause in its text. The record gets it as a value.
         end.failure = end.failure.map { $0.caused(by: $0.cause) }
         try await handle.send(.finish(epoch: epoch, end))
+    }
+
+    /// Ends this root if another node may have the merge's program. The leader then starts the next root there.
+    private func moveOn(_ handle: JobHandle, epoch: Int, because why: String) async {
+        guard options.isPlacedByLeader, let document = try? await transport.gather(handle.id) else { return }
+        let places: [String] = document["places"]?.arrayValue?.compactMap(\.stringValue) ?? []
+        guard handle.job.status.mayMoveMerge(from: options.node, places: places) else { return }
+        var unfit: UnfitNode = UnfitNode(node: options.node, reason: why, isProven: false)
+        unfit.isForMerge = true
+        var commit: ScatterJobCommand.Commit = ScatterJobCommand.Commit()
+        (commit.epoch, commit.status) = (epoch, handle.job.status)
+        commit.status.unfitNodes.append(unfit)
+        if (try? await handle.send(.commit(commit))) != nil { exit(0) }
     }
 
     /// Passes new input to the dispatcher, and gives up when the job is no longer ours.

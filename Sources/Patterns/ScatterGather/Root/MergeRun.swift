@@ -14,6 +14,8 @@ final class MergeRun {
 
     /// The merge has failed, so further shards are of no use for now.
     var onFailure: (() -> Void)?
+    /// Called with the reason before that, if the merge's program was not found.
+    var onMissingProgram: ((String) async -> Void)?
 
     private let command: String
     private let handle: JobHandle
@@ -118,7 +120,7 @@ final class MergeRun {
         self.process = process
         process.onEnd = { [weak self] end in
             self?.isDrained.signal()
-            if end.outcome != .exited(0) { self?.onFailure?() }
+            if end.outcome != .exited(0), !end.outcome.isMissingProgram { self?.onFailure?() }
         }
         // A merge that has read enough may close its input early. Its exit code tells whether it succeeded.
         process.input?.onClose = { [isDrained] _ in isDrained.signal() }
@@ -139,6 +141,11 @@ final class MergeRun {
         }
         process.input?.close()
         while process.end == nil { await isDrained.wait() }
+        if let end = process.end, end.outcome.isMissingProgram {
+            let lastLine: Substring? = String(ending: end.standardError, limit: 200).split(separator: "\n").last
+            await onMissingProgram?("the merge \(end.failure)" + (lastLine.map { ": \($0)" } ?? ""))
+            onFailure?()
+        }
         return await files.added(to: process.end)
     }
 

@@ -38,10 +38,12 @@ final class ContentKeeper {
     }
 
     /// Remembers the running jobs, so that the data of one that is deleted before the next plan goes at once too.
-    /// Before the first plan it also notes who owns the data on the disk, because reuse and the shares depend on that.
+    /// Before the first plan it remembers all jobs, and notes who owns the data on the disk, because reuse and the shares depend on that.
     func notice(_ jobs: ScatterJobMachine) {
         known.formUnion(jobs.running.compactMap { jobs[$0]?.key })
-        if planned == nil { noteOwners(of: jobs.jobs) }
+        guard planned == nil else { return }
+        known.formUnion(jobs.jobs.map(\.key))
+        noteOwners(of: jobs.jobs)
     }
 
     private func noteOwners(of jobs: [ScatterJob]) {

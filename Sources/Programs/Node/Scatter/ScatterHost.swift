@@ -21,6 +21,8 @@ final class ScatterHost {
     var files: StoreThread<FileCache>?
     let slots = SlotBroker()
     var pool: PoolRuntime?
+    /// The content store has seen the jobs that this node had at its start, so it can tell a deleted one from an unknown one.
+    var hasSeenJobs: Bool = false
 
     func stop() {
         files?.stop()
@@ -91,6 +93,7 @@ extension Agent {
     /// Tells the content store and the slots what has changed. Called twice a second, and when members change.
     func followScatterJobs() {
         followFileCache()
+        scatter.hasSeenJobs = scatter.hasSeenJobs || core.isCurrent
         guard scatter.content != nil || !core.scatterJobs.isEmpty || access(directory.contentPath, F_OK) == 0 else {
             return
         }

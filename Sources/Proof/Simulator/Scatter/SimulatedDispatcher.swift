@@ -63,7 +63,7 @@ final class SimulatedDispatcher {
     var results: [Int: Result] = [:]
 
     init(claiming job: ScatterJob, now: MonotonicTime) {
-        var machine: GatherMachine = GatherMachine(claiming: job, elapsed: .zero, now: now)
+        var machine: GatherMachine = GatherMachine(claiming: job, elapsed: .zero, observesFitness: true, now: now)
         var count: UInt64 = 0
         func newLeaf() -> LeafID {
             count += 1

@@ -378,8 +378,8 @@ def unfit_nodes(status: dict[str, Any]) -> str | None:
     """A warning if the job has left out nodes on which its program is missing or its setup fails."""
     if not (proven := [node for node in status.get("unfitNodes", []) if node["proven"]]):
         return None
-    names = ", ".join(node["node"] for node in proven)
-    who = f"node {names} was" if len(proven) == 1 else f"nodes {names} were"
+    names = list(dict.fromkeys(node["node"] for node in proven))
+    who = f"node {names[0]} was" if len(names) == 1 else f"nodes {', '.join(names)} were"
     return f"{who} left out, because the job works elsewhere but not there ({proven[0]['node']}: {proven[0]['reason']})"
 
 
