@@ -62,6 +62,11 @@ package final class JobLog {
             let running: [ShardActivity]? =
                 follows ? try await root.tryRunning(question) : try await root.running(question)
             for activity in running ?? [] where !handle.job.isSettled(activity.shard) { try await show(activity, emit) }
+            if let running {
+                // The record never settles a direct shard.
+                let numbers: Set<Int> = Set(running.map(\.shard))
+                seen = seen.filter { !DirectShards.numbers.contains($0.key) || numbers.contains($0.key) }
+            }
             onRound?(running != nil)
             if !follows {
                 // A shard that has just finished is not running, and was not stored before.

@@ -21,7 +21,7 @@ extension GatherMachine {
         return spared
     }
 
-    private mutating func cancel(shard: Int) {
+    mutating func cancel(shard: Int) {
         var place: String = ""
         if shards[shard].state == .pending {
             if !shards[shard].isFresh { retries.removeAll { $0.shard == shard } }

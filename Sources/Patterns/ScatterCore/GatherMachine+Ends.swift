@@ -116,7 +116,7 @@ extension GatherMachine {
             standardError: standardError.ending(bytes: GatherFailure.standardErrorBytes))
         var at = counts.failures.count
         while at > 0, counts.failures[at - 1].shard ?? -1 > shard { at -= 1 }
-        guard at < GatherProgress.failureLimit else { return failure }
+        guard at < GatherProgress.failureLimit, !shards[shard].isDirect else { return failure }
         counts.failures.insert(failure, at: at)
         if counts.failures.count > GatherProgress.failureLimit { counts.failures.removeLast() }
         return failure
@@ -126,6 +126,7 @@ extension GatherMachine {
     mutating func settle(_ shard: Int, as state: ShardState, isAnnounced: Bool = true) {
         withdraw(shard)
         if state != .done, !fitness.witnesses.isEmpty { noteEnd(of: shard, doneOn: nil) }
+        if shards[shard].isDirect { return forget(direct: shard, as: state) }
         if !holders.isEmpty { holders[shard] = nil }
         shards[shard].state = state
         shards[shard].avoid = []
@@ -167,6 +168,7 @@ extension GatherMachine {
         retries = []
         counts.running = 0
         counts.pending = 0
+        for shard in shards.direct.keys.sorted() { forget(direct: shard, as: final) }
         for shard in firstOpen..<max(firstOpen, shards.count) where !shards[shard].state.isFinal {
             if final == .timedOut, shards[shard].state == .pending {
                 record(shard, node: "", error: unserved)

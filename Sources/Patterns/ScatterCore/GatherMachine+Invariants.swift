@@ -6,7 +6,10 @@ extension GatherMachine {
     /// to the number of shards, so only tests call it.
     package func checkInvariants() {
         func count(_ state: ShardState) -> Int { shards.count { $0.state == state } }
-        precondition(counts.pending == count(.pending) && counts.running == count(.running))
+        let all: [Int] = shards.indices + shards.direct.keys.sorted()
+        precondition(counts.pending == all.count { shards[$0].state == .pending })
+        precondition(counts.running == all.count { shards[$0].state == .running })
+        precondition(shards.direct.values.allSatisfy { $0.isDirect && !$0.state.isFinal })
         precondition(counts.successful == count(.done) && counts.failed == count(.failed))
         precondition(counts.timedOut == count(.timedOut) && counts.cancelled == count(.cancelled))
         precondition(shards[..<firstOpen].allSatisfy(\.state.isFinal), "shards before the first open one are final")
@@ -15,12 +18,11 @@ extension GatherMachine {
         precondition(zip(attempts, attempts.dropFirst()).allSatisfy { $0.id < $1.id }, "order of the attempts")
         precondition(zip(leaves, leaves.dropFirst()).allSatisfy { $0.id < $1.id }, "order of the leaves")
         precondition(zip(retries, retries.dropFirst()).allSatisfy { $0.due <= $1.due }, "order of the retries")
-        var copies = [Int](repeating: 0, count: shards.count)
-        for attempt in attempts { copies[attempt.shard] += 1 }
-        for (shard, copies) in zip(shards, copies) {
+        let copies: [Int: Int] = Dictionary(attempts.map { ($0.shard, 1) }, uniquingKeysWith: +)
+        for (shard, copies) in all.map({ (shards[$0], copies[$0] ?? 0) }) {
             precondition(Int(shard.copies) == copies && (shard.state == .running) == (copies > 0))
         }
-        precondition(queued.values.map(\.shard).sorted() == shards.indices.filter { shards[$0].isQueued })
+        precondition(queued.values.map(\.shard).sorted() == all.filter { shards[$0].isQueued })
         precondition(queued.values.allSatisfy { shards[$0.shard].state == .pending }, "a queued shard has not started")
         guard state == .running else {
             return precondition(attempts.isEmpty && queued.isEmpty && waiting.isEmpty && retries.isEmpty)

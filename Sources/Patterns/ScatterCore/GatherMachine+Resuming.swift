@@ -22,7 +22,7 @@ extension GatherMachine {
     /// Adds the shards that the job has got since the last call. Those that are settled in its record do not run.
     public mutating func follow(_ job: ScatterJob, now: MonotonicTime) {
         guard state == .running, !inputEnded else { return }
-        if job.inputEnded { shards.reserveCapacity(job.shardCount) }
+        if job.inputEnded { shards.stored.reserveCapacity(job.shardCount) }
         for shard in shards.count..<max(shards.count, job.runnableCount) {
             if job.isSettled(shard) {
                 shards.append(Shard())

@@ -28,8 +28,10 @@ public struct GatherMachine: Sendable {
         var losses: UInt16 = 0
         /// Where it failed, latest last; at most four.
         var avoid: [Place] = []
+        /// It waits in the list of retries, also for its first attempt.
+        var isDirect: Bool = false
 
-        var isFresh: Bool { state == .pending && attempts == 0 && !isQueued }
+        var isFresh: Bool { state == .pending && attempts == 0 && !isQueued && !isDirect }
     }
 
     struct Place: Hashable, Sendable {
@@ -82,7 +84,7 @@ public struct GatherMachine: Sendable {
         var shard: Int
     }
 
-    var shards: [Shard] = []
+    var shards: ShardTable = ShardTable()
     /// No shard before this one is fresh.
     var nextFresh = 0
     /// By due time, then in the order of failure.

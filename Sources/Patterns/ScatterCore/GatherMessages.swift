@@ -184,6 +184,8 @@ public enum GatherMessage: Hashable, Sendable {
 
     /// Between clients, the root and its leaves. A peer of an earlier release closes the connection at this message.
     case inspection(Inspection)
+    /// Between a client and the root, from feature level 4.
+    case direct(DirectMessage)
 
     private var kind: UInt8 {
         switch self {
@@ -229,6 +231,7 @@ public enum GatherMessage: Hashable, Sendable {
         case .release: 57
         case .storedInput: 58
         case .inspection: 90
+        case .direct: 91
         }
     }
 
@@ -313,6 +316,7 @@ public enum GatherMessage: Hashable, Sendable {
             w.timeSpan(max(grace, .zero))
         case .employ(let words): w.strings(words)
         case .inspection(let inspection): inspection.encode(into: &w)
+        case .direct(let message): message.encode(into: &w)
         case .finished(let attempt, let outcome, let facts):
             w.u64(attempt.number)
             outcome.encode(into: &w)
@@ -443,6 +447,7 @@ public enum GatherMessage: Hashable, Sendable {
         case 52: return .cancel(AttemptID(try r.u64()), grace: try r.timeSpan())
         case 53: return .stop
         case 90: return .inspection(try Inspection(decoding: &r))
+        case 91: return .direct(try DirectMessage(decoding: &r))
         case 54: return .employ(try r.strings(maxCount: 1_000, bytes: PodLimits.specBytes))
         default: throw .invalid(at: 0, what: "gather message \(kind)")
         }

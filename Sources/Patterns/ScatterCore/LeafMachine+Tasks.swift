@@ -100,7 +100,9 @@ extension LeafMachine {
     }
 
     private mutating func deliver(_ id: LeafTaskID, bytes: Int) {
-        guard let epoch, settings.storedResultBytes.contains(bytes) else { return end(id) }
+        guard let epoch, settings.storedResultBytes.contains(bytes), let task = tasks[id],
+            !DirectShards.numbers.contains(task.shard)
+        else { return end(id) }
         tasks[id]?.stage = .storing
         storing += 1
         effects.append(.storeResult(id, epoch: epoch))

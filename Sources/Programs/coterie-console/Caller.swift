@@ -21,6 +21,8 @@ final class Caller {
     var readRefusal: CoterieError?
     var activeRequests = 0
     var lastUse = MonotonicTime.zero
+    /// By id.
+    var channels: [String: DirectChannel] = [:]
     private var appenders: [(appender: ShardAppender, since: MonotonicTime)] = []
 
     init(loop: EventLoop, client: ClusterClient, token: String = "", owner: String? = nil) {

@@ -51,6 +51,8 @@ extension ScatterJobCommand {
             commit.failures.changeCauses(remove)
             hadCause = hadCause || commit.status.stoppedAttempts != .absent || !commit.status.unfitNodes.isEmpty
             (commit.status.stoppedAttempts, commit.status.unfitNodes) = (.absent, [])
+            hadCause = hadCause || commit.status.directShards != 0
+            commit.status.directShards = 0
             plain.action = .commit(commit)
         case .finish(let epoch, var end):
             end.changeCauses(remove)
@@ -79,6 +81,7 @@ extension ScatterJobUpdate {
         var causes: [JSONValue] = []
         plain.job.changeCauses { causes.append(JSONValue($0.take()?.name)) }
         (plain.job.status.stoppedAttempts, plain.job.status.unfitNodes) = (.absent, [])
+        plain.job.status.directShards = 0
         plain.job.end.setupOutput = ""
         var members: [JSONValue.Member] = [.init("update", .string(Base64.encode(plain.encoded)))]
         if withCauses { members.append(.init("causes", .array(causes))) }

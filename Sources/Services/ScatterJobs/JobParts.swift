@@ -170,6 +170,8 @@ public struct RootStatus: TaggedRecord, Sendable {
     /// From feature level 4.
     public var stoppedAttempts: StoppedAttempts = .absent
     public var unfitNodes: [UnfitNode] = []
+    /// How many shards that are not in the record have lately needed leaves at a time.
+    public var directShards: Int = 0
 
     public init() {}
     public static var absent: RootStatus { RootStatus() }
@@ -184,6 +186,7 @@ public struct RootStatus: TaggedRecord, Sendable {
         field(7, &waitingCause)
         field(8, &stoppedAttempts)
         field(9, &unfitNodes)
+        field(10, &directShards)
     }
 }
 

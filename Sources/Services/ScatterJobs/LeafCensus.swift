@@ -247,10 +247,10 @@ public struct LeafCensus {
 }
 
 extension ScatterJob {
-    /// The shards that are known and have no committed result.
+    /// The shards that are known and have no committed result, and the direct ones.
     var backlog: Int {
         var total: Int = runnableCount
         if case .index(let count) = spec.sharder, !spec.cache { total = count }
-        return total - min(total, settledCount)
+        return total - min(total, settledCount) + status.directShards
     }
 }

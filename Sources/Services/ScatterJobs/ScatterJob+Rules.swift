@@ -18,6 +18,7 @@ extension ScatterJob {
             epoch += 1
             (status.running, status.waiting) = (0, "")
             status.waitingCause = nil
+            status.directShards = 0
             return .created([UInt64(epoch)])
         case .commit(let commit): return take(commit)
         case .finish(let epoch, let end):
@@ -134,6 +135,7 @@ extension ScatterJob {
         status.keepMergeFindings(of: earlier)
         (status.retried, status.hedged) = (min(status.retried, 1 << 31), min(status.hedged, 1 << 31))
         status.waiting = status.waiting.clipped(SchedulingLimits.reasonBytes)
+        status.directShards = min(status.directShards, ScatterGatherSpec.shardLimit)
         if !status.stoppedAttempts.isValid { status.stoppedAttempts = .absent }
         status.unfitNodes = status.unfitNodes.prefix(UnfitNode.limit).filter(\.isValid)
         status.nodes = status.nodes.prefix(64).filter { $0.node.utf8.count <= Limits.nameBytes }

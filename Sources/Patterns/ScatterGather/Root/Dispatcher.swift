@@ -43,6 +43,7 @@ final class Dispatcher {
     private let transport: any GatherTransport
     private var isPolling: Bool = false
     private lazy var inspector = Inspector(loop: loop)
+    private(set) lazy var direct: DirectDesk = DirectDesk(self)
     private var nextLeaf: UInt64
     private var attempts: [AttemptID: Attempt] = [:]
     /// The last failed attempt of each shard that is not settled yet.
@@ -106,6 +107,7 @@ final class Dispatcher {
         (status.nodes, status.waiting) = (machine.nodeShares, handle.obstacle.map { "\($0)" } ?? "")
         status.stoppedAttempts = silent.stoppedAttempts
         status.unfitNodes = machine.unfitNodes
+        status.directShards = direct.currentDemand()
         if status.waiting.isEmpty { status.waiting = silent.obstacle(now: loop.now) ?? "" }
         if status.waiting.isEmpty, !machine.needsPlaces { status.waiting = machine.awaitedFitNode ?? "" }
         if status.waiting.isEmpty, let reason = machine.awaitedNode(now: loop.now) {
@@ -190,6 +192,8 @@ final class Dispatcher {
 
     func welcomed(_ leaf: LeafLink) { machine.connected(leaf.id, node: leaf.node) }
 
+    func tellStatusSoon() { writer.tellStatusSoon() }
+
     func endEarly() { change { machine, _ in machine.abort() } }
 
     func close() {
@@ -219,6 +223,7 @@ final class Dispatcher {
         if let next = machine.nextQueued(at: leaf.id), leaf.mayRun(next) { started(next, at: leaf.id) }
         leaves[leaf.id] = nil
         setupOutputs[leaf.id] = nil
+        direct.disconnected(leaf.id)
         // In a job that is not replicated, the leaf stops its shard when it loses the connection.
         changeSilent {
             $0.disconnected(
@@ -372,7 +377,7 @@ final class Dispatcher {
     // MARK: - What the machine decides
 
     /// Effects are carried out once for all messages of a turn of the loop.
-    private func change<Value>(_ edit: (inout GatherMachine, MonotonicTime) -> Value) -> Value {
+    func change<Value>(_ edit: (inout GatherMachine, MonotonicTime) -> Value) -> Value {
         if !isScheduled {
             isScheduled = true
             loop.beforeWaiting { [weak self] in self?.carryOut() }
@@ -425,7 +430,11 @@ final class Dispatcher {
             recorder.record.ended(id, isDone: true, now: loop.now)
             lastFailures[shard] = nil
             guard let attempt = attempts.removeValue(forKey: id) else { return }
-            if attempt.blobs.isEmpty {
+            if DirectShards.numbers.contains(shard) {
+                direct.finished(attempt.head, attempt.blobs.isEmpty ? attempt.body : nil) { [weak self] in
+                    self?.leaves[attempt.leaf]?.release([id])
+                }
+            } else if attempt.blobs.isEmpty {
                 writer.add(attempt.head, attempt.body, heldBy: (attempt.leaf, id))
             } else {
                 writer.add(attempt.head, storedIn: attempt.blobs, heldBy: (attempt.leaf, id))
@@ -449,7 +458,9 @@ final class Dispatcher {
                 node: failure.node,
                 attempts: failure.attempts,
                 label: last?.head.label ?? "", error: failure.error, facts: facts)
-            writer.add(head, last?.body ?? ResultBuffer(directory: scratch), failure: failure)
+            let body: ResultBuffer = last?.body ?? ResultBuffer(directory: scratch)
+            if DirectShards.numbers.contains(shard) { return direct.finished(head, body) }
+            writer.add(head, body, failure: failure)
         case .settled(let shard, _): if !lastFailures.isEmpty { lastFailures[shard] = nil }
         case .setupFailed:
             guard let failedSetup, machine.state == .running else { return }

@@ -73,6 +73,8 @@ final class LeafLink {
             announced.insert(attempt)
             queue(.input(attempt, shard: shard), for: attempt)
         case .inspection(let inspection): dispatcher.inspect(inspection, from: self)
+        case .direct(let message):
+            if !dispatcher.direct.received(message, from: self) { channel?.fail("it may send no direct shards") }
         case .ended(let attempt, let outcome): dispatcher.ended(attempt, outcome, nil, from: id)
         case .finished(let attempt, let outcome, let facts): dispatcher.ended(attempt, outcome, facts, from: id)
         case .giveUp(let why, let standardError): dispatcher.gaveUp(self, why, standardError: standardError)
@@ -114,7 +116,9 @@ final class LeafLink {
         }
     }
 
-    private func untilDrained() async { while channel?.isCongested == true { await hasWork.wait() } }
+    var isCongested: Bool { channel?.isCongested == true }
+
+    func untilDrained() async { while isCongested { await hasWork.wait() } }
 
     /// Names the attempt after its input, and returns the input's place.
     @discardableResult
@@ -131,6 +135,7 @@ final class LeafLink {
     private func send(_ grant: ShardGrant, total: Int?, _ dispatcher: Dispatcher) async throws(CoterieError) {
         let attempt = grant.attempt
         guard unsent.contains(attempt) else { return }
+        if DirectShards.numbers.contains(grant.shard) { return await send(direct: grant, dispatcher) }
         let header = try await dispatcher.input.headerBytes()
         let range = try await LeafLink.describe(attempt, shard: grant.shard, to: dispatcher)
         guard unsent.contains(attempt) else { return }
@@ -142,6 +147,18 @@ final class LeafLink {
         channel?.send(.shard(order))
         let byReference: Bool = peer.isReplicated && range.count >= InputReader.largeShardBytes
         try await send(range, of: attempt, byReference: byReference, dispatcher)
+    }
+
+    private func send(direct grant: ShardGrant, _ dispatcher: Dispatcher) async {
+        guard let input = dispatcher.direct.input(of: grant.shard) else { return }
+        dispatcher.describe(grant.attempt, inputBytes: UInt64(input.count), beginning: [])
+        announced.insert(grant.attempt)
+        let order: ShardOrder = ShardOrder(
+            attempt: grant.attempt, shard: grant.shard, total: nil, number: grant.number,
+            time: grant.deadline.map { max($0 - loop.now, .milliseconds(1)) }, inputBytes: UInt64(input.count))
+        channel?.send(.shard(order))
+        await send(input[...], of: grant.attempt)
+        endInput(of: grant.attempt)
     }
 
     private func send(_ range: ShardRange, of attempt: AttemptID, byReference: Bool, _ dispatcher: Dispatcher)
@@ -160,6 +177,10 @@ final class LeafLink {
             await send(bytes, of: attempt)
             rest.start += UInt64(bytes.count)
         }
+        endInput(of: attempt)
+    }
+
+    private func endInput(of attempt: AttemptID) {
         announced.remove(attempt)
         if unsent.remove(attempt) != nil { channel?.send(.shardInputEnd(attempt)) }
     }
@@ -174,6 +195,8 @@ final class LeafLink {
     }
 
     func send(_ inspection: Inspection) { channel?.send(.inspection(inspection)) }
+
+    func send(direct message: DirectMessage) { channel?.send(.direct(message)) }
 
     func give(_ grant: ShardGrant, total: Int?) { queue(.shard(grant, total: total), for: grant.attempt) }
 
@@ -207,7 +230,7 @@ final class LeafLink {
         disconnect(isSilent: true)
     }
 
-    private func disconnect(isSilent: Bool) {
+    func disconnect(isSilent: Bool) {
         dispatcher?.disconnected(self, isSilent: isSilent)
         close()
     }

@@ -210,7 +210,15 @@ extension Call {
         // The permission is checked before a large body takes memory.
         let declared = exchange.request.header("content-length").flatMap { Int($0) } ?? .max
         if declared > WebExchange.bufferBytes { try await withOpenJob { _ in } }
-        var rest = try await exchange.readAll(limit: Call.shardBodyLimit)[...]
+        let shards: [ArraySlice<UInt8>] = try await readShards(limit: Call.shardBodyLimit)
+        let count = try await withOpenJob {
+            try await $0.append(shards, first: parameters.count("first") ?? 0, isLast: parameters.isSet("end"))
+        }
+        return ["shards": JSONValue(count)]
+    }
+
+    func readShards(limit: Int) async throws(CoterieError) -> [ArraySlice<UInt8>] {
+        var rest = try await exchange.readAll(limit: limit)[...]
         var shards: [ArraySlice<UInt8>] = []
         while !rest.isEmpty, shards.count <= ScatterGatherSpec.shardLimit {
             let length = rest.prefix(4).reduce(0) { $0 << 8 | Int($1) }
@@ -222,10 +230,7 @@ extension Call {
             shards.append(rest.dropFirst(4).prefix(length))
             rest = rest.dropFirst(4 + length)
         }
-        let count = try await withOpenJob {
-            try await $0.append(shards, first: parameters.count("first") ?? 0, isLast: parameters.isSet("end"))
-        }
-        return ["shards": JSONValue(count)]
+        return shards
     }
 }
 

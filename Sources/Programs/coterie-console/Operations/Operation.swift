@@ -31,7 +31,8 @@ struct Operation: Sendable {
     /// Returns the JSON of the response, or nil if it uses the exchange itself.
     let run: @Sendable (Call) async throws -> JSONValue?
 
-    static let all: [Operation] = reading + jobs + results + runningShards + queues + locks + manifests + sampleSheets
+    static let all: [Operation] =
+        reading + jobs + results + runningShards + directShards + queues + locks + manifests + sampleSheets
     private static let templates: [[Substring]] = all.map { $0.path.split(separator: "/") }
 
     /// The operations at a path, each with the values of its variables, which are still percent-encoded.

@@ -183,12 +183,14 @@ extension Call {
         }
     }
 
-    private func write(head: JSONValue) async throws(CoterieError) {
+    private func write(head: JSONValue) async throws(CoterieError) { try await exchange.write(Call.record(head)) }
+
+    static func record(_ head: JSONValue) -> [UInt8] {
         let bytes = head.utf8
-        try await exchange.write(withUnsafeBytes(of: UInt32(bytes.count).bigEndian) { Array($0) } + bytes)
+        return withUnsafeBytes(of: UInt32(bytes.count).bigEndian) { Array($0) } + bytes
     }
 
-    private static func head(_ result: ShardResult, position: Int, run: Int) -> JSONValue {
+    static func head(_ result: ShardResult, position: Int, run: Int) -> JSONValue {
         let state = result.state == .done ? "done" : result.state == .timedOut ? "timedOut" : "failed"
         let facts = result.facts
         return [

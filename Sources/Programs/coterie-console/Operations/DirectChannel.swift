@@ -1,0 +1,193 @@
+// The operations for direct shards. One long request joins its client to the job's root and brings the answers, and short ones to the
+// same node bring the shards. Whatever fails ends the long request.
+import API
+import Client
+import EventLoop
+import Model
+import ScatterClient
+import ScatterCore
+import ScatterJobs
+import Wire
+
+extension Operation {
+    static let directShards: [Operation] = [
+        Operation(
+            method: "GET", path: "/v1/gathers/{id}/direct",
+            summary: "Open a channel for direct shards, and read answers", parameters: [.optional("mine", .flag)],
+            response: .bytes("application/octet-stream")
+        ) { call in
+            try await call.withJob(call.serveChannel)
+            return nil
+        },
+        Operation(
+            method: "POST", path: "/v1/gathers/{id}/direct", summary: "Run shards without storing them",
+            parameters: [.required("channel", .string), .required("first", .range(0, ScatterGatherSpec.shardLimit))],
+            body: .bytes("application/octet-stream"), response: nothing
+        ) { try await $0.sendDirectShards() },
+    ]
+}
+
+extension Call {
+    private static let directBodyLimit: Int = 4 << 20
+
+    fileprivate func serveChannel(_ handle: JobHandle) async throws {
+        guard !parameters.isSet("mine") || handle.job.owner == caller.owner else {
+            throw CoterieError(.notAllowed, "gather \(name) was not created with this token")
+        }
+        let hint: String = "append the shards instead"
+        guard handle.job.spec.takesDirectShards, !handle.job.inputEnded, !handle.job.state.isTerminal else {
+            throw CoterieError(.conflict, "gather \(name) takes no direct shards", hint: hint)
+        }
+        guard try await api.scatterSupport().level >= DirectShards.featureLevel else {
+            throw CoterieError(.conflict, "direct shards need feature level \(DirectShards.featureLevel)", hint: hint)
+        }
+        let channel: DirectChannel = DirectChannel(handle)
+        caller.channels[channel.id] = channel
+        defer {
+            caller.channels[channel.id] = nil
+            channel.close()
+        }
+        try await channel.connect(through: client)
+        exchange.beginStream(type: "application/octet-stream")
+        while let bytes = await channel.read() { try await exchange.write(bytes) }
+        exchange.endStream()
+    }
+
+    fileprivate func sendDirectShards() async throws -> JSONValue {
+        guard let channel = caller.channels[parameters.string("channel") ?? ""], channel.job == name else {
+            // Opening the job checks the permission.
+            return try await withJob { _ in throw DirectChannel.closed }
+        }
+        let first: Int = parameters.count("first") ?? 0
+        let shards: [ArraySlice<UInt8>] = try await readShards(limit: Call.directBodyLimit)
+        guard first + shards.count <= ScatterGatherSpec.shardLimit else {
+            throw CoterieError(.badInput, "the numbers of direct shards are below \(ScatterGatherSpec.shardLimit)")
+        }
+        guard shards.allSatisfy({ $0.count <= DirectShards.inputLimit }) else {
+            throw CoterieError(
+                .tooLarge, "a direct shard has at most \(DirectShards.inputLimit >> 10) KiB", hint: "append it instead")
+        }
+        for (number, shard) in zip(first..., shards) { try await channel.send(.shard(number, Array(shard))) }
+        return .object([])
+    }
+}
+
+/// A connection to a root, whose answers it turns into the records of a result stream.
+final class DirectChannel {
+    fileprivate static let closed: CoterieError = CoterieError(
+        .conflict, "this channel is not open on this node", hint: "open another, and send the shards again")
+    /// How long a root may be missing or silent.
+    private static let patience: TimeSpan = .seconds(5)
+    private static let heartbeat: TimeSpan = .seconds(1)
+
+    let id: String = String(UInt64.random(in: 0 ... .max), radix: 16)
+    private let handle: JobHandle
+    private let timer: LoopTimer
+    private let drained: LoopCondition = LoopCondition()
+    private var stream: RawStream?
+    /// Nil until the root has answered.
+    private var epoch: Int?
+    private var heardAt: MonotonicTime = .zero
+    private var unread: [UInt8] = []
+    /// The bytes of the present record that are still to come.
+    private var missing: Int = 0
+    private var isPaused: Bool = false
+
+    fileprivate init(_ handle: JobHandle) {
+        self.handle = handle
+        timer = LoopTimer(loop: handle.loop)
+    }
+
+    fileprivate var job: String { handle.id }
+
+    /// Without a root, the channel stays closed.
+    fileprivate func connect(through client: ClusterClient) async throws(CoterieError) {
+        var outcome: Result<RawStream, CoterieError>?
+        client.dial(ScatterPods.rootName(job) + "/leaf", timeout: DirectChannel.patience) { [drained] in
+            outcome = $0
+            drained.signal()
+        }
+        while outcome == nil { await drained.wait() }
+        if case .failure(let error) = outcome, error.code == .notAllowed { throw error }
+        guard case .success(let stream) = outcome else { return }
+        self.stream = stream
+        heardAt = handle.loop.now
+        var decoder: FrameDecoder = FrameDecoder(limit: GatherLimits.messageBytes)
+        stream.onDrain = { [drained] in drained.signal() }
+        stream.start(
+            onBytes: { [weak self] bytes in
+                decoder.feed(bytes)
+                do throws(WireError) {
+                    while let frame = try decoder.next() { self?.received(try GatherMessage(frame)) }
+                } catch { self?.close() }
+            }, onEnd: { [weak self] in self?.close() }, onClose: { [weak self] _ in self?.close() })
+        stream.write(GatherMessage.direct(.open(key: handle.job.key)).encoded)
+        timer.start(every: DirectChannel.heartbeat) { [weak self] in self?.beat() }
+        // This also ends the channel when the credential is revoked.
+        handle.follow()
+    }
+
+    fileprivate func send(_ message: DirectMessage) async throws(CoterieError) {
+        while stream?.isCongested == true { await drained.wait() }
+        guard let stream else { throw DirectChannel.closed }
+        stream.write(GatherMessage.direct(message).encoded)
+    }
+
+    /// The next bytes for the client; nil at the end.
+    fileprivate func read() async -> [UInt8]? {
+        while unread.isEmpty {
+            let isCurrent: Bool = !handle.job.state.isTerminal && handle.job.epoch <= epoch ?? .max
+            guard stream != nil, isCurrent, (try? handle.checkOpen()) != nil else { return nil }
+            await handle.changed.wait()
+        }
+        if isPaused {
+            isPaused = false
+            heardAt = handle.loop.now
+            stream?.resumeReading()
+        }
+        defer { unread = [] }
+        return unread
+    }
+
+    fileprivate func close() {
+        stream?.close()
+        stream = nil
+        timer.close()
+        drained.signal()
+        handle.changed.signal()
+    }
+
+    private func beat() {
+        let isSilent: Bool = !isPaused && handle.loop.now - heardAt > DirectChannel.patience
+        guard !isSilent, (try? handle.checkOpen()) != nil else { return close() }
+        stream?.write(GatherMessage.alive.encoded)
+        if missing == 0, !isPaused { pass([0, 0, 0, 0]) }
+    }
+
+    private func received(_ message: GatherMessage) {
+        heardAt = handle.loop.now
+        switch message {
+        case .direct(.opened(let epoch)) where self.epoch == nil:
+            self.epoch = epoch
+            pass(Call.record(["channel": .string(id)]))
+        case .direct(.head(let result)) where missing == 0:
+            missing = result.facts.bodyBytes
+            let declined: JSONValue = ["declined": JSONValue(result.shard)]
+            pass(Call.record(result.state == .cancelled ? declined : Call.head(result, position: 0, run: 1)))
+        case .direct(.body(let bytes)) where bytes.count <= missing:
+            missing -= bytes.count
+            pass(bytes)
+        case .alive: break
+        default: close()
+        }
+    }
+
+    private func pass(_ bytes: [UInt8]) {
+        unread += bytes
+        if unread.count >= WebExchange.bufferBytes, !isPaused {
+            isPaused = true
+            stream?.pauseReading()
+        }
+        handle.changed.signal()
+    }
+}
