@@ -98,9 +98,9 @@ def test_here_runs_in_the_directory_and_writes_nothing_there(tmp_path: Path) -> 
     script = """
 import os, pickle, subprocess, tarfile, rates
 from coterie._archive import pack
-from coterie._environment import LEAF, Environment
+from coterie._environment import Environment
 from coterie._packing import PackedFunction
-from coterie._protocol import FRAME, Batch, decode_outcomes, encode
+from coterie._protocol import FRAME, LEAF, Batch, decode_outcomes, encode
 
 environment = Environment({"here": True, "gpus": 2}, returns_files=False)
 function = PackedFunction(environment.packer, rates.rate)

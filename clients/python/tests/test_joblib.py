@@ -74,7 +74,8 @@ def test_quick_calls_are_batched(cluster: coterie.Cluster, installed: dict[str, 
 
     deliver = _lane.Lane._deliver
     monkeypatch.setattr(_lane.Lane, "_deliver", deliver_late)
-    with coterie.Executor(2, cluster=cluster, env=installed) as pool, joblib.parallel_config(backend="coterie", executor=pool):
+    # With copies, the job's record counts every batch.
+    with coterie.Executor(2, cluster=cluster, env=installed, copies=2) as pool, joblib.parallel_config(backend="coterie", executor=pool):
         jobs = joblib.Parallel()(joblib.delayed(os.getenv)("COTERIE_JOB") for _ in range(300))
         assert len(jobs) == 300 and cluster.job(jobs[-1]).status()["shards"]["total"] < 75
 

@@ -70,7 +70,8 @@ def test_later_values_keep_the_workers(cluster: coterie.Cluster) -> None:
     def look(data: bytearray) -> tuple[int, str]:
         return data[0], os.environ["COTERIE_JOB"]
 
-    with coterie.Executor(2, cluster=cluster) as pool:
+    # With copies, the job's record counts every byte.
+    with coterie.Executor(2, cluster=cluster, copies=2) as pool:
         job, data, futures = pool.submit(look, bytearray(1)).result(TIMEOUT)[1], bytearray(1 << 17), []
         for number in range(60):
             data[0] = number // 20

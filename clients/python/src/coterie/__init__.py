@@ -9,10 +9,11 @@ from ._cluster import Cluster, connect
 from ._errors import CoterieError, JobFailed, JobWarning, LeaseLost, RemoteError, VersionWarning, WorkerCrashed
 from ._executor import Executor
 from ._job_logs import LogChunk, RunningShard
-from ._jobs import Job, ShardResult
+from ._jobs import Job
 from ._locks import Lock
 from ._pool import Pool
 from ._queues import Queue, Reservation
+from ._results import ShardResult
 
 __version__ = "0.4.0"
 

@@ -6,6 +6,7 @@ import contextlib
 import errno
 import functools
 import importlib
+import multiprocessing
 import os
 import pickle
 import sys
@@ -20,12 +21,13 @@ from ._arrivals import Arrivals
 from ._attributes import note_failed_import
 from ._imports import Imports, Originals
 from ._looks import Looks
-from ._pickling import DurablePickler, ResultPickler, dumps, load_parts
+from ._pickling import SHARE_NOTHING, DurablePickler, ResultPickler, dumps, load_parts
 from ._protocol import INITIALIZER, POD_FILES, SETTINGS, Batch, Kind, News, Outcome, Raised, Received, Setting, Start, encode
 from ._value_cache import ValueCache, ValueMissing
 
 #: What the node's interpreter has imported by itself is not the user's concern.
 _AT_START = set(sys.modules)
+_MANAGERS = "multiprocessing.managers"
 
 
 def _rebuild(kind: type[BaseException], args: tuple[object, ...], attributes: dict[str, object]) -> BaseException:
@@ -64,6 +66,8 @@ def _describe(error: BaseException) -> bytes:
     text = "".join(traceback.format_exception(type(error), error, frames))
     if isinstance(error, OSError) and error.errno == errno.EXDEV and os.path.ismount(POD_FILES):
         text += "(the shipped files are in an overlay, where folders and files in /tmp cannot be renamed: pass copy_files=True)"
+    if isinstance(error, OSError) and any(frame.f_globals.get("__name__") == _MANAGERS for frame, _ in traceback.walk_tb(frames)):
+        text += f"(workers cannot reach a multiprocessing.Manager of the client: {SHARE_NOTHING})"
     return encode(
         Raised(
             summary="".join(traceback.format_exception_only(type(error), error)).strip(),
@@ -125,6 +129,8 @@ class CallRunner:
         self._calls_left = start.calls_per_process or sys.maxsize
         _definitions.shared.start()
         _main_module.replace()
+        # Programs tell workers from the main process, and from each other, by this name.
+        multiprocessing.current_process().name = f"Worker-{os.getpid()}"
         self._looks = Looks(start)
         if start.project:
             self._looks.install()

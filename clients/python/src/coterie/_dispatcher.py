@@ -16,7 +16,7 @@ from ._batching import BATCHES_PER_WORKER, BYTES_PER_SECOND, MAX_BYTES, Backlog,
 from ._changes import MissedEdits
 from ._environment import Environment
 from ._errors import JobFailed, WorkerCrashed, log
-from ._jobs import Job, ShardResult
+from ._jobs import Job
 from ._lane import Lane
 from ._modules import Code
 from ._nodes import LeftOut, leaf_nodes
@@ -24,6 +24,7 @@ from ._options import WorkerOptions
 from ._packages import Selection
 from ._printing import Printer, without_pieces
 from ._protocol import FRAME, STREAM_BYTES, Batch, Kind, Needs, Reply, decode_outcomes, encode
+from ._results import ShardResult
 from ._shipping import Layer
 from ._transport import Transport
 from ._values import Delivery, Value, total_size
@@ -51,7 +52,9 @@ class Dispatcher:
         self._transport, self._output, self._on_finish = transport, output, on_finish
         self._call_timeout, self._idle_timeout = options.get("call_timeout"), idle_timeout
         self._on, self._left_out = dict(options.get("on") or {}), LeftOut()
-        self._packages.nodes = transport.first_url, self._on, options.get("env"), environment.fields.get("here")
+        self._packages.set_nodes((transport.first_url, self._on, options.get("env"), environment.fields.get("here")))
+        #: Otherwise every batch is stored: the user has asked for copies, or calls write files, whose order matters.
+        self._allows_direct = options.get("copies") is None and output is None and not options.get("here")
         self._printer = Printer()
         self._missed_edits = MissedEdits(environment.data_stamps, output.has_written if output else lambda _: False)
         #: Where jobs had to move because their nodes were left out, by whether they are single.
@@ -61,6 +64,8 @@ class Dispatcher:
         self.lock, self._uploading = threading.RLock(), threading.Lock()
         self._backlog = Backlog(environment.calls_per_process)
         self._lanes: list[Lane] = []
+        #: Those that began before the interpreter was shipped. Their failures say nothing about the nodes any more.
+        self._outdated: list[Lane] = []
         self.workers = options.get("max_workers") or 1
         #: The version of the user's modules that the open lane runs, and its packages.
         self._code: Code | None = None
@@ -170,7 +175,7 @@ class Dispatcher:
             loop=self.loop,
         )
         # A job of its own takes none of the workers, and does not tell how many there are.
-        lane.send(calls, encode(batch), 1 if lane.is_single or forecast is not None else BATCHES_PER_WORKER)
+        lane.send(calls, encode(batch), 1 if lane.is_single or forecast is not None else BATCHES_PER_WORKER, forecast is not None)
 
     def _lane_for(self, call: Call, values: list[Value]) -> Lane:
         """Takes the first call of a batch, which is the only one that can be large, and the values of all."""
@@ -204,19 +209,39 @@ class Dispatcher:
             self._printer,
             self._idle_timeout,
             is_single,
+            self._allows_direct and not is_single,
         )
         self._lanes.append(lane)
         return lane
 
     def _on_status(self, lane: Lane, job: Job, status: dict[str, Any]) -> None:
-        self._left_out.learn(job, status)
-        if not lane.is_single:
+        if lane in self._outdated:
+            return
+        self._left_out.learn(self._transport, job._path, status)
+        if not self._ship_interpreter(status) and not lane.is_single:
             self.workers = max(1, status["parallel"] - sum(node in self._left_out.reasons for node in leaf_nodes(status)))
             self._dispatch()
+
+    def _ship_interpreter(self, status: dict[str, Any]) -> bool:
+        """Starts again with it, if all nodes of the job need it."""
+        with self.lock:
+            if not (self._left_out.lack_python(leaf_nodes(status)) and self._packages.ship_interpreter()):
+                return False
+            # It has no packages of its own.
+            self._packages.ship(None, is_generous=False)
+            self._packages.remember(has_worked=True)
+            self._left_out = LeftOut()
+            self._selectors = {}
+            self._outdated = self._lanes.copy()
+            for lane in self._lanes:
+                lane.stop(None)
+            return True
 
     def _on_result(self, lane: Lane, calls: list[Call], result: ShardResult) -> None:
         if calls[0] is self._probe:
             return self._on_probe(result)
+        if not result.ok and lane in self._outdated:
+            return self._on_unanswered(calls, None, lane.is_single)
         if not result.ok:
             is_unfit = self._left_out.note(result.node, result.stderr)
             return self._on_unfit(lane, calls, result) if is_unfit else self._on_lost(calls, result)
@@ -289,9 +314,9 @@ class Dispatcher:
     def _on_unfit(self, lane: Lane, calls: list[Call], result: ShardResult) -> None:
         """Every attempt of the batch was on a node that cannot run it."""
         assert lane.job
-        self._left_out.learn(lane.job, status := lane.job.status())
+        self._left_out.learn(self._transport, lane.job._path, status := lane.job.status())
         is_current = lane.options["nodeSelector"] == self._selectors.get(lane.is_single, self._on or None)
-        if is_current and self._left_out.reasons.keys() >= set(leaf_nodes(status)):
+        if not self._ship_interpreter(status) and is_current and self._left_out.reasons.keys() >= set(leaf_nodes(status)):
             selector = self._left_out.elsewhere(self._transport, self._on)
             with self.lock:
                 if selector is None:
@@ -325,6 +350,7 @@ class Dispatcher:
     def _on_end(self, lane: Lane) -> None:
         with self.lock:
             self._lanes.remove(lane)
+            self._outdated = [each for each in self._outdated if each is not lane]
         self._dispatch()
 
 

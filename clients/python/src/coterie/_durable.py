@@ -8,28 +8,23 @@ from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from . import _outcomes
-from ._archive import StrPath, Tree
+from . import _python_check
+from ._archive import Tree
 from ._batching import MAX_BYTES
-from ._environment import LEAF, Environment
-from ._errors import CoterieError, JobFailed
-from ._jobs import Job, ResultStream, ShardResult, duration
+from ._environment import Environment
+from ._jobs import Job, duration
 from ._lane import MAX_SHARDS
-from ._nodes import LeftOut
+from ._map_results import MAP_LEAF
 from ._options import WorkerOptions
 from ._packing import PackedFunction
-from ._printing import Printer
-from ._protocol import FRAME, STREAM_BYTES, VALUES, Batch, decode_outcomes, decode_stored, encode
+from ._protocol import FRAME, STREAM_BYTES, VALUES, Batch, encode
 from ._shipping import opening_with
 from ._transport import Transport
 from ._values import Part, Value, total_size
-from ._written import Output
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
 
-#: The argument marks the job, and numbers the format of its results.
-_LEAF = f"{LEAF} map-1"
 _Call = tuple[tuple[Part, Part, Part], tuple[Value, ...]]
 
 
@@ -62,8 +57,14 @@ class Maps:
         code = environment.cached_snapshot() if cache else environment.snapshot(is_idle=False)
         if environment.packages.is_automatic:
             environment.packages.ship(None, is_generous=True)  # No worker can ask for more.
+        if (
+            environment.packages.may_ship_interpreter
+            and not options.get("here")
+            and _python_check.is_missing(self._transport, environment.fields)
+        ):
+            environment.packages.ship_interpreter()
         shipped = {value for call in calls for value in call[1] if value.is_shared or _size(call) > STREAM_BYTES}
-        fields = environment.fields | {"name": name, "keep": duration(keep), "leaf": _LEAF}
+        fields = environment.fields | {"name": name, "keep": duration(keep), "leaf": MAP_LEAF}
         fields |= {"streamLeaf": True, "frames": True, "unordered": True}
         # Each node that is left out can cost a shard one attempt.
         fields["retries"] = min(100, 2 + len(self._transport.call("GET", "/v1/members")["members"]))
@@ -123,51 +124,3 @@ def _requests(calls: list[_Call], shipped: set[Value], call_timeout: float | Non
         size += len(data)
     if frames:
         yield frames
-
-
-def _ended(job: Job, timeout: float | None) -> dict[str, Any]:
-    if _LEAF not in job.status()["leaf"]:
-        raise ValueError(f"job {job.id} was not started by Cluster.map: read it with result() or results()")
-    return job.wait(timeout)
-
-
-def _results(job: Job) -> Iterator[ShardResult]:
-    # They are unpickled, so they must not be those of somebody else's job.
-    stream, done = ResultStream(job._transport, job._path, only_mine=True), set()
-    for result in stream:
-        if result and result.shard not in done:
-            done.update([result.shard] if result.ok else [])
-            yield result
-    if (missing := stream.end["shards"]["successful"] - len(done)) > 0:
-        raise CoterieError("notFound", f"{missing} results of job {job.id} were removed or are lost", "submit the job again")
-
-
-def values(job: Job, timeout: float | None, out: StrPath | None, default: object) -> list[Any]:
-    status = _ended(job, timeout)
-    if status["state"] != "succeeded" and default is ...:
-        raise JobFailed(status)
-    found, output = [default] * (status["shards"]["total"] or 0), None if out is None else Output(out)
-    warned: set[str] = set()
-    printer = Printer()
-    for result in _results(job):
-        if result.ok:
-            reply = decode_stored(result.output)
-            (outcome,) = decode_outcomes(reply.outcomes)
-            found[result.shard] = _outcomes.load(outcome.payload, result.node)
-            _outcomes.show(reply, result.node, printer, warned)
-            if output:
-                _outcomes.show_notes(output.write(reply.files, reply.worker), warned)
-            elif reply.files:
-                _outcomes.check_files(", ".join(file.path for file in reply.files[:5]), result.node, "pass out= to values()", warned)
-            if not reply.files:
-                _outcomes.check_files(result.discarded, result.node, "submit the job with return_files=True", warned)
-    left_out = LeftOut()
-    left_out.learn(job, status)
-    _outcomes.show_notes(left_out.notes(), warned)
-    return found
-
-
-def failures(job: Job, timeout: float | None) -> dict[int, str]:
-    _ended(job, timeout)
-    found = {result.shard: None if result.ok else result.stderr.strip() or result.error for result in _results(job)}
-    return {index: text for index, text in sorted(found.items()) if text is not None}

@@ -14,14 +14,14 @@ from pathlib import Path
 
 import cloudpickle
 
-from . import _here, _inherited, _logs, _options, _variables
+from . import _here, _inherited, _logs, _options, _python_check, _variables
 from ._archive import Content, Stamp, StrPath, Tree
 from ._changes import Project
 from ._modules import Code, OwnModules, code_files
 from ._outcomes import show_notes
 from ._packages import Packages, Selection
 from ._packing import Packer
-from ._protocol import DIRECTORY, INITIALIZER, LIBRARY, SETTINGS, SITE, START, UNFIT, UNFIT_EXIT, VALUES, Start, encode
+from ._protocol import DIRECTORY, FILES, INITIALIZER, LIBRARY, SETTINGS, SITE, START, UNFIT, UNFIT_EXIT, VALUES, Start, encode
 from ._references import ANY_MODULE, ARGUMENTS, SCRIPT_GLOBALS, SUBCLASSES
 from ._requirements import Requirements
 from ._settings import without_arguments
@@ -29,27 +29,9 @@ from ._shipping import Layer
 from ._spawn import Script
 from ._values import Value
 
-#: In a shell. With `here`, the shipped files are not in the working directory.
-FILES = '"${COTERIE_FILES:-.}"'
-LEAF = f"exec sh {FILES}/{DIRECTORY}/worker"
 _SETUP = f"cd {FILES} && sh {DIRECTORY}/setup"
 
 _THREAD_VARIABLES = ("OMP_NUM_THREADS", "OPENBLAS_NUM_THREADS", "MKL_NUM_THREADS", "NUMEXPR_NUM_THREADS", "NUMBA_NUM_THREADS")
-
-_FIND_PYTHON = """\
-for python in {candidates} ''; do
-    if [ -z "$python" ]; then
-        echo "this client runs {version}, and the node has ${{found:-no Python}}." \\
-            "Pickled functions need the same minor version: install it on the nodes, or pass image= or python=." >{directory}/unfit
-        exit 0
-    fi
-    [ -x "$(command -v "$python")" ] || continue
-    version=$("$python" -ISc 'import sys; print("%s %d.%d" % (sys.implementation.name, *sys.version_info[:2]))') || continue
-    [ "$version" != '{version}' ] || break
-    found=$version
-done
-printf %s "$python" >{directory}/python
-"""
 
 # Debian's Python has no pip of its own.
 _INSTALL = """\
@@ -71,12 +53,7 @@ def __getattr__(name):
 
 
 def _setup_script(python: str | None, installs: bool) -> Content:
-    version = "{}.{}".format(*sys.version_info)
-    # On the client's own machine, or with a shared file system, its interpreter brings its virtual environment along.
-    candidates = [python] if python else [sys.executable or "python", f"python{version}", "python3", "python"]
-    script = _FIND_PYTHON + (_INSTALL if installs else "")
-    fields = {"candidates": shlex.join(candidates), "version": f"{sys.implementation.name} {version}", "directory": DIRECTORY}
-    return Content(script.format(**fields).encode())
+    return Content((_python_check.script(python) + (_INSTALL.format(directory=DIRECTORY) if installs else "")).encode())
 
 
 def _spellings(*folders: StrPath | None) -> list[str]:
@@ -222,7 +199,7 @@ class Environment:
 
     def layer(self, selection: Selection) -> Layer | None:
         """The rest of the files of `tree`."""
-        return Layer(selection.tree, selection.stamp()) if selection.shipped else self._setup_layer
+        return Layer(selection.tree, selection.stamp()) if selection.shipped or selection.interpreter else self._setup_layer
 
     def tree(self, code: Code, selection: Selection, values: Iterable[Value]) -> Tree:
         """The files of a job that runs this version of the user's modules."""

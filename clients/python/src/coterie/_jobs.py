@@ -3,17 +3,14 @@
 from __future__ import annotations
 
 import contextlib
-import io
-import json
 import secrets
-import tarfile
 import warnings
 from collections.abc import Generator, Iterable, Iterator, Mapping
-from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 from urllib.parse import unquote
 
+from . import _map_results
 from ._archive import StrPath, Tree, pack, project_tree
 from ._doubts import doubt_error, strictly
 from ._errors import CoterieError, JobFailed, JobWarning, log
@@ -22,8 +19,8 @@ from ._keywords import FIELDS, RETRY_FIELDS, Retrier
 from ._keywords import duration as duration
 from ._output import OutputFolder
 from ._pieces import send
-from ._protocol import FRAME
-from ._transport import Transport, error_from, milliseconds, segment, waits
+from ._results import ResultStream, ShardResult, unpack
+from ._transport import Transport, milliseconds, segment, waits
 from ._upload import Upload
 from ._waits import WaitLog
 
@@ -31,89 +28,6 @@ from ._waits import WaitLog
 _OFFERED_BYTES = 1 << 20
 #: How long a node waits for a job's root that is being replaced.
 _ROOT_SECONDS = 35
-
-
-@dataclass(frozen=True)
-class ShardResult:
-    shard: int
-    ok: bool
-    node: str
-    exit_code: int | None
-    #: Why the shard failed.
-    error: str
-    output: bytes = field(repr=False)
-    stderr: str = field(repr=False)
-    _archive: bytes = field(repr=False)
-    #: Names the files that the command wrote outside of `$COTERIE_OUT`.
-    discarded: str = ""
-
-    @property
-    def text(self) -> str:
-        return self.output.decode("utf-8", "surrogateescape")
-
-    @property
-    def files(self) -> dict[str, bytes]:
-        """The regular files that the command wrote into `$COTERIE_OUT`, by relative path."""
-        return _unpack(self._archive)
-
-
-def _unpack(data: bytes) -> dict[str, bytes]:
-    if not data:
-        return {}
-    with tarfile.open(fileobj=io.BytesIO(data), mode="r:") as archive:
-        return {entry.name: file.read() for entry in archive if entry.isfile() and (file := archive.extractfile(entry))}
-
-
-class _Reader:
-    def __init__(self, chunks: Iterator[bytes]) -> None:
-        self._chunks, self._rest = chunks, memoryview(b"")
-
-    def read(self, size: int) -> bytes:
-        parts = []
-        while size > 0:
-            if not self._rest:
-                self._rest = memoryview(next(self._chunks, b""))
-            if not self._rest:
-                raise CoterieError("unavailable", "the result stream ended early")
-            parts.append(self._rest[:size])
-            self._rest, size = self._rest[size:], size - len(parts[-1])
-        return b"".join(parts)
-
-
-class ResultStream:
-    """Yields results, and None for each heartbeat. It resumes at another node after a failure, and may then repeat results."""
-
-    def __init__(self, transport: Transport, path: str, only_mine: bool) -> None:
-        self._transport, self._path = transport, path
-        self._query: dict[str, str | int] = {"mine": 1} if only_mine else {}
-        self.position = 0
-        self.run: int | None = None
-        #: The job's document once it has ended, and how many of its results had been removed.
-        self.end: dict[str, Any] = {}
-        self.removed = 0
-
-    def __iter__(self) -> Iterator[ShardResult | None]:
-        return self._transport.stream(f"{self._path}/results", lambda: self._query | {"from": self.position}, self._parse)
-
-    def _parse(self, chunks: Iterator[bytes]) -> Iterator[ShardResult | None]:
-        reader = _Reader(chunks)
-        while True:
-            (size,) = FRAME.unpack(reader.read(FRAME.size))
-            if not size:
-                yield None
-                continue
-            head = json.loads(reader.read(size))
-            if "end" not in head and "shard" not in head:
-                raise error_from(head)
-            if self.run not in (None, head.get("end", head)["run"]):
-                raise CoterieError("conflict", "the job was retried while its results were read", "read them again")
-            if "end" in head:
-                self.end, self.removed = head["end"], head["removed"]
-                return
-            stderr, output, files = (reader.read(head[key]) for key in ("stderrBytes", "outputBytes", "filesBytes"))
-            self.position, self.run = head["position"], head["run"]
-            is_done, text, discarded = head["state"] == "done", stderr.decode("utf-8", "replace"), head.get("discarded") or ""
-            yield ShardResult(head["shard"], is_done, head["node"], head["exitCode"], head["error"] or "", output, text, files, discarded)
 
 
 class Job(Retrier):
@@ -162,7 +76,7 @@ class Job(Retrier):
         """Waits for the regular files that the merge wrote into `$COTERIE_OUT`, by relative path."""
         status = self._await_success(timeout)
         self._warn_if_partial(status, stacklevel=3)
-        files = _unpack(self._transport.download(f"{self._path}/shards/merge/files")[0])
+        files = unpack(self._transport.download(f"{self._path}/shards/merge/files")[0])
         self._has_read_merge_files = True
         if self._has_read_output:
             self._acknowledge(status)
@@ -279,15 +193,17 @@ class Job(Retrier):
 
     def values(self, timeout: float | None = None, *, out: StrPath | None = None, default: object = ...) -> list[Any]:
         """Waits for the results of `Cluster.map`, in order. Raises `JobFailed` if a call has none, unless there is a `default`."""
-        from ._durable import values
-
-        return values(self, timeout, out, default)
+        return _map_results.values(self._transport, self._path, self._await_map(timeout), out, default)
 
     def failures(self, timeout: float | None = None) -> dict[int, str]:
         """Waits for the end of `Cluster.map`, and returns the output and traceback of each failed call, by the index of its item."""
-        from ._durable import failures
+        self._await_map(timeout)
+        return _map_results.failures(self._transport, self._path)
 
-        return failures(self, timeout)
+    def _await_map(self, timeout: float | None) -> dict[str, Any]:
+        if _map_results.MAP_LEAF not in self.status()["leaf"]:
+            raise ValueError(f"job {self.id} was not started by Cluster.map: read it with result() or results()")
+        return self.wait(timeout)
 
     def cancel(self) -> None:
         self._transport.call("POST", f"{self._path}/cancel", once=True)
@@ -325,7 +241,7 @@ class Job(Retrier):
 
     def failed_files(self, shard: int) -> dict[str, bytes]:
         """The regular files that a failed shard's last attempt wrote into `$COTERIE_OUT`, by relative path."""
-        return _unpack(self._failed_archive(shard))
+        return unpack(self._failed_archive(shard))
 
     def _failed_archive(self, shard: int) -> bytes:
         return self._transport.download(f"{self._path}/shards/{shard:d}/failed-files")[0]

@@ -1,21 +1,26 @@
-"""One scatter job of an executor, with threads that send its batches, read their replies, and follow the output of slow ones."""
+"""One scatter job of an executor, with threads that send its batches, read their replies, and follow the output of slow ones.
+
+A quick and small batch is a direct shard, unless a stored one is unanswered, which it could overtake. If its channel is lost, it is stored.
+"""
 
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import threading
 import time
 from collections.abc import Callable, Mapping
 from typing import Any, Protocol
 
+from . import _direct
 from ._archive import Content, Tree
 from ._batching import Call
-from ._environment import FILES, LEAF
 from ._errors import CoterieError, JobFailed, log
 from ._follower import follow
-from ._jobs import Job, ResultStream, ShardResult, discard, job_path
+from ._jobs import Job, discard, job_path
 from ._printing import RELAY_SECONDS, Printer
-from ._protocol import DIRECTORY, FRAME, STREAM_BYTES
+from ._protocol import DIRECTORY, FILES, FRAME, LEAF, STREAM_BYTES
+from ._results import ResultStream, ShardResult
 from ._shipping import Layer, opening_with
 from ._transport import Transport
 from ._values import Delivery
@@ -28,6 +33,17 @@ _KEEPALIVE_SECONDS = 10.0
 _UPKEEP_SECONDS = 1.5
 #: How long a job may wait for nodes before the reason is logged.
 _QUIET_SECONDS = 5.0
+#: The shortest and longest pause before another channel is opened.
+_CHANNEL_PAUSES = 0.1, 10.0
+
+
+def _fitting(frames: list[bytes], limit: int) -> int:
+    """How many of the frames go into one request."""
+    count, size = 0, 0
+    while count < len(frames) and (not count or size + len(frames[count]) <= limit):
+        size += len(frames[count])
+        count += 1
+    return count
 
 
 class Owner(Protocol):
@@ -63,6 +79,7 @@ class Lane:
         printer: Printer,
         idle_timeout: float,
         is_single: bool,
+        allows_direct: bool,
     ) -> None:
         self._owner, self._transport, self.options, self.delivery = owner, transport, options, delivery
         #: Dropped once it has been used, with the values that it holds.
@@ -72,7 +89,14 @@ class Lane:
         self._uploading = uploading
         self._changed = threading.Condition(lock)
         self._outbox: list[bytes] = []
-        self._count = self._requests = 0
+        self._count = self._stored_count = self._requests = 0
+        self.channel: str | None = None
+        #: The frames of the unanswered direct batches by number, and the numbers of those that are still to be sent.
+        self._direct: dict[int, bytes] = {}
+        self._direct_outbox: list[int] = []
+        self._direct_count = 0
+        #: Two threads read results, and their owner takes one at a time.
+        self._delivering = threading.Lock()
         self._last_used = time.monotonic()
         self._is_stopped = False
         self._error: BaseException | None = None
@@ -81,6 +105,7 @@ class Lane:
         self._logged: list[str] = []
         self._is_delivering = False
         self.is_open = True
+        #: By the number of the shard, or for a direct one by its complement.
         self.unanswered: dict[int, list[Call]] = {}
         #: The load of each unanswered batch.
         self.loads: dict[int, int] = {}
@@ -89,6 +114,8 @@ class Lane:
         self._has_opened, self._has_ended = threading.Event(), threading.Event()
         # All start now, because none can start while the interpreter exits and waits for the last calls.
         threading.Thread(target=self._read, name=RESULT_THREAD, daemon=True).start()
+        if allows_direct:
+            threading.Thread(target=self._read_direct, name=RESULT_THREAD, daemon=True).start()
         threading.Thread(target=self._follow, args=[printer], name="coterie-output", daemon=True).start()
         threading.Thread(target=self._run, name="coterie-batches", daemon=True).start()
 
@@ -96,15 +123,45 @@ class Lane:
     def is_busy(self) -> bool:
         return bool(self.unanswered) or self._is_delivering
 
-    def send(self, calls: list[Call], batch: bytes, load: int) -> None:
+    def send(self, calls: list[Call], batch: bytes, load: int, is_quick: bool) -> None:
         assert self.is_open
-        self.unanswered[self._count], self.loads[self._count] = calls, load
-        self._sent_at[self._count] = time.monotonic()
-        self.unsent_bytes += FRAME.size + len(batch)
-        self._outbox.append(FRAME.pack(len(batch)) + batch)
+        frame = FRAME.pack(len(batch)) + batch
+        if is_quick and self.channel and len(batch) <= _direct.SHARD_BYTES and len(self._direct) == len(self.unanswered):
+            key = ~self._direct_count
+            self._direct[self._direct_count] = frame
+            self._direct_outbox.append(self._direct_count)
+            self._direct_count += 1
+        else:
+            key = self._store(frame)
+        self.unanswered[key] = calls
+        self.loads[key] = load
+        self._sent_at[key] = time.monotonic()
         self._count += 1
         self.is_open = not self.is_single and self._count < MAX_SHARDS
         self._changed.notify()
+
+    def _store(self, frame: bytes) -> int:
+        """Returns the number of the shard."""
+        self.unsent_bytes += len(frame)
+        self._outbox.append(frame)
+        self._stored_count += 1
+        return self._stored_count - 1
+
+    def _store_instead(self, number: int) -> None:
+        if (frame := self._direct.pop(number, None)) and not self._is_stopped:
+            shard = self._store(frame)
+            self.unanswered[shard] = self.unanswered.pop(~number)
+            self.loads[shard] = self.loads.pop(~number)
+            self._sent_at[shard] = self._sent_at.pop(~number)
+            self._changed.notify()
+
+    def _lose_channel(self, channel: str | None) -> None:
+        with self._changed:
+            if channel == self.channel:
+                self.channel = None
+                self._direct_outbox = []
+                for number in list(self._direct):
+                    self._store_instead(number)
 
     def close(self) -> None:
         """Ends the job once its batches are answered."""
@@ -156,12 +213,14 @@ class Lane:
         del tree
         self.job, path, sent = job, job_path(job.id), 0
         self._has_opened.set()
-        has_ended = self.is_single
+        has_ended, fed_at = self.is_single, time.monotonic()
         if self.is_single:
             self._has_sent(self.unsent_bytes)
         while (frames := self._next_frames()) is not None:
-            if has_ended:
+            has_sent_direct = self._send_direct(path)
+            if has_ended or not frames and has_sent_direct and time.monotonic() - fed_at < _KEEPALIVE_SECONDS:
                 continue
+            fed_at = time.monotonic()
             try:
                 if frames:
                     self._transport.call("POST", f"{path}/shards", b"".join(frames), query={"first": sent})
@@ -176,26 +235,43 @@ class Lane:
                     raise
                 has_ended = True  # The other thread reads the last results, and learns the reason.
 
+    def _send_direct(self, path: str) -> bool:
+        """Returns whether there was anything to send."""
+        with self._changed:
+            channel, numbers = self.channel, self._direct_outbox
+            self._direct_outbox = []
+            frames = [self._direct[number] for number in numbers]
+        sent = 0
+        while channel and sent < len(frames):
+            count = _fitting(frames[sent:], _direct.REQUEST_BYTES)
+            try:
+                _direct.send(self._transport, path, channel, numbers[sent], frames[sent : sent + count])
+            except CoterieError:
+                self._lose_channel(channel)
+                break
+            sent += count
+        return bool(frames)
+
     def _has_sent(self, size: int) -> None:
         with self._changed:
             self.unsent_bytes -= size
         self._owner._dispatch()
 
     def _next_frames(self) -> list[bytes] | None:
-        """Empty if a keepalive is due, and None at the end."""
+        """The batches to store. Empty if only direct ones wait or a keepalive is due, and None at the end."""
 
         def is_finished() -> bool:
             return self._is_stopped or not self.is_open and not self.is_busy
 
         with self._changed:
-            self._changed.wait_for(lambda: self._outbox or is_finished(), min(_KEEPALIVE_SECONDS, self._idle_timeout))
+            self._changed.wait_for(
+                lambda: self._outbox or self._direct_outbox or is_finished(), min(_KEEPALIVE_SECONDS, self._idle_timeout)
+            )
             if not self.is_busy and time.monotonic() - self._last_used >= self._idle_timeout:
                 self.is_open = False
             if is_finished():
                 return None
-            count, size = 0, 0
-            while count < len(self._outbox) and (not count or size + len(self._outbox[count]) <= STREAM_BYTES):
-                count, size = count + 1, size + len(self._outbox[count])
+            count = _fitting(self._outbox, STREAM_BYTES)
             frames, self._outbox = self._outbox[:count], self._outbox[count:]
             self._requests += bool(frames)
             self.is_open = self.is_open and self._requests < _MAX_REQUESTS
@@ -214,6 +290,23 @@ class Lane:
         self._has_opened.wait()
         if self.job:
             self._read_results(self.job)
+
+    def _read_direct(self) -> None:
+        self._has_opened.wait()
+        shortest, longest = _CHANNEL_PAUSES
+        pause = 0.0
+        while self.job and not self._has_ended.wait(pause):
+            try:
+                has_reached_root = _direct.receive(self._transport, self.job._path, self)
+            except Exception as error:  # An older cluster has no such route. Stored batches report every other problem.
+                return log.debug("coterie: job %s stores all further batches: %s", self.job.id, error)
+            pause = shortest if has_reached_root else min(2 * pause + shortest, longest)
+
+    def _on_answer(self, number: int, result: ShardResult | None) -> None:
+        if result:
+            return self._deliver(dataclasses.replace(result, shard=~number))
+        with self._changed:
+            self._store_instead(number)
 
     def _read_results(self, job: Job) -> None:
         # The results are unpickled, so they must not be those of somebody else's job with the same name.
@@ -243,7 +336,13 @@ class Lane:
             self.stop(error)
 
     def _deliver(self, result: ShardResult) -> None:
+        with self._delivering:
+            self._hand_over(result)
+        self._owner._dispatch()
+
+    def _hand_over(self, result: ShardResult) -> None:
         with self._changed:
+            self._direct.pop(~result.shard, None)
             calls = self.unanswered.pop(result.shard, None)
             if calls is None:
                 return
@@ -259,7 +358,6 @@ class Lane:
             self._is_delivering, self._last_used = False, time.monotonic()
             if not self.is_open:
                 self._changed.notify()
-        self._owner._dispatch()
 
     def _check_status(self, job: Job) -> None:
         status = job.status()

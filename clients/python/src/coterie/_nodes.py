@@ -11,8 +11,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from ._errors import CoterieError
-from ._jobs import Job
-from ._protocol import UNFIT
+from ._protocol import NO_PYTHON, UNFIT
 from ._transport import Transport
 
 _HOSTNAME = "kubernetes.io/hostname"
@@ -28,7 +27,7 @@ class LeftOut:
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self.reasons: dict[str, str] = {}
-        #: How far the attempts of the last job have been read: its id, its count of retries, and the position.
+        #: How far the attempts of the last job have been read: its path, its count of retries, and the position.
         self._read = "", 0, 0
 
     def note(self, node: str, stderr: str) -> bool:
@@ -39,15 +38,18 @@ class LeftOut:
                 self.reasons = self.reasons | {node: " ".join(reason.split())}
         return bool(is_unfit)
 
-    def learn(self, job: Job, status: Mapping[str, Any]) -> None:
+    def learn(self, transport: Transport, path: str, status: Mapping[str, Any]) -> None:
         """A result does not tell of the attempts before it."""
-        _, retried, position = self._read if self._read[0] == job.id else ("", 0, 0)
+        _, retried, position = self._read if self._read[0] == path else ("", 0, 0)
         if status["retried"] > retried:
             with contextlib.suppress(CoterieError):  # Only the warning depends on it.
-                page = job._transport.call("GET", f"{job._path}/attempts", query={"after": position}, timeout=0)
+                page = transport.call("GET", f"{path}/attempts", query={"after": position}, timeout=0)
                 for attempt in (dict(zip(page["columns"], row, strict=False)) for row in page["attempts"]):
                     self.note(attempt["node"], attempt.get("stderr") or "")
-                self._read = job.id, status["retried"], page["next"]
+                self._read = path, status["retried"], page["next"]
+
+    def lack_python(self, nodes: list[str]) -> bool:
+        return bool(nodes) and all(self.reasons.get(node, "").startswith(NO_PYTHON) for node in nodes)
 
     def notes(self) -> list[str]:
         return [f"{node} is left out: {reason}" for node, reason in self.reasons.items()]

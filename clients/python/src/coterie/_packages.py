@@ -9,12 +9,14 @@ from __future__ import annotations
 import hashlib
 import sys
 from collections.abc import Iterable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+from pathlib import Path
 
 from . import _local_cache
-from ._archive import Tree
+from ._archive import Tree, stamp
 from ._distributions import Distribution, Installed, installed, normalized
 from ._errors import log
+from ._interpreter import Interpreter, movable
 from ._protocol import SITE, Manifest, Platform
 
 #: Where another round is costly or impossible, pure distributions up to this size are shipped because this process has imported them.
@@ -30,21 +32,36 @@ class Selection:
     shipped: frozenset[str] = frozenset()
     #: Why each of these cannot be shipped. Workers use the node's own, if it has one.
     refused: dict[str, str] = field(default_factory=dict)
+    #: Set if it is shipped too.
+    interpreter: Interpreter | None = None
 
     @property
     def distributions(self) -> list[Distribution]:
         return [each for name, each in self.installed.by_name.items() if name in self.shipped]
 
+    @property
+    def _with_interpreter(self) -> list[Distribution]:
+        return [each for each in self.distributions if self.interpreter and self.interpreter.owns(each)]
+
+    @property
+    def in_site(self) -> list[Distribution]:
+        """Those that any interpreter of the same platform can use."""
+        return [each for each in self.distributions if not (self.interpreter and self.interpreter.owns(each))]
+
     def stamp(self) -> str:
-        stamps = [list(each.stamps()) for each in self.distributions]
+        stamps: list[object] = [list(each.stamps()) for each in self.distributions]
+        if self.interpreter:
+            stamps += [(str(path), stamp(path)) for path in self.interpreter.paths(self._with_interpreter) if path.suffix != ".pyc"]
         return hashlib.sha256(ascii(stamps).encode()).hexdigest()
 
     def tree(self) -> Tree:
-        distributions = self.distributions
-        if size := sum(each.size for each in distributions):
+        tree = self.interpreter.tree(self._with_interpreter) if self.interpreter else {}
+        names = ["Python"] * bool(tree) + [each.name for each in self.distributions]
+        tree |= {f"{SITE}/{place}": path for each in reversed(self.in_site) for place, path in each.files()}
+        if size := sum(path.stat().st_size for path in tree.values() if isinstance(path, Path)):
             report = log.warning if size > _QUIET_BYTES else log.info
-            report("coterie: shipping %d MiB of packages: %s", size >> 20, ", ".join(each.name for each in distributions))
-        return {f"{SITE}/{place}": path for each in reversed(distributions) for place, path in each.files()}
+            report("coterie: shipping %d MiB of packages: %s", size >> 20, ", ".join(names))
+        return tree
 
 
 class Packages:
@@ -58,7 +75,6 @@ class Packages:
         self.needed: tuple[str, ...] = ()
         #: Those of them that were known before any worker asked.
         self._foreseen: set[str] = set()
-        #: Describes the nodes, if what they lack is to be remembered.
         self.nodes: object = None
         for name in names:
             if not is_automatic:
@@ -72,7 +88,7 @@ class Packages:
     def selection(self) -> Selection:
         """The same object until it changes."""
         if (current := installed()) is not self._selection.installed and current != self._selection.installed:
-            self._selection = Selection(current)
+            self._selection = Selection(current, interpreter=self._selection.interpreter)
         return self._selection
 
     def need(self, modules: Iterable[str]) -> None:
@@ -87,16 +103,42 @@ class Packages:
             if self.is_automatic and self.nodes and (known := _local_cache.load(self._key())):
                 self.need(known["needed"])
                 if shipped := set(known["shipped"]) - old.shipped - old.refused.keys():
-                    self._selection = Selection(old.installed, old.shipped | shipped, old.refused)
+                    interpreter = movable() if known["interpreter"] else old.interpreter
+                    self._selection = replace(old, shipped=old.shipped | shipped, interpreter=interpreter)
 
     def remember(self, has_worked: bool) -> None:
         """Lets the next process start with the present selection, or without any."""
         selection = self.selection()
         is_complete = has_worked and not selection.refused
-        _local_cache.store(self._key(), {"needed": self.needed, "shipped": sorted(selection.shipped)} if is_complete else None)
+        known = {"needed": self.needed, "shipped": sorted(selection.shipped), "interpreter": bool(selection.interpreter)}
+        _local_cache.store(self._key(), known if is_complete else None)
+        if not has_worked:
+            _local_cache.store(self._interpreter_key(), None)
 
     def _key(self) -> object:
-        return self.nodes, sorted(self._foreseen), [str(each.info) for each in self._selection.installed.by_name.values()]
+        return self._interpreter_key(), sorted(self._foreseen), [str(each.info) for each in self._selection.installed.by_name.values()]
+
+    def _interpreter_key(self) -> object:
+        return self.nodes, sys.base_prefix
+
+    def set_nodes(self, nodes: object) -> None:
+        """Takes a description of the nodes, under which it is remembered what they lack."""
+        self.nodes = nodes
+        if _local_cache.load(self._interpreter_key()):
+            self.ship_interpreter()
+
+    @property
+    def may_ship_interpreter(self) -> bool:
+        return self.is_automatic and not self._selection.interpreter and movable() is not None
+
+    def ship_interpreter(self) -> bool:
+        """For nodes that lack this version of Python. Returns whether that changes anything."""
+        if not self.may_ship_interpreter:
+            return False
+        self._selection = replace(self.selection(), interpreter=movable())
+        if self.nodes:
+            _local_cache.store(self._interpreter_key(), True)
+        return True
 
     def may_be_missing(self) -> bool:
         """Whether a worker may ask for a package that calls are known to need."""
@@ -112,17 +154,20 @@ class Packages:
             imported = set(old.installed.closure(old.installed.by_module.keys() & sys.modules.keys()))
             imported -= set(old.installed.closure(_CLIENT_ONLY))
             wanted += [each for each in imported if not each.platform and each.size <= _SMALL_BYTES]
-        obstacles = {each.name: each.obstacle(node) for each in wanted if each.name not in old.shipped and each.name not in old.refused}
-        if obstacles:
-            refused = {name: obstacle for name, obstacle in obstacles.items() if obstacle}
-            self._selection = Selection(old.installed, old.shipped | (obstacles.keys() - refused.keys()), old.refused | refused)
-        return bool(obstacles)
+        new = [each for each in wanted if each.name not in old.shipped and each.name not in old.refused]
+        interpreter = movable() if node is None or node.suffix == Platform.here().suffix else None
+        from_conda = [each for each in new if each.platform and interpreter and interpreter.owns(each)]
+        if new:
+            refused = {each.name: obstacle for each in new if each not in from_conda and (obstacle := each.obstacle(node))}
+            shipped = old.shipped | ({each.name for each in new} - refused.keys())
+            self._selection = Selection(old.installed, shipped, old.refused | refused, interpreter if from_conda else old.interpreter)
+        return bool(new)
 
     def manifest(self, selection: Selection, is_durable: bool) -> Manifest:
         modules = selection.installed.by_module
         settled = selection.shipped | selection.refused.keys()
         offered = [name for name, owners in modules.items() if self.is_automatic and any(each.name not in settled for each in owners)]
-        platform = max((each.platform for each in selection.distributions if each.platform), default=None)
+        platform = max((each.platform for each in selection.in_site if each.platform), default=None)
         infos = {name: [each.info.name for each in owners] for name, owners in modules.items()}
         return Manifest(infos, offered, platform, self.remedy() if platform or is_durable else "")
 

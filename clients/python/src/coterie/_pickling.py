@@ -25,10 +25,13 @@ tokens: weakref.WeakKeyDictionary[type, int] = weakref.WeakKeyDictionary()
 
 #: Most functions in a pickle are from these modules, and cloudpickle is slow to find that they can be imported.
 _HELPERS = {__name__, "coterie._attributes", "coterie._definitions", "cloudpickle.cloudpickle"}
+SHARE_NOTHING = "they run on other machines, so let calls return the values"
 _DISK_SHUFFLE = (
     "Dask would shuffle through a directory that the workers do not share, and lose rows. "
     'Call dask.config.set({"dataframe.shuffle.method": "tasks"}) before you build the computation'
 )
+#: Their objects consist of shared memory, semaphores or pipes, and no pickle can hold them.
+_ONE_MACHINE = {"multiprocessing.heap", "multiprocessing.queues", "multiprocessing.sharedctypes", "multiprocessing.synchronize"}
 #: A larger class, with the globals that it uses, is not stored with each result of a durable job.
 _STORED_CLASS_BYTES = 64 << 10
 #: The type of a function with `functools.cache` or `lru_cache`.
@@ -100,6 +103,8 @@ class Pickler(cloudpickle.Pickler):  # type: ignore[misc]
             return NotImplemented
         if kind.__module__ == "partd.file":
             raise pickle.PicklingError(_DISK_SHUFFLE)
+        if kind.__module__ in _ONE_MACHINE:
+            raise RuntimeError(f"workers cannot share multiprocessing's values, locks and queues ({kind.__name__}): {SHARE_NOTHING}")
         if issubclass(kind, type) and obj in tokens:
             return class_of, (tokens[obj],)
         if kind is CACHED and not is_importable(obj):

@@ -22,8 +22,14 @@ SETTINGS = f"{DIRECTORY}/settings"
 START = f"{DIRECTORY}/start"
 LIBRARY = f"{DIRECTORY}/lib"
 SITE = f"{DIRECTORY}/site"
+#: The client's Python, if it is shipped, and the script that starts it.
+PREFIX = f"{DIRECTORY}/prefix"
+INTERPRETER = f"{PREFIX}/start-python"
 VALUES = f"{DIRECTORY}/values"
 CACHE = f"{DIRECTORY}/cache"
+#: In a shell. With `here`, the shipped files are not in the working directory.
+FILES = '"${COTERIE_FILES:-.}"'
+LEAF = f"exec sh {FILES}/{DIRECTORY}/worker"
 #: Exists only in a pod with a file system and process ids of its own.
 POD_PROGRAMS = "/run/coterie/bin"
 #: A mount point if the shipped files are in an overlay.
@@ -32,6 +38,8 @@ POD_FILES = "/run/coterie/job"
 #: A worker that cannot run on its node writes this and the reason, and exits with the code that moves a shard to another node.
 UNFIT = "coterie: this node cannot run the calls: "
 UNFIT_EXIT = 75
+#: Begins the reason if the node has no Python of the client's version.
+NO_PYTHON = "this client runs"
 
 #: The most bytes of calls or outcomes in one shard of a stream leaf. Its limit of 64 MiB also has to hold printed text.
 STREAM_BYTES = 56 << 20

@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import contextlib
 import json
+import logging
 import os
 import secrets
 import ssl
+import sys
 import time
+import traceback
 from collections.abc import Callable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, TypeVar
 from urllib.parse import quote, urlencode
@@ -54,12 +57,21 @@ def error_from(document: Any) -> CoterieError:
     return CoterieError(document["error"]["code"], document["error"]["message"], document["error"].get("hint"))
 
 
+def _is_wanted(record: logging.LogRecord) -> bool:
+    """A program that logs at the level DEBUG gets the steps of our requests only if it sets the level of httpcore's logger too."""
+    packages = (str(frame.f_globals.get("__name__")).partition(".")[0] for frame, _ in traceback.walk_stack(sys._getframe(1)))
+    caller = next((name for name in packages if name not in ("logging", "httpcore", "httpx", "contextlib")), None)
+    return caller != "coterie" or logging.getLogger("httpcore").level != logging.NOTSET
+
+
 class _Session:
     """What belongs to one process: a forked child must use neither its parent's connections nor its idempotency keys."""
 
     def __init__(self, tls: ssl.SSLContext, parent: _Session | None) -> None:
         import httpx
 
+        for name in ("httpcore.connection", "httpcore.http11"):
+            logging.getLogger(name).addFilter(_is_wanted)
         self.process = os.getpid()
         # Unlike a client, a bare transport logs no requests, and ignores proxies, which would see the token of a plain HTTP request.
         self.connections = httpx.HTTPTransport(verify=tls, limits=httpx.Limits(max_connections=None, keepalive_expiry=30))
