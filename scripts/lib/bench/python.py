@@ -24,16 +24,16 @@ CLIENT = REPOSITORY / "clients/python"
 #: Title, our figure, the other's, and the goal for their ratio.
 LINES = [
     ("map, calls per second / Dask", "coterie map/s", "dask map/s", ""),
-    ("map / Dask, batched", "coterie map/s", "dask batched/s", ""),
+    ("map / Dask, batched", "coterie map/s", "dask batched/s", "at least 1.5"),
     ("map / Ray", "coterie map/s", "ray map/s", ""),
     ("map / Ray, batched", "coterie map/s", "ray batched/s", ""),
     ("map / ProcessPoolExecutor", "coterie map/s", "processes map/s", ""),
     ("map / ProcessPoolExecutor, batched", "coterie map/s", "processes batched/s", ""),
-    ("one call, ms / Dask", "coterie call ms", "dask call ms", "at most 1"),
-    ("one call / Ray", "coterie call ms", "ray call ms", ""),
+    ("one call, ms / Dask", "coterie call ms", "dask call ms", "at most 0.6"),
+    ("one call / Ray", "coterie call ms", "ray call ms", "at most 1.5"),
     ("one call / ProcessPoolExecutor", "coterie call ms", "processes call ms", ""),
     ("GridSearchCV of 200 fits, s / Dask", "coterie search s", "dask search s", "at most 1"),
-    ("GridSearchCV / loky", "coterie search s", "loky search s", "at most 1.2"),
+    ("GridSearchCV / loky", "coterie search s", "loky search s", "at most 1.1"),
 ]
 
 

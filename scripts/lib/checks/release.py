@@ -30,6 +30,7 @@ STEPS = {
     "grace": ("scripts/check grace", 20),
     "standing": ("scripts/check standing", 20),
     "engine": ("scripts/check engine", 30),
+    "python": ("scripts/check python", 30),
     "kubernetes": ("scripts/check kubernetes --image .build/package/coterie-image_*.tar", 60),
     "vm": ("scripts/check vm --package .build/package/*.deb", 180),
     "fuzz": ("scripts/fuzz", 90),
