@@ -166,6 +166,21 @@ OPTIONS = [
     Option(
         "cache", kinds.SWITCH, "Reuse the results of your earlier jobs with this option, for shards that would get the same.", Field(112),
     ),
+    Option("refresh", kinds.SWITCH, "With {cache}: run every shard again, and never reuse its older results afterwards.", Field(130), level=4),
+    Option(
+        "fromJob", kinds.JOB, "A job whose output is the input. This job waits until that one has succeeded.", Field(131), level=4,
+        group="SourceFlags", swift=Via("scatter(leaf, from:)"),
+        cli=As("--from", help="Take the input from this job, once it has succeeded: its output, or with --files its returned files."),
+    ),
+    Option(
+        "fromFiles", kinds.TEXTS, "With {fromJob}: one shard for each of its returned files that matches a pattern, or each folder if that ends with /.",
+        Field(132), level=4, cli=Via("--files"), swift=Via("scatter(leaf, from:, files:)"), python=Via("shard_files"),
+    ),
+    Option(
+        "fileFrom", kinds.JOBS, "Jobs whose returned files every shard and the merge get. This job waits until they have succeeded.", Field(133),
+        level=4, group="SourceFlags",
+        cli=As(help="Give every shard and the merge the returned files of this job, once it has succeeded; may be repeated."),
+    ),
     Option(
         "grid", kinds.TEXTS, "Axes such as NAME=A,B or NAME=1..5: one shard for each combination, in $NAME.", Field(25), level=2,
         group="RecordFlags", value_name="axis", swift=Via("scatter(leaf, grid:)"),
@@ -302,7 +317,7 @@ RETRY_OPTIONS = [
 
 #: The sections of `coterie scatter --help`, in their order.
 HEADINGS = [
-    Heading("Input", ("input", "decompress", "csv", "header", "recordStart", "recordLines", "nulTerminated")),
+    Heading("Input", ("input", "fromJob", "decompress", "csv", "header", "recordStart", "recordLines", "nulTerminated")),
     Heading(
         "Sharders", ("lines", "bytes", "shards", "args", "shardFiles", "rows", "fileColumns", "index", "grid"),
         "A sharder says how the work is divided into shards. Without one, the input is cut between records, into at least 64 shards if it has "
@@ -311,11 +326,11 @@ HEADINGS = [
     Heading(
         "Program",
         (
-            "leaf", "--to", "strict", "workdir", "files", "copyFiles", "here", "setup", "cacheSetup", "env", "shell", "image", "template",
-            "streamLeaf", "tagged", "frames",
+            "leaf", "--to", "strict", "workdir", "files", "fileFrom", "copyFiles", "here", "setup", "cacheSetup", "env", "shell", "image",
+            "template", "streamLeaf", "tagged", "frames",
         ),
     ),
-    Heading("Results", ("merge", "mergeFiles", "outputHeader", "unordered", "out", "summary", "cache", "keep", "copies")),
+    Heading("Results", ("merge", "mergeFiles", "outputHeader", "unordered", "out", "summary", "cache", "refresh", "keep", "copies")),
     Heading("Failures", ("retries", "okExit", "failFast", "minSuccess", "shardTimeout", "deadline", "hedge", "propagate")),
     Heading("Resources", ("parallel", "cpus", "memory", "gpus", "on")),
     Heading("Job", ("name", "detach")),
@@ -361,10 +376,20 @@ RULES = [
     Rule("unordered", "unordered && merge != nil", "does not go with {merge}, which gets results in shard order"),
     Rule("mergeFiles", "mergeFiles && merge == nil", "needs {merge}"),
     Rule("cacheSetup", "cacheSetup && setup == nil", "needs {setup}"),
+    Rule("refresh", "refresh && !cache", "needs {cache}"),
+    Rule("fromFiles", "!fromFiles.isEmpty && fromJob == nil", "needs {fromJob}"),
+    Rule("fromJob", 'fromJob == ""', "needs the id of a job"),
+    Rule("fileFrom", 'fileFrom.contains("")', "needs the id of a job"),
+    Rule("fromJob", "fromJob != nil && hasInput", "does not go with {input}", "give only one"),
+    Rule(
+        "fromJob", "fromJob != nil && !takesRecords && fromFiles.isEmpty", "does not go with \\(names(sharders))",
+        "to give every shard that job's files, use {fileFrom}",
+    ),
+    Rule("here", "here != nil && !(fromFiles + fileFrom).isEmpty", "ships nothing, so it cannot take the files of another job"),
     Rule("frames", "frames && !streamLeaf", "needs {streamLeaf}"),
     Rule("tagged", "tagged && !streamLeaf", "needs {streamLeaf}"),
     Rule("tagged", "tagged && frames", "does not go with {frames}", "give only one"),
-    Rule("streamLeaf", "streamLeaf && (hasShardFiles || hasRows || !grid.isEmpty)", "does not go with \\(names(sharders))", "list the work as lines of input"),
+    Rule("streamLeaf", "streamLeaf && (hasFileShards || hasRows || !grid.isEmpty)", "does not go with \\(names(sharders))", "list the work as lines of input"),
     Rule("fileColumns", "!fileColumns.isEmpty && !hasRows", "needs {rows}"),
     Rule("fileColumns", "!fileColumns.isEmpty && !open", "needs {open}", "send a tar archive as the input", clients=(HTTP,)),
     Rule("rows", "hasRows && !open && !hasInput", "needs {input}, or {open}", clients=(HTTP,)),
@@ -384,7 +409,7 @@ RULES = [
     Rule("here", "here != nil && hasShardFiles", "ships nothing, so it does not go with {shardFiles}", "list the paths for {args}"),
     Rule("here", "here != nil && (hasWorkdir || hasFiles)", "ships nothing, so it does not go with {workdir} or {files}", clients=(CLI,)),
     Rule("open", "open && (hasInput || hasFiles)", "does not go with {input} or {files}", "send them later", clients=(HTTP,)),
-    Rule("", "!open && !hasInput && takesRecords && !sharders.isEmpty", "this sharder needs {input}, or {open}", clients=(HTTP,)),
+    Rule("", "!open && !hasInput && fromJob == nil && takesRecords && !sharders.isEmpty", "this sharder needs {input}, or {open}", clients=(HTTP,)),
     Rule("shardFiles", "hasShardFiles && !open", "needs {open}", "send a tar archive as the input", clients=(HTTP,)),
     # Options without an effect.
     Rule("okExit", "streamLeaf && okExit.contains(where: { $0 != 0 })", "has no effect on a stream leaf, which does not exit after a shard", warns=ALL),
@@ -393,8 +418,8 @@ RULES = [
     Rule("env", "!gridVariables.isEmpty", "has no effect on the variables that {grid} sets: \\(gridVariables)", warns=ALL),
     Rule("decompress", "decompress == true && hasRows", "has no effect on {rows}", warns=ALL),
     Rule("cache", "cache && shards ?? 1 > 1", "reuses little with {shards}, whose cuts all move when the input grows", "use {lines}", warns=ALL),
-    Rule("decompress", "decompress == true && hasShardFiles", "has no effect on {shardFiles}", 'decompress "$1" in the leaf', warns=ALL),
-    Rule("decompress", "decompress == true && !takesRecords && !hasShardFiles && !hasRows", "has no effect, because the job has no input", warns=ALL),
+    Rule("decompress", "decompress == true && hasFileShards", "has no effect on {shardFiles}", 'decompress "$1" in the leaf', warns=ALL),
+    Rule("decompress", "decompress == true && !takesRecords && !hasFileShards && !hasRows", "has no effect, because the job has no input", warns=ALL),
     Rule("", "args && (decompress == true || hasRecordFormat)", "options for input have no effect on {args}", warns=ALL, clients=(SWIFT,)),
     Rule("summary", "hasSummary && detach", "has no effect with {detach}", "give it to: coterie gather attach ID", warns=ALL, clients=(CLI,)),
     Rule("propagate", "propagate && detach", "has no effect with {detach}", "give it to: coterie gather attach ID", warns=ALL, clients=(CLI,)),

@@ -102,6 +102,9 @@ TEXTS = Kind(
     Form(".list(.string, limit: 64)", "$?.arrayValue?.compactMap(\\.stringValue) ?? []"), Form("[String]"), Form("Sequence[str]", "list($)"),
     expanded="$",
 )
+#: The ids of jobs. Python also takes the jobs themselves, and one in place of a list.
+JOB = replace(TEXT, python=Form("Job | str"), value_name="job")
+JOBS = replace(TEXTS, python=Form("Job | str | Sequence[Job | str]"), value_name="job")
 #: `@` stands for the flag's name.
 PAIRS = Kind(
     "[String: String]", Form("[String]", 'try parsePairs($, for: "@")'), Form(".map(.string)", "$?.map ?? [:]"),

@@ -162,7 +162,7 @@ def job_options() -> str:
     for client, case in CASES.items():
         default = DEFAULT_SHARDERS[client]
         sharders = ["nil" if isinstance(one, str) else f".{one[0]}({one[1]})" for one in (default.with_input, default.without_input)]
-        defaults.append(f"case {case}: " + ("nil" if sharders == ["nil", "nil"] else f"hasInput || open ? {sharders[0]} : {sharders[1]}"))
+        defaults.append(f"case {case}: " + ("nil" if sharders == ["nil", "nil"] else f"hasInput || open || fromJob != nil ? {sharders[0]} : {sharders[1]}"))
     return source("The options of a scatter job as its user gave them, and their rules.", [], f"""
 public enum JobOption: Sendable {{
 {indented((f"case {option.name}" for option in OPTIONS), 1)}

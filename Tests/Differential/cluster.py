@@ -128,9 +128,9 @@ def mount_gates():
 
 
 @contextlib.contextmanager
-def running(programs):
+def running(programs, *flags):
     """Yields the directory and the nodes."""
-    cluster = Cluster(programs, len(NUMBERS), http=True, tmpfs=DISK_SIZE)
+    cluster = Cluster(programs, len(NUMBERS), *flags, http=True, tmpfs=DISK_SIZE)
     cluster.nodes = [Agent(cluster, number, node.flags) for number, node in enumerate(cluster.nodes)]
     stand_ins.add_accounts(cluster.directory, {ACCOUNT: 52001})
     (cluster.directory / SHARED).mkdir()

@@ -17,6 +17,7 @@ from collections import Counter
 from pathlib import Path
 from xml.etree import ElementTree
 
+import chains
 import cluster
 import engine
 import faults
@@ -37,6 +38,7 @@ def parse_options():
     parser.add_argument("--cases", type=int, help=f"default {DEFAULT_CASES}, or 50 with --uploads")
     parser.add_argument("--only", type=int, nargs="+", metavar="SEED", help="only these cases")
     parser.add_argument("--scenarios", action="store_true", help="only the fixed jobs that compare all clients; a default run includes them")
+    parser.add_argument("--chains", type=int, metavar="N", help="only so many long chains of jobs, with room and then with a full budget")
     parser.add_argument("--uploads", action="store_true", help="only large uploads from Python, each with a node killed midway")
     parser.add_argument("--programs", type=program_directory, default=str(REPOSITORY / ".build/debug"), metavar="DIR")
     parser.add_argument("--python-client", type=Path, default=REPOSITORY / "clients/python", metavar="DIR")
@@ -63,26 +65,50 @@ def report(trial, options):
     return trial
 
 
+def site_of(options, directory, unknown_options, gates):
+    driver = options.swift_driver or options.programs / "differential-driver"
+    return cluster.Site(options.programs, directory, options.python_client.resolve(), driver.resolve(), unknown_options, gates)
+
+
+def run_chains(options, unknown_options, flags):
+    with cluster.running(options.programs, *flags) as (directory, _):
+        site = site_of(options, directory, unknown_options, directory)
+        # Jobs that run at the same time could rightly be refused for lack of room.
+        with concurrent.futures.ProcessPoolExecutor(1 if flags else options.parallel, multiprocessing.get_context("fork")) as pool:
+            futures = [pool.submit(chains.run, seed, site, 8, bool(flags)) for seed in range(options.seed, options.seed + options.chains)]
+            reports = [future.result() for future in futures]
+    problems = [problem for report in reports for problem in report.problems]
+    print(*problems, f"{sum(bool(report.steps) for report in reports)} chains {'with a full budget' if flags else 'with room'}, {len(problems)} failed", sep="\n")
+    sys.exit(bool(problems))
+
+
+def run_all_chains(options, unknown_options):
+    """Each cluster needs a process of its own, for its mounts."""
+    codes = []
+    for flags in ([], ["--job-storage", "48MiB"]):
+        process = multiprocessing.get_context("fork").Process(target=run_chains, args=(options, unknown_options, flags))
+        process.start()
+        process.join()
+        codes.append(process.exitcode)
+    return int(any(codes))
+
+
 def run_trials(options, unknown_options):
     """Returns the trials, and the problems of the scenarios: None if they did not run."""
     count = 0 if options.scenarios else options.cases or (50 if options.uploads else DEFAULT_CASES)
     trials = [Trial(seed, options.uploads) for seed in options.only or range(options.seed, options.seed + count)]
     if count and not options.only:
         print(f"seeds {options.seed} to {options.seed + count - 1}", flush=True)
-    sys.path.insert(0, str(options.python_client.resolve() / "src"))
-    # Once, instead of in each process.
-    for module in ("coterie", "httpx"):
-        importlib.import_module(module)
     with cluster.running(options.programs) as (directory, nodes):
-        driver = options.swift_driver or options.programs / "differential-driver"
-        site = cluster.Site(options.programs, directory, options.python_client.resolve(), driver.resolve(), unknown_options, cluster.mount_gates())
+        site = site_of(options, directory, unknown_options, cluster.mount_gates())
         pool = concurrent.futures.ProcessPoolExecutor(options.parallel, multiprocessing.get_context("fork"))
         try:
             has_scenarios = options.scenarios or not (options.cases or options.only or options.uploads) and site.swift_driver.exists()
             fixed = [pool.submit(scenarios.run, name, site) for name in scenarios.SCENARIOS if has_scenarios]
+            chained = [pool.submit(chains.run, seed, site) for seed in range(len(chains.CLIENTS)) if has_scenarios]
             futures = [pool.submit(trial.run, site) for trial in trials if trial.fault not in faults.CLUSTER_WIDE]
             done = [report(future.result(), options) for future in concurrent.futures.as_completed(futures)]
-            problems = scenarios.problems([future.result() for future in fixed], unknown_options) if fixed else None
+            problems = scenarios.problems(*([future.result() for future in group] for group in (fixed, chained)), unknown_options) if fixed else None
         finally:
             pool.shutdown(cancel_futures=True)
         return done + [report(trial.run(site, nodes), options) for trial in trials if trial.fault in faults.CLUSTER_WIDE], problems
@@ -95,7 +121,7 @@ def gaps(trials, options, unknown_options):
         return []
     events = sum((trial.events for trial in trials), Counter())
     missing = {
-        "no case has used these options": BY_NAME.keys() - unknown_options - set().union(*(trial.used for trial in trials)),
+        "no case has used these options": BY_NAME.keys() - unknown_options - chains.OPTIONS - set().union(*(trial.used for trial in trials)),
         "the engine never made any": {kind for kind in engine.KINDS if not events[kind]},
         "these faults never struck": set(generator.NODE_FAULTS) - {trial.fault for trial in trials if trial.has_struck or trial.is_skipped},
     }
@@ -126,6 +152,12 @@ def main(options):
     begun = time.monotonic()
     if unknown_options := unknown_to(options.programs):
         print(f"left out, because the programs lack them: {', '.join(sorted(unknown_options))}")
+    sys.path.insert(0, str(options.python_client.resolve() / "src"))
+    # Once, instead of in each process.
+    for module in ("coterie", "httpx"):
+        importlib.import_module(module)
+    if options.chains:
+        return run_all_chains(options, unknown_options)
     trials, scenario_problems = run_trials(options, unknown_options)
     coverage_problems = gaps(trials, options, unknown_options)
     for problem in coverage_problems + (scenario_problems or []):

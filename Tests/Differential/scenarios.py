@@ -186,16 +186,17 @@ def run(name, site):
     return report
 
 
-def problems(reports, unknown_options):
+def problems(reports, chain_reports, unknown_options):
     """What went wrong, what all clients have failed to store, and what no scenario has used."""
     found = [f"scenario {report.name}: {problem}" for report in reports for problem in report.problems]
+    found += [problem for report in chain_reports for problem in report.problems]
     defaults = next(report.stored for report in reports if report.name == "defaults")
     for report in (report for report in reports if report.stored and defaults):
         for option in (BY_NAME[name] for name in SCENARIOS[report.name].given):
             key = "template" if option.name == "template" else option.field and option.field.tag and option.path.partition(".")[0]
             if key and report.stored[key] == defaults[key]:
                 found.append(f"scenario {report.name}: {option.name} is not stored")
-    used = set().union(*(report.used for report in reports))
+    used = set().union(*(report.used for report in reports + chain_reports))
     for client in Client:
         if missing := [name for name in BY_NAME if name not in unknown_options and offers(client, name) and (client, name) not in used]:
             found.append(f"no scenario has used these options in the client {client.value}: {', '.join(missing)}")

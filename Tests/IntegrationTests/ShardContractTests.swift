@@ -18,5 +18,6 @@ extension Integration {
         @Test func answersBelongToTheirRequests() async throws { try await run("answers") }
         @Test func nothingIsLeftOverOrLeftOutInSilence() async throws { try await run("leftovers") }
         @Test func strictGivesTheWholeContract() async throws { try await run("strict") }
+        @Test func jobsBuildOnJobs() async throws { try await run("chains") }
     }
 }

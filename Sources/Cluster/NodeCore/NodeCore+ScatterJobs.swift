@@ -111,7 +111,7 @@ extension NodeCore {
 
     var gatherStates: [(state: GatherState, progress: GatherProgress)] {
         state.scheduling.gathers.map { ($0.state, $0.progress) }
-            + state.scatter.jobs.map { ($0.state, $0.progress(now: state.milliseconds)) }
+            + state.scatter.jobs { !$0.isDeleted }.map { ($0.state, $0.progress(now: state.milliseconds)) }
     }
 
     /// An estimate: the time of the last entry, plus what has passed since while there was a leader.
@@ -128,8 +128,10 @@ extension NodeCore {
         guard let job = state.scatter[id] else {
             return state.scheduling.gather(id).map(state.scheduling.gatherDocument)
         }
+        guard !job.isDeleted else { return nil }
         let pods = job.state.isTerminal ? [] : state.scheduling.pods(ownedBy: .gather(id))
-        let document = job.document(pods: pods.map(\.name), state.scheduling, now: presentLogTime, census: census)
+        let document = job.document(
+            pods: pods.map(\.name), state.scheduling, now: presentLogTime, census: census, among: state.scatter)
         guard !pods.isEmpty else { return document }
         // From these the root learns how long to wait for a silent leaf.
         var podNodes: [String: String] = [:]

@@ -66,6 +66,15 @@ public struct ContentRequest: TaggedRecord, Sendable {
         /// Only between nodes, from feature level 3: a `put` of the size of `blob` has found too few nodes with room.
         /// Answers with the reason, if that write can never fit.
         case makeRoom
+        /// Only from a root: `bytes` has a ``CacheQuestion``.
+        case lookUp
+        /// Only from a root: answers with the ``ScatterJobUpdate`` of `source` behind `count` segments and `offset` batches.
+        case record
+        /// Only between nodes, from feature level 4: gives the job the blobs of `source` whose digests are in `bytes`. Answers with
+        /// one byte for each.
+        case link
+        /// Only between nodes, from feature level 4: answers with the stretches that `bytes` lists, as far as they are sound.
+        case slices
 
         public static var absent: Kind { .put }
     }
@@ -77,8 +86,9 @@ public struct ContentRequest: TaggedRecord, Sendable {
     public var node = NodeID.absent
     public var key: UInt64 = 0
     public var owner = ""
-    /// Makes a `get` one for the result cache.
-    public var cache = CacheQuery.absent
+    public var cache: LegacyCacheQuery = .absent
+    /// The key of another job. It makes a root's `get` or `locate` one for that source of its job.
+    public var source: UInt64 = 0
     public var offset = 0
     /// 0 for the whole blob.
     public var count = 0
@@ -115,6 +125,7 @@ public struct ContentRequest: TaggedRecord, Sendable {
         field(72, &relay)
         field(73, &shards)
         field(110, &cache)
+        field(120, &source)
     }
 
     public var omitsPieces: Bool { kind == .put && pieces.contains(where: \.isOmitted) }

@@ -26,6 +26,10 @@ public struct Cause: Hashable, Sendable {
     public static let clientGone = Cause(name: "clientGone")
     /// No node can enforce the limits of the job's leaves.
     public static let limitsNotEnforceable = Cause(name: "limitsNotEnforceable")
+    /// A job from which this one takes data is still running.
+    public static let sourceRunning = Cause(name: "sourceRunning")
+    /// Such a job has failed, or cannot give its results.
+    public static let sourceUnusable = Cause(name: "sourceUnusable")
 
     // MARK: - Room
 

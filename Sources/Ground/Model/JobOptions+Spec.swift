@@ -30,7 +30,7 @@ extension JobOptions {
     public func spec(id: String) throws(CoterieError) -> ScatterGatherSpec {
         var spec = ScatterGatherSpec(name: name ?? id, leaf: "", sharder: try sharder() ?? .lines(1))
         copy(into: &spec)
-        (spec.sharesSlots, spec.shardsAreFiles) = (parallel == nil, hasShardFiles || hasRows)
+        (spec.sharesSlots, spec.shardsAreFiles) = (parallel == nil, hasFileShards || hasRows)
         if let why = spec.cacheViolation { throw CoterieError(.badInput, why) }
         return spec
     }
@@ -41,7 +41,7 @@ extension JobOptions {
         if let shards { return .shards(shards) }
         if let bytes { return .bytes(bytes) }
         if let index { return .index(index) }
-        if args || hasShardFiles || hasRows { return .arguments }
+        if args || hasFileShards || hasRows { return .arguments }
         if !grid.isEmpty { return .index(try Grid(grid).count) }
         return defaultSharder ?? (streamLeaf ? .lines(1) : nil)
     }
@@ -57,9 +57,9 @@ extension JobOptions {
     public var sharders: [JobOption] {
         let given: [Bool] = [
             lines != nil, shards != nil, bytes != nil, index != nil, args, hasShardFiles, hasRows,
-            !grid.isEmpty && !hasShardFiles && !hasRows,
+            !grid.isEmpty && !hasFileShards && !hasRows,
         ]
-        return zip(JobOptions.allSharders, given).filter(\.1).map(\.0)
+        return zip(JobOptions.allSharders, given).filter(\.1).map(\.0) + (fromFiles.isEmpty ? [] : [.fromFiles])
     }
 
     var recordKinds: [JobOption] {
@@ -67,7 +67,8 @@ extension JobOptions {
         return zip([.csv, .recordStart, .recordLines, .nulTerminated], given).filter(\.1).map(\.0)
     }
 
-    var takesRecords: Bool { index == nil && grid.isEmpty && !hasShardFiles && !hasRows }
+    var hasFileShards: Bool { hasShardFiles || !fromFiles.isEmpty }
+    var takesRecords: Bool { index == nil && grid.isEmpty && !hasFileShards && !hasRows }
     var headerLines: Int { header ?? (csv ? 1 : 0) }
     var hasRecordFormat: Bool { !recordKinds.isEmpty || headerLines > 0 }
 

@@ -14,8 +14,8 @@ public struct TarReader: Sendable {
 
     private var buffer: [UInt8] = []
     private var start = 0
-    /// Number of bytes of the stream before `start`.
-    private var position = 0
+    /// The number of bytes that have been used. After an entry, its content begins here.
+    public private(set) var position = 0
     /// Content of the current file that is still to come, and the zeros after it.
     private var left: UInt64 = 0
     private var padding = 0

@@ -34,13 +34,16 @@ extension ClusterAPI {
         if document["templateChecksum"]?.stringValue != template { return "another template" }
         // Another apply of the same file may still be storing it.
         let deadline: MonotonicTime = loop.now + .seconds(20)
-        if !handle.job.inputEnded { handle.follow() }
-        while !handle.job.inputEnded, !handle.job.state.isTerminal, loop.now < deadline {
+        if !handle.job.isSubmitted { handle.follow() }
+        while !handle.job.isSubmitted, !handle.job.state.isTerminal, loop.now < deadline {
             await handle.changed.wait(atMost: deadline - loop.now, on: loop)
             try handle.checkOpen()
         }
-        if !handle.job.inputEnded { return "incomplete input" }
+        if !handle.job.isSubmitted { return "incomplete input" }
         if try await !handle.has(files: request.allFiles) { return "other files" }
+        if spec.fromJob != nil {
+            return handle.job.chain.format == SourceFormat(of: spec) ? nil : "other options for its input"
+        }
         // The job takes no more input, so this only compares.
         let feeder = JobFeeder(handle, format: RecordFormat(of: spec), isReplay: true)
         do {

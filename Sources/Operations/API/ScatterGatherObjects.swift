@@ -21,7 +21,7 @@ extension ClusterAPI {
         guard try await scatterSupport().isDurable else {
             return try await applyLegacyJob(spec, hasTemplate: template != nil, pods: pods)
         }
-        if spec.input == nil, Sharder.readsInput(spec.sharder) {
+        if spec.input == nil, spec.fromJob == nil, Sharder.readsInput(spec.sharder) {
             onWarning(
                 "ScatterGather \(spec.name) has no input, so it has nothing to do (add spec.input, or use coterie scatter)"
             )

@@ -33,6 +33,8 @@ package struct SubmitRequest {
     package var skipped = ShardSet()
     /// Of the directory `here`, as the submitter sees it.
     package var directoryIdentity: DirectoryIdentity?
+    /// The root chooses the size of the shards, once it knows that of its source's output.
+    package var leavesSharderOpen: Bool = false
 
     package init(_ spec: ScatterGatherSpec, input: Input) { (self.spec, self.input) = (spec, input) }
 
@@ -87,7 +89,7 @@ extension ClusterAPI {
             slots: Int(clamping: version["scatterSlots"]?.intValue ?? 0))
     }
 
-    private func handle(_ id: String) -> JobHandle {
+    func handle(_ id: String) -> JobHandle {
         JobHandle(
             loop: loop, id: id, backend: ClusterBackend(loop: loop, client: client, id: id),
             patience: ClusterAPI.patience)
@@ -151,6 +153,7 @@ extension ClusterAPI {
         (seed.rootPod, seed.leafPod) = Expansion.jobPods(
             request.spec, template: request.template, directory: request.directoryIdentity)
         (seed.client, seed.skipped) = (caller, request.skipped)
+        seed.chain = try await chain(of: request)
         let handle = handle(id)
         if let key {
             try await client.schedule(.scatter(ScatterJobCommand(id, key: 0, .create(seed))), key: key)
@@ -208,6 +211,7 @@ extension ClusterAPI {
             if let warning { feeder.notes.append(.cache(warning)) }
         }
         switch request.input {
+        case _ where request.spec.fromJob != nil: break
         case .later: break
         case .inline:
             if let input = request.spec.input, !input.isEmpty { try format.check(beginning: input) }

@@ -55,6 +55,32 @@ extension Cluster {
         return try await submit(given, input: .files([sheet]), options: options)
     }
 
+    /// Submits a job whose input is the output of another. It waits in the cluster until that one has succeeded.
+    /// - Parameter source: the id of that job.
+    public nonisolated func scatter(
+        _ leaf: String, from source: String, _ split: ScatterInput.Split, format: ScatterInput.Format = .lines,
+        options: ScatterOptions = ScatterOptions()
+    ) async throws -> Gather {
+        var given: JobOptions = options.jobOptions
+        ScatterInput.data([], split, format: format).add(to: &given)
+        (given.leaf, given.fromJob, given.hasInput) = (leaf, source, false)
+        return try await submit(given, input: nil, options: options)
+    }
+
+    /// Submits a job with a shard for each file that another job returns and that matches a pattern, or for each folder if the pattern
+    /// ends with a slash. It waits in the cluster until that job has succeeded.
+    public nonisolated func scatter(
+        _ leaf: String, from source: String, files patterns: [String], grid axes: [String] = [],
+        options: ScatterOptions = ScatterOptions()
+    ) async throws -> Gather {
+        guard !patterns.isEmpty else {
+            throw CoterieError(.badInput, "the files need a pattern", hint: "such as *.bam")
+        }
+        var given: JobOptions = options.jobOptions
+        (given.leaf, given.fromJob, given.fromFiles, given.grid) = (leaf, source, patterns, axes)
+        return try await submit(given, input: nil, options: options)
+    }
+
     private nonisolated func submit(_ given: JobOptions, input: ScatterInput?, options: ScatterOptions) async throws
         -> Gather
     {

@@ -78,7 +78,7 @@ private final class Iteration: @unchecked Sendable {
                 reading = ResultReading(handle)
             }
             guard let result = try await reading?.next() else {
-                for warning in handle.job.status.warnings { gather.warn(warning) }
+                for warning in handle.job.warnings { gather.warn(warning) }
                 OutputWarnings.missingShards(of: handle.job).map(gather.warn)
                 // The output of a merge has not been read.
                 if handle.job.spec.merge == nil { await reading?.acknowledgeAll() }
@@ -162,7 +162,7 @@ final class ResultReading {
         let isStrict: Bool = handle.job.spec.strict && failure == nil
         let doubt: CoterieError? = isStrict ? await handle.loop.blocking { folder.doubt() } : nil
         if !isStrict { await handle.loop.blocking { folder.otherFilesWarning() }.map(onWarning) }
-        for warning in handle.job.status.warnings { onWarning(warning) }
+        for warning in handle.job.warnings { onWarning(warning) }
         OutputWarnings.missingShards(of: handle.job).map(onWarning)
         if failure != nil, let clash = folder.clashes.error { onWarning("\(clash)") }
         if let error = failure ?? folder.clashes.error ?? doubt { throw error }

@@ -10,6 +10,8 @@ package struct FileGlob {
 
     private let pattern: String
     private let limit: Int
+    /// Nil for the files of this machine.
+    private let tree: ReturnedTree?
     /// Each path, with the number of names in its pattern before the first wildcard.
     private var found: [[UInt8]: Int] = [:]
     private var folders: [[UInt8]: Int] = [:]
@@ -22,14 +24,15 @@ package struct FileGlob {
     /// The regular files or the folders that match, sorted by bytes within each pattern, and each path once. Throws if a pattern matches nothing.
     /// - Parameter warn: is told of each matching link that leads nowhere, and of folders that are left out.
     package static func expand(
-        _ patterns: [String], limit: Int = ScatterGatherSpec.shardLimit, warn: (String) -> Void
+        _ patterns: [String], in tree: ReturnedTree? = nil, limit: Int = ScatterGatherSpec.shardLimit,
+        warn: (String) -> Void
     ) throws(CoterieError) -> [ShardFile] {
         var files: [ShardFile] = []
         var seen: Set<[UInt8]> = []
         var linkedFolders: Set<[UInt8]> = []
         var overshadowed: [(pattern: String, path: [UInt8])] = []
         for pattern in patterns {
-            var glob = FileGlob(pattern: pattern, limit: limit)
+            var glob = FileGlob(pattern: pattern, limit: limit, tree: tree)
             try glob.search()
             glob.chooseKind(warn: warn)
             if glob.isLiteral { overshadowed += glob.otherMatches().map { (pattern, $0) } }
@@ -42,7 +45,9 @@ package struct FileGlob {
                 warnOfLinks(linkedFolders, beside: seen, warn: warn)
                 throw CoterieError(
                     .badInput, "no file matches \(pattern)",
-                    hint: "patterns start in the current directory, and ** also searches subdirectories")
+                    hint:
+                        "patterns start in \(tree == nil ? "the current directory" : "its $COTERIE_OUT"), and ** also searches subdirectories"
+                )
             }
             for (path, fixedNames) in glob.found.sorted(by: { $0.key.lexicographicallyPrecedes($1.key) })
             where seen.insert(path).inserted {
@@ -74,7 +79,23 @@ package struct FileGlob {
                 + "(a search below a folder follows no links: name the link, or match it with *)")
     }
 
-    private init(pattern: String, limit: Int) { (self.pattern, self.limit) = (pattern, limit) }
+    private init(pattern: String, limit: Int, tree: ReturnedTree?) {
+        (self.pattern, self.limit) = (pattern, limit)
+        self.tree = tree
+    }
+
+    private func kind(of path: String, followingLinks: Bool = false) -> mode_t? {
+        guard let tree else { return fileStatus(path, followingLinks: followingLinks)?.kind }
+        return tree.kind(of: path, followingLinks: followingLinks)
+    }
+
+    /// Nil if there is no such directory.
+    private func entries(in directory: String) throws(CoterieError) -> [DirectoryEntry]? {
+        if let tree { return tree.entries(in: directory) }
+        if let entries = DirectoryEntry.all(in: directory) { return entries }
+        guard errno == ENOENT || errno == ENOTDIR || errno == ELOOP else { throw cannotRead(directory) }
+        return nil
+    }
 
     private var tooMany: CoterieError {
         CoterieError(.tooLarge, "more than \(limit) files match \(pattern)", hint: "split them into several jobs")
@@ -96,9 +117,9 @@ package struct FileGlob {
 
     private mutating func search() throws(CoterieError) {
         // A name that the shell has already expanded may contain brackets or stars.
-        if let info = fileStatus(pattern, followingLinks: true) {
+        if let kind = kind(of: pattern, followingLinks: true) {
             (fixedNames, isLiteral) = (pattern.pathComponents().count, true)
-            guard info.kind == S_IFDIR else { return try walk([], from: pattern) }
+            guard kind == S_IFDIR else { return try walk([], from: pattern) }
             return try walk(["**", "*"], from: pattern.utf8.last == 47 ? pattern : pattern + "/")
         }
         try searchAsPattern()
@@ -107,7 +128,7 @@ package struct FileGlob {
     /// What a name would match as a pattern. A name that does not match itself, such as `a[1]`, was hardly meant as one.
     private func otherMatches() -> [[UInt8]] {
         guard pattern.utf8.contains(where: { "*?".utf8.contains($0) }) else { return [] }
-        var glob = FileGlob(pattern: pattern, limit: limit)
+        var glob = FileGlob(pattern: pattern, limit: limit, tree: tree)
         guard (try? glob.searchAsPattern()) != nil, glob.found[Array(pattern.utf8)] != nil else { return [] }
         return glob.found.keys.sorted { $0.lexicographicallyPrecedes($1) }
     }
@@ -132,8 +153,8 @@ package struct FileGlob {
     /// - Parameter prefix: a file if no parts are left, and otherwise a directory with its slash, or empty.
     private mutating func walk(_ parts: ArraySlice<String>, from prefix: String) throws(CoterieError) {
         guard let part = parts.first else {
-            let kind: mode_t? = fileStatus(prefix, followingLinks: true)?.kind
-            if kind == nil, fileStatus(prefix)?.kind == S_IFLNK { dangling.insert(Array(prefix.utf8)) }
+            let kind: mode_t? = kind(of: prefix, followingLinks: true)
+            if kind == nil, self.kind(of: prefix) == S_IFLNK { dangling.insert(Array(prefix.utf8)) }
             if kind == S_IFDIR { folders[Array(prefix.utf8)] = max(0, fixedNames) }
             guard kind == S_IFREG else { return }
             found[Array(prefix.utf8)] = max(0, fixedNames)
@@ -145,10 +166,7 @@ package struct FileGlob {
         guard part.utf8.contains(where: { "*?[\\".utf8.contains($0) }) else {
             return try walk(rest, from: prefix + part + slash)
         }
-        guard let entries = DirectoryEntry.all(in: prefix + ".") else {
-            guard errno == ENOENT || errno == ENOTDIR || errno == ELOOP else { throw cannotRead(prefix + ".") }
-            return
-        }
+        guard let entries = try entries(in: prefix + ".") else { return }
         if part == "**" { try walk(rest, from: prefix) }
         guard part != "**" || rest.first != "**" else { return }
         for entry in entries where fnmatch(part, entry.name, FNM_PERIOD) == 0 {
@@ -160,9 +178,9 @@ package struct FileGlob {
             }
             if part != "**" {
                 try walk(rest, from: path + slash)
-            } else if entry.mayBeDirectory, fileStatus(path)?.kind == S_IFDIR {
+            } else if entry.mayBeDirectory, kind(of: path) == S_IFDIR {
                 try walk(parts, from: path + "/")
-            } else if entry.mayBeLink, fileStatus(path, followingLinks: true)?.kind == S_IFDIR {
+            } else if entry.mayBeLink, kind(of: path, followingLinks: true) == S_IFDIR {
                 linkedFolders.insert(Array(path.utf8))
             }
         }

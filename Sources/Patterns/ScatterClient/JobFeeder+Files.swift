@@ -4,6 +4,33 @@ import JobFiles
 import Model
 import ScatterCore
 
+/// Changing threads costs more than reading a small file, so many are read at a time.
+private struct FileBeginning: Sendable {
+    private static let batchFiles: Int = 256
+    private static let batchBytes: Int = 1 << 20
+
+    var bytes: [UInt8] = []
+    /// Nil if that is the whole file.
+    var rest: InputSource?
+
+    /// Blocks. Reads the files with which these shards begin, as far as one batch goes.
+    static func read(_ shards: ArraySlice<LocalShard>) throws(CoterieError) -> [FileBeginning] {
+        var batch: [FileBeginning] = []
+        var room: Int = batchBytes
+        for shard in shards.prefix(batchFiles) {
+            guard room > 0, case .file(let file) = shard else { break }
+            var beginning = FileBeginning(rest: try InputSource(path: file.path, decompress: false))
+            while room > 0, let more = try beginning.rest?.read(limit: min(room, 64 << 10)) {
+                beginning.bytes += more
+                room -= more.count
+                if more.isEmpty { beginning.rest = nil }
+            }
+            batch.append(beginning)
+        }
+        return batch
+    }
+}
+
 extension JobFeeder {
     /// Ends one file, folder or row. With a grid it is stored once, and empty shards stand for its further combinations.
     package func cut(times count: Int) async throws(CoterieError) { for _ in 0..<count { try await cut() } }
@@ -15,11 +42,18 @@ extension JobFeeder {
     }
 
     private func write(_ shards: [LocalShard], times combinations: Int, on loop: EventLoop) async throws(CoterieError) {
-        for shard in shards {
+        var beginnings: ArraySlice<FileBeginning> = []
+        for (number, shard) in shards.enumerated() {
             switch shard {
             case .file(let file):
-                try await write(file.head.encoded)
-                try await write(from: InputSource(path: file.path, decompress: false))
+                if beginnings.isEmpty {
+                    beginnings = try await loop.blocking { [rest = shards[number...]] in
+                        Result { () throws(CoterieError) in try FileBeginning.read(rest)[...] }
+                    }.get()
+                }
+                let beginning: FileBeginning = beginnings.removeFirst()
+                try await write(file.head.encoded + beginning.bytes)
+                if let rest = beginning.rest { try await write(from: rest) }
             case .bundle(let head, let files):
                 try await write(head.encoded)
                 if !files.isEmpty { try await write(archive: TreeReader(files), on: loop) }

@@ -20,6 +20,10 @@ public final class JobFeeder {
     private let handle: JobHandle
     private let format: RecordFormat
     private let files: [Blob]
+    /// The first part of each command, if the root feeds its job from a source.
+    private let fromRoot: ScatterJobCommand.Feed?
+    /// A source gives the job its input, so its client sends only the files.
+    private let sendsOnlyFiles: Bool
     /// Nil if no other feeder can have had this job.
     private var replay: InputReplay?
     private var sharder: Sharder
@@ -46,10 +50,17 @@ public final class JobFeeder {
     private var failure: CoterieError?
 
     /// - Parameter isReplay: the same input may have been fed before, in part. Other input is refused with `conflict`.
-    public init(_ handle: JobHandle, format: RecordFormat = .lines, files: [Blob] = [], isReplay: Bool = false) {
-        (self.handle, self.format, self.files) = (handle, format, files)
-        replay = isReplay ? InputReplay() : nil
-        sharder = Sharder(handle.job.spec.sharder, format: format)
+    /// - Parameter fromRoot: has the epoch of the root that feeds the job, and the size of the shards if that has chosen it.
+    public init(
+        _ handle: JobHandle, format: RecordFormat = .lines, files: [Blob] = [], isReplay: Bool = false,
+        fromRoot: ScatterJobCommand.Feed? = nil
+    ) {
+        sendsOnlyFiles = handle.job.chain.input != nil && fromRoot == nil
+        (self.handle, self.format, self.files) = (handle, sendsOnlyFiles ? .lines : format, files)
+        self.fromRoot = fromRoot
+        replay = isReplay && !sendsOnlyFiles ? InputReplay() : nil
+        let shardBytes: UInt64 = fromRoot?.shardBytes ?? 0
+        sharder = Sharder(shardBytes > 0 ? .bytes(shardBytes) : handle.job.spec.sharder, format: self.format)
         cutter = PieceCutter(handle.job.spec.shardsAreFiles ? .fileShard : .plain)
         checksArguments = handle.job.spec.cache && handle.job.spec.sharder == .arguments
         timer = LoopTimer(loop: handle.loop)
@@ -73,6 +84,10 @@ public final class JobFeeder {
 
     /// Adds input. Waits while too much is on its way.
     public func write(_ input: [UInt8]) async throws(CoterieError) {
+        guard !sendsOnlyFiles || input.isEmpty else {
+            throw CoterieError(
+                .badInput, "gather \(handle.id) takes its input from another job", hint: "send an empty body")
+        }
         if head.count < (format.headerLines > 0 ? JobFeeder.headerLimit : 3) {
             head += input.prefix(JobFeeder.headerLimit)
         }
@@ -120,7 +135,7 @@ public final class JobFeeder {
     public func finish() async throws(CoterieError) {
         cutter.begin(.plain)
         try await sealIfFull()
-        if Sharder.readsInput(handle.job.spec.sharder), !handle.job.spec.shardsAreFiles {
+        if Sharder.readsInput(handle.job.spec.sharder), !handle.job.spec.shardsAreFiles, !sendsOnlyFiles {
             sharder.finish { add($0, [], at: position) }
             try refuseDoubts()
             // A header without records still goes to a leaf, as it would without Coterie.
@@ -135,6 +150,8 @@ public final class JobFeeder {
         isFinished = true
         progressed.signal()
         try await committer?.value()
+        guard fromRoot == nil, !handle.job.chain.sources.isEmpty else { return }
+        notes += ((try? await handle.outline().chain.warnings) ?? []).map(InputWarning.source)
     }
 
     private func add(_ range: ShardRange, _ input: ArraySlice<UInt8>, at start: Int) {
@@ -245,7 +262,7 @@ public final class JobFeeder {
                 try handle.checkOpen()
                 await progressed.wait(atMost: .seconds(1), on: handle.loop)
             }
-            var feed = ScatterJobCommand.Feed()
+            var feed: ScatterJobCommand.Feed = fromRoot ?? .absent
             if !isOpen { (feed.opens, feed.files, feed.header, isOpen) = (true, files, try await storeHeader(), true) }
             feed.position = storing.first?.number ?? sealedCount
             while var next = storing.first, next.number == feed.position + feed.segments.count,
@@ -256,6 +273,7 @@ public final class JobFeeder {
                 storing.popFirst()
             }
             feed.isLast = isFinished && storing.isEmpty
+            if feed.isLast, fromRoot != nil { feed.warnings = warnings.map(\.description) }
             isCommitting = true
             progressed.signal()
             if replay == nil { try await handle.send(.feed(feed)) } else { try await sendComparing(feed) }
@@ -300,6 +318,7 @@ public final class JobFeeder {
     }
 
     private func storeHeader() async throws(CoterieError) -> [Blob] {
+        guard !sendsOnlyFiles else { return [] }
         let header: [UInt8] = try header()
         guard !handle.job.isOpen else {
             try InputReplay.check(header: header, of: handle.job)

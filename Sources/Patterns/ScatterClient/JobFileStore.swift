@@ -51,10 +51,16 @@ extension StoredResult {
     package func installFiles(in folder: OutputFolder, isMerge: Bool, on loop: EventLoop) async throws(CoterieError) {
         guard head.facts.fileBytes > 0 else { return }
         let installation = try folder.begin(shard: isMerge ? OutputFolder.merge : head.shard)
+        var left: Int = head.facts.fileBytes
         try await read(.files) { piece throws(CoterieError) in
-            try await loop.blocking { Result { () throws(CoterieError) in try installation.take(Array(piece)) } }.get()
+            left -= piece.count
+            try await loop.blocking { [isLast = left == 0] in
+                Result { () throws(CoterieError) in
+                    try installation.take(Array(piece))
+                    if isLast { try installation.finish() }
+                }
+            }.get()
         }
-        try await loop.blocking { Result { () throws(CoterieError) in try installation.finish() } }.get()
     }
 }
 

@@ -15,7 +15,7 @@ extension JobHandle {
         if let refusal = job.retryRefusal { throw refusal }
         try await checkStored { job in
             let files: [Blob] = replacesFiles ? [] : job.files
-            return files + job.baseFiles + job.header + job.neededInput + job.finishedResults
+            return files + job.baseFiles + job.chain.archive + job.header + job.neededInput + job.finishedResults
         }
     }
 }

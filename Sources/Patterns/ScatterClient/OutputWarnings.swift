@@ -21,7 +21,7 @@ package struct OutputWarnings {
     package mutating func add(_ warning: String?) { if let warning { texts.append(warning) } }
 
     package mutating func add(endOf job: ScatterJob) {
-        texts += job.status.warnings
+        texts += job.warnings
         add(OutputWarnings.missingShards(of: job))
     }
 

@@ -2,7 +2,7 @@
 //
 //     PATH 0    or, from feature level 3,    PATH // MODE / TIME 0
 //
-// No path has a doubled slash, so a leaf that knows only the first form refuses the second. ``ShardBundle`` is a third form.
+// A file that a job has returned has no time. No path has a doubled slash, so a leaf that knows only the first form refuses the second. ``ShardBundle`` is a third form.
 import Model
 
 public struct FileShardHead: Hashable, Sendable {
@@ -34,7 +34,7 @@ public struct FileShardHead: Hashable, Sendable {
     }
 
     public var encoded: [UInt8] {
-        guard let mode, let modified else { return Array(path.utf8) + [0] }
-        return Array("\(path)//\(mode)/\(modified)".utf8) + [0]
+        guard let mode else { return Array(path.utf8) + [0] }
+        return Array("\(path)//\(mode)/\(modified.map { "\($0)" } ?? "")".utf8) + [0]
     }
 }

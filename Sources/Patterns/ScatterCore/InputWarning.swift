@@ -23,12 +23,14 @@ public enum InputWarning: Hashable, Sendable, CustomStringConvertible {
     case sampleSheet(String)
     /// The job uses something that the keys of the cache do not cover.
     case cache(String)
+    /// About the data of another job.
+    case source(String)
 
     public static let utf16 = InputWarning.encoding("UTF-16")
 
     public var description: String {
         switch self {
-        case .sampleSheet(let text), .cache(let text): text
+        case .sampleSheet(let text), .cache(let text), .source(let text): text
         case .compressed(let format):
             "the input is compressed with \(format.rawValue), but is cut as if it were text "
                 + "(decompress it first, or give the job the option --decompress)"

@@ -8,6 +8,7 @@ extension ResultBlob {
     public static func select(_ shards: Range<Int>, from blob: [UInt8]) throws(WireError) -> [UInt8] {
         var reader = ByteReader(blob)
         var (selected, isWanted): ([UInt8], Bool) = (Array(try reader.raw(prefixBytes)), false)
+        guard selected.first == version else { throw .invalid(at: 0, what: "version of a result") }
         while !reader.isAtEnd {
             let start: Int = reader.position
             let result = try ShardResult(decoding: &reader)

@@ -6,7 +6,8 @@
 // A failed shard has neither output nor files. What its last attempt wrote follows as a record of its own, under a number that no
 // shard has, so that no reader of any release takes it for a result.
 //
-// The prefix makes every blob of a job unique, so that releasing one cannot take another's file with it.
+// The prefix makes every blob unique, so that releasing one cannot take another's file with it. Writers begin their serial numbers at
+// random, because a job also holds the blobs of earlier jobs whose results it reuses.
 import Model
 import ScatterJobs
 import Wire
@@ -114,7 +115,7 @@ public struct ShardResult: Hashable, Sendable {
 
 public enum ResultBlob {
     public static let prefixBytes = 13
-    private static let version: UInt8 = 1
+    static let version: UInt8 = 1
 
     public static func prefix(epoch: Int, serial: UInt64) -> [UInt8] {
         var writer = ByteWriter()

@@ -187,6 +187,11 @@ struct ExpandCommand: ParsableCommand {
                 .badInput, "ScatterGather \(spec.name): plain pods cannot run under your account, as here asks",
                 hint: "apply the manifest, or mount the directory as a volume of its template")
         }
+        for case .scatterGather(let spec, _) in set.objects where spec.fromJob != nil || !spec.fileFrom.isEmpty {
+            throw CoterieError(
+                .badInput, "ScatterGather \(spec.name): expanded pods cannot take data from another job",
+                hint: "apply the manifest, or leave out fromJob and fileFrom")
+        }
         for case .scatterGather(let spec, _) in set.objects where spec.cache {
             throw CoterieError(
                 .badInput, "ScatterGather \(spec.name): the cache cannot tell what expanded pods run in",

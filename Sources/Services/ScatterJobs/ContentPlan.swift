@@ -32,6 +32,8 @@ public struct ContentPlan: Sendable {
     public private(set) var repairs: [Repair] = []
     /// File names by the key of their job.
     public private(set) var removals: [(key: UInt64, names: [String])] = []
+    /// The keys of the jobs whose next plan may differ although nothing has changed.
+    public private(set) var unsettled: Set<UInt64> = []
 
     /// How many copies a job's data needs in a cluster of `members` nodes.
     public static func copies(of spec: ScatterGatherSpec, members: Int) -> Int {
@@ -43,13 +45,15 @@ public struct ContentPlan: Sendable {
     ///   - known: keys of jobs that this node has seen in the state. Others may be too new for it to know.
     ///   - living: the nodes that are up, or have not been down for long.
     ///   - leaving: the nodes that give up their copies.
+    ///   - scope: the keys of the only jobs to look at, and of all that `stored` has; nil for all.
     public init(
         node: NodeID, jobs: ScatterJobMachine, stored: [UInt64: [String: Stored]], known: Set<UInt64>,
-        living: Set<NodeID>, leaving: Set<NodeID> = [], members: Int
+        living: Set<NodeID>, leaving: Set<NodeID> = [], members: Int, scope: Set<UInt64>? = nil
     ) {
         let stores: Stores = Stores(living: living, counting: living.subtracting(leaving), members: members)
         var unknown = stored
-        for job in jobs.jobs {
+        for job in scope?.sorted().compactMap(jobs.job(withKey:)) ?? jobs.jobs {
+            let planned: Int = fetches.count + repairs.count
             let files = unknown.removeValue(forKey: job.key) ?? [:]
             var (needed, released): (Set<String>, Set<String>) = ([], [])
             for blob in job.blobs {
@@ -66,7 +70,11 @@ public struct ContentPlan: Sendable {
                     && (released.contains(name) || file.isOld && job.state.isTerminal || job.isAbandoned)
             }
             if !useless.isEmpty { removals.append((job.key, useless.keys.sorted())) }
+            if fetches.count + repairs.count > planned || files.keys.contains(where: { !needed.contains($0) }) {
+                unsettled.insert(job.key)
+            }
         }
+        unsettled.formUnion(unknown.keys)
         for (key, files) in unknown.sorted(by: { $0.key < $1.key })
         where known.contains(key) || files.values.allSatisfy(\.isOld) {
             removals.append((key, files.keys.sorted()))

@@ -105,6 +105,9 @@ public struct ResultBatch: TaggedRecord, Sendable {
     public var hasNotes = false
     /// How many of the results came from the cache.
     public var reused: Int = 0
+    /// Above 0, the first blob only refers to the results, and has this size once they are filled in. The further blobs are then
+    /// among ``ScatterJob/referred``.
+    public var resolvedBytes: Int = 0
 
     public init() {}
     public static var absent: ResultBatch { ResultBatch() }
@@ -117,6 +120,16 @@ public struct ResultBatch: TaggedRecord, Sendable {
         field(5, &outputBytes)
         field(6, &hasNotes)
         field(110, &reused)
+        field(111, &resolvedBytes)
+    }
+
+    /// The batch as a reader gets it from its node.
+    var asRead: ResultBatch {
+        guard resolvedBytes > 0, !blobs.isEmpty else { return self }
+        var plain: ResultBatch = self
+        plain.blobs[0].size = resolvedBytes
+        plain.resolvedBytes = 0
+        return plain
     }
 }
 

@@ -81,7 +81,7 @@ public struct LeafCensus {
         claimed = Array(repeating: 0, count: nodes.count)
         (held, stalled) = (claimed, claimed)
         for record in machine.running.compactMap({ machine[$0] }).sorted(by: { ($0.uid, $0.id) < ($1.uid, $1.id) }) {
-            guard record.rootPod != nil, let leaf = record.leafPod else { continue }
+            guard record.rootPod != nil, !record.awaitsSources, let leaf = record.leafPod else { continue }
             let selected: [Int] = usable.filter { nodes[$0].view.selects(leaf) }
             positions[record.id] = jobs.count
             jobs.append(
@@ -105,6 +105,7 @@ public struct LeafCensus {
     }
 
     private static func demand(of job: ScatterJob, nodes: Int) -> Int {
+        guard !job.awaitsSourceFiles else { return 0 }
         var demand: Int = job.backlog
         if demand > 0, job.status.retried > 0 { demand = max(demand, min(nodes, retryNodes)) }
         // A hedge needs an idle leaf. Automatic ones come near the end, when there are some.
@@ -144,7 +145,7 @@ public struct LeafCensus {
         let queued: UInt64 =
             own.map { $0.working > 0 ? .max : $0.placeholder?.createdMilliseconds ?? .max }.max() ?? .max
         guard queued < .max else { return queued }
-        return machine.table.values.reduce(queued) { $1.owner == owner ? max($0, $1.endedAt) : $0 }
+        return machine.table.compactMap { $0.owner == owner ? $0.endedAt : nil }.reduce(queued, max)
     }
 
     /// How many shards of the job could run at a time if it had the cluster to itself.
@@ -249,6 +250,7 @@ public struct LeafCensus {
 extension ScatterJob {
     /// The shards that are known and have no committed result, and the direct ones.
     var backlog: Int {
+        guard !awaitsSourceFiles else { return 0 }
         var total: Int = runnableCount
         if case .index(let count) = spec.sharder, !spec.cache { total = count }
         return total - min(total, settledCount) + status.directShards

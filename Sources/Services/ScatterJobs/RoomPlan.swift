@@ -29,7 +29,7 @@ public struct RoomPlan: Sendable {
             guard let shortage = writes.map(\.shortage).min() else { continue }
             // Otherwise more shards will finish, which frees their input.
             let isStuck: Bool = writes.contains(where: \.isNext) || job.settledCount >= job.shardCount
-            let acknowledged: Int = job.acknowledgedResults.bytes(on: node)
+            let acknowledged: Int = jobs.isNeeded(job) ? 0 : job.acknowledgedResults.bytes(on: node)
             if job.spec.merge != nil {
                 if isStuck { merges.append((job, job.blobs.bytes(on: node), shortage)) }
             } else if acknowledged > (isStuck ? 0 : job.neededInput.bytes(on: node)) {
@@ -48,7 +48,7 @@ public struct RoomPlan: Sendable {
         // If most of the data belongs to other jobs, a merge waits for their room, as any job does.
         guard streams.isEmpty, !merges.isEmpty else { return }
         let own: Int = merges.reduce(0) { $0 + $1.bytes }
-        let all: Int = jobs.table.values.reduce(0) { $0 + $1.blobs.bytes(on: node) }
+        let all: Int = jobs.table.compactMap { $0.blobs.bytes(on: node) }.reduce(0, +)
         if own * 2 >= all { oversized = merges.filter { $0.bytes >= $0.shortage }.map(\.job) }
     }
 }
@@ -57,7 +57,7 @@ extension ScatterJobMachine {
     /// What a user can do to the jobs so that the one with this key gets room.
     public func remediesForLackOfRoom(of key: UInt64) -> [String] {
         func hasOther(isEnded: Bool) -> Bool {
-            table.values.contains { job in
+            table.contains { job in
                 job.key != key && job.state.isTerminal == isEnded && !job.isCollected
                     && job.blobs.contains { !$0.isReleased }
             }

@@ -10,6 +10,9 @@ import Wire
 
 /// The keys of a stretch of shards, which begins where the one before ends.
 public struct CacheKeys: TaggedRecord, Sendable {
+    /// From this feature level on, a job refers to the results that it reuses, instead of copying them.
+    public static let referenceLevel: Int = 4
+
     public var blob = Blob.absent
     public var context = ContentDigest.absent
     public var endShard: Int = 0
@@ -39,6 +42,9 @@ struct CacheRecipe: Equatable {
         (spec.retries, spec.hedge, spec.minSuccess) = (plain.retries, plain.hedge, plain.minSuccess)
         (spec.shardTimeout, spec.deadline, spec.resources.memoryBytes) = (nil, nil, 0)
         spec.failFast = false
+        spec.refresh = false
+        // What the sources give is input and files like any others.
+        (spec.fromJob, spec.fromFiles, spec.fileFrom) = (nil, [], [])
         // The pod has the image, and each shard's own key has its part of the grid and the sheet.
         (spec.image, spec.grid, spec.fileColumns) = (plain.image, [], [])
         if spec.sharder != .arguments, job.spec.indexCount == nil { spec.sharder = .lines(1) }
@@ -53,6 +59,25 @@ struct CacheRecipe: Equatable {
             pod.containers[i].resources.requestedMemoryBytes = nil
             pod.containers[i].resources.requestedCPUMilli = nil
         }
+    }
+
+    /// Names the parts that are not the same, without their values.
+    func differences(from other: CacheRecipe) -> [String] {
+        let variables: [String] = Set(spec.environment.keys).union(other.spec.environment.keys)
+            .filter { spec.environment[$0] != other.spec.environment[$0] }.sorted()
+        func differs<Value: Equatable>(_ part: (ScatterGatherSpec) -> Value) -> Bool { part(spec) != part(other.spec) }
+        let options: [(name: String, differs: Bool)] = [
+            ("the setup", differs(\.setup)), ("--cache-setup", differs(\.cacheSetup)), ("--strict", differs(\.strict)),
+            ("--shell", differs(\.shell)), ("--ok-exit", differs(\.okExit)), ("--on", differs(\.nodeSelector)),
+            ("--cpus", differs(\.resources.cpuMilli)), ("--gpus", differs(\.resources.gpus)),
+            ("--copy-files", differs(\.copyFiles)),
+            ("--stream-leaf", differs { [$0.streamLeaf, $0.streamFrames, $0.streamTagged] }),
+            ("the sharder", differs(\.sharder) || differs { [$0.shardsAreFiles, $0.shardsAreRows] }),
+            ("the image", pod.allContainers.map(\.image) != other.pod.allContainers.map(\.image)),
+        ]
+        let named: [String] = variables.map { "the variable \($0)" } + options.filter(\.differs).map(\.name)
+        guard named.isEmpty, self != other else { return named }
+        return [spec == other.spec ? "the template, or a Secret or ConfigMap in it" : "an option"]
     }
 }
 
@@ -119,20 +144,30 @@ extension ScatterJob {
     /// The number of results that came from earlier jobs; nil without the cache.
     public var reusedCount: Int? { spec.cache ? results.reduce(0) { $0 + $1.reused } : nil }
 
-    mutating func take(_ keys: CacheKeys) -> SchedulingResult {
+    mutating func take(_ keys: CacheKeys, difference: String) -> SchedulingResult {
         guard keys.endShard > runnableCount else { return .unchanged }
         guard spec.cache, keys.endShard <= shardCount, keys.blob.isValid else {
             return .refused(.badInput, "gather \(id): invalid keys for the cache", hint: nil)
         }
         cacheKeys.append(keys)
+        if !difference.isEmpty { cacheDifference = difference.clipped(SchedulingLimits.reasonBytes) }
         return .done
+    }
+
+    mutating func refer(to blobs: [Blob]) {
+        guard !blobs.isEmpty else { return }
+        var known: Set<ContentDigest> = Set(referred.map(\.digest))
+        referred += blobs.filter { known.insert($0.digest).inserted }
     }
 
     /// A retry may change the commands or the files. The results so far were then made in another way, and must lose their keys.
     mutating func forgettingStaleKeys(_ retry: (inout ScatterJob) -> SchedulingResult) -> SchedulingResult {
         let (recipe, shipped): (CacheRecipe?, [ContentDigest]) = (CacheRecipe(of: self), files.map(\.digest))
         let result: SchedulingResult = retry(&self)
-        if recipe != CacheRecipe(of: self) || shipped != files.map(\.digest) { cacheKeys = [] }
+        if recipe != CacheRecipe(of: self) || shipped != files.map(\.digest) {
+            cacheKeys = []
+            superseded = ShardSet()
+        }
         return result
     }
 }

@@ -32,9 +32,11 @@ extension ScatterJob {
     /// - Parameters:
     ///   - pods: the names of the job's pods.
     ///   - census: needed only for a running job.
-    public func document(pods: [String], _ scheduling: SchedulingMachine, now: UInt64, census: LeafCensus? = nil)
-        -> JSONValue
-    {
+    ///   - jobs: those among which the job's sources and consumers are.
+    public func document(
+        pods: [String], _ scheduling: SchedulingMachine, now: UInt64, census: LeafCensus? = nil,
+        among jobs: ScatterJobMachine = ScatterJobMachine()
+    ) -> JSONValue {
         var members = progress(now: now).document(id: id, state: state).objectValue ?? []
         var options = spec.shownOptions
         options["keep"] = spec.keep.description
@@ -53,16 +55,19 @@ extension ScatterJob {
             .init("minSuccess", .double(spec.minSuccess)), .init("options", JSONValue(options)),
             .init("pods", .array(([root] + leaves).map { .string($0) })), .init("durable", true),
             .init("roots", JSONValue(epoch - run)), .init("run", JSONValue(run + 1)),
-            .init("inputStored", .bool(inputEnded)), .init("collected", .bool(isCollected)),
+            .init("inputStored", .bool(isSubmitted)), .init("collected", .bool(isCollected)),
             .init("owner", .string(owner)),
         ]
         if let account = sharedDirectory?.account, !account.isEmpty {
             members.append(.init("account", .string(account)))
         }
         if let checksum = leafPod?.templateChecksum { members.append(.init("templateChecksum", .string(checksum))) }
-        members += status.explanations
+        members += status.explanations + jobs.chainMembers(of: self)
+        if reusedCount == 0, !cacheDifference.isEmpty {
+            members.append(.init("cacheDifference", .string(cacheDifference)))
+        }
         if state.isTerminal, hasReleasedResults { members.append(.init("resultsRemoved", true)) }
-        var waits: [WaitReason] = scheduling.waits(ofPods: pods) + status.waits
+        var waits: [WaitReason] = jobs.waitsForSources(of: self) + scheduling.waits(ofPods: pods) + status.waits
         let known: [String] = waits.map(\.text)
         waits += census?.waits(of: id, now: now).filter { !known.contains($0) }.map { WaitReason($0) } ?? []
         if !state.isTerminal { members += waits.gatherMembers }

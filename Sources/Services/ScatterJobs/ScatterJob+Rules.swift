@@ -6,8 +6,9 @@ import Wire
 extension ScatterJob {
     /// When the job is cancelled for want of input, or removed.
     var deadline: UInt64? {
+        if isDeleted { return nil }
         if state.isTerminal { return endedAt + UInt64(clamping: spec.keep.milliseconds) }
-        return inputEnded ? nil : fedAt + UInt64(clamping: ScatterJobMachine.clientPatience.milliseconds)
+        return isSubmitted ? nil : fedAt + UInt64(clamping: ScatterJobMachine.clientPatience.milliseconds)
     }
 
     mutating func apply(_ action: ScatterJobCommand.Action, now: UInt64, level: Int) -> SchedulingResult {
@@ -15,6 +16,7 @@ extension ScatterJob {
         case .feed(let feed): return take(feed, now: now)
         case .claim:
             guard !state.isTerminal else { return hasEnded }
+            guard !awaitsSources else { return .refused(.conflict, "gather \(id) waits for its sources", hint: nil) }
             epoch += 1
             (status.running, status.waiting) = (0, "")
             status.waitingCause = nil
@@ -68,6 +70,21 @@ extension ScatterJob {
 
     private mutating func take(_ feed: ScatterJobCommand.Feed, now: UInt64) -> SchedulingResult {
         if !feed.filesDigest.isEmpty { return take(archive: feed, now: now) }
+        guard feed.epoch > 0 else {
+            return chain.input == nil ? take(input: feed, now: now) : take(clientFiles: feed, now: now)
+        }
+        guard feed.epoch == epoch else { return isFenced }
+        guard !state.isTerminal else { return hasEnded }
+        guard chain.isReady, chain.input != nil || !feed.sourceFiles.isEmpty else { return invalid("data of a source") }
+        let result: SchedulingResult =
+            feed.sourceFiles.isEmpty ? take(input: feed, now: now) : take(sourceFiles: feed.sourceFiles)
+        guard result == .done else { return result }
+        chain.note(feed.warnings)
+        if feed.shardBytes > 0, case .bytes = spec.sharder { spec.sharder = .bytes(feed.shardBytes) }
+        return result
+    }
+
+    private mutating func take(input feed: ScatterJobCommand.Feed, now: UInt64) -> SchedulingResult {
         guard !state.isTerminal else { return inputEnded ? .unchanged : hasEnded }
         guard !inputEnded else { return .unchanged }
         if !feed.segments.isEmpty, feed.position != input.count {
@@ -85,7 +102,9 @@ extension ScatterJob {
             return invalid("start of the input")
         }
         if feed.opens, !isOpen {
-            (isOpen, files, header) = (true, filesDigest.isEmpty ? feed.files : files, feed.header)
+            (isOpen, files, header) = (
+                true, filesDigest.isEmpty && chain.input == nil ? feed.files : files, feed.header
+            )
         }
         input += feed.segments
         (inputEnded, fedAt) = (feed.isLast, now)
@@ -95,7 +114,7 @@ extension ScatterJob {
     private mutating func take(archive feed: ScatterJobCommand.Feed, now: UInt64) -> SchedulingResult {
         guard feed.filesDigest != (feed.isBase ? baseDigest : filesDigest) else { return .unchanged }
         guard !state.isTerminal else { return hasEnded }
-        guard !isOpen else {
+        guard !isOpen, !isSubmitted else {
             return .refused(.conflict, "gather \(id) has started", hint: "send the files before the input")
         }
         guard ContentDigest(digits: feed.filesDigest) != nil, feed.files.allSatisfy(\.isValid) else {
@@ -112,7 +131,8 @@ extension ScatterJob {
     private mutating func take(_ commit: ScatterJobCommand.Commit) -> SchedulingResult {
         guard commit.epoch == epoch, epoch > 0 else { return isFenced }
         guard !state.isTerminal else { return hasEnded }
-        if commit.cacheKeys != .absent { return take(commit.cacheKeys) }
+        if commit.cacheKeys != .absent { return take(commit.cacheKeys, difference: commit.difference) }
+        guard commit.referred.allSatisfy(\.isValid) else { return invalid("reused result") }
         if !commit.batches.isEmpty, commit.position != results.count {
             let isRepeated = results.last?.blobs.first?.digest == commit.batches.last?.blobs.first?.digest
             return isRepeated ? .unchanged : invalid("position of results")
@@ -128,6 +148,7 @@ extension ScatterJob {
             }
         }
         for batch in commit.batches { append(batch) }
+        refer(to: commit.referred)
         if !commit.batches.isEmpty { rootFailures = 0 }
         if !commit.failures.isEmpty { failures = ScatterJob.bounded(failures + commit.failures) }
         let earlier: RootStatus = status
@@ -151,7 +172,7 @@ extension ScatterJob {
         }
         guard retry.run == run else { return .unchanged }
         guard state.isTerminal else { return refused("is running", "wait for it, or cancel it first") }
-        guard inputEnded else { return refused("did not get all its input", "run its scatter command again") }
+        guard isSubmitted else { return refused("did not get all its input", "run its scatter command again") }
         guard rootPod != nil else {
             return refused("was applied by hand", "delete it and its pods, and apply them again")
         }
@@ -176,6 +197,8 @@ extension ScatterJob {
         (run, firstBatchOfRun, startedAt) = (run + 1, results.count, now)
         (end, failures, rootFailures, delivered, isCollected) = (.absent, [], 0, 0, false)
         status.unfitNodes = []
+        if !retry.files.isEmpty { chain.isArchiveChecked = false }
+        if !neededSources.isEmpty { chain.isReady = false }
         // A root of the last run may still be alive.
         epoch += 1
         derive()
@@ -195,11 +218,11 @@ extension ScatterJob {
             hint: "run its scatter command again")
     }
 
-    private var hasEnded: SchedulingResult {
+    var hasEnded: SchedulingResult {
         .refused(.conflict, "gather \(id) has ended (\(state.rawValue))", hint: nil)
     }
     private var isFenced: SchedulingResult { .refused(.conflict, "gather \(id) has a newer root", hint: nil) }
-    private func invalid(_ what: String) -> SchedulingResult {
+    func invalid(_ what: String) -> SchedulingResult {
         .refused(.badInput, "gather \(id): invalid \(what)", hint: nil)
     }
 

@@ -17,6 +17,7 @@ public struct ScatterJob: TaggedRecord, Sendable {
     public var leafPod: PodSpec?
     /// Shards whose results the client has from an earlier job, which a pool has lost.
     public var skipped = ShardSet()
+    public var chain: JobChain = .absent
 
     /// Orders jobs by creation.
     public internal(set) var uid: UInt64 = 0
@@ -36,6 +37,12 @@ public struct ScatterJob: TaggedRecord, Sendable {
     public internal(set) var results: [ResultBatch] = []
     /// With the cache: the keys of the shards that have been looked up.
     public internal(set) var cacheKeys: [CacheKeys] = []
+    /// The blobs of earlier jobs that hold the reused results. The job has its own names for their files.
+    public internal(set) var referred: [Blob] = []
+    /// The shards whose results must not be reused, because a later job has refreshed them.
+    public internal(set) var superseded: ShardSet = ShardSet()
+    /// Why the first shards were not in the cache.
+    var cacheDifference: String = ""
     /// The number of roots so far. Only the last one may commit.
     public internal(set) var epoch = 0
     /// The number of retries, and the first batch of the last one. Failures in earlier batches no longer count.
@@ -98,6 +105,10 @@ public struct ScatterJob: TaggedRecord, Sendable {
         field(70, &baseFiles)
         field(71, &baseDigest)
         field(110, &cacheKeys)
+        field(111, &referred)
+        field(112, &superseded)
+        field(113, &cacheDifference)
+        field(120, &chain)
     }
 
     public var state: GatherState { end.state }
@@ -114,12 +125,12 @@ public struct ScatterJob: TaggedRecord, Sendable {
     }
 
     /// The archives of the shipped files. If both have a path, the last one wins.
-    public var fileArchives: [[Blob]] { [baseFiles, files].filter { !$0.isEmpty } }
+    public var fileArchives: [[Blob]] { [baseFiles, chain.archive, files].filter { !$0.isEmpty } }
 
     /// Every blob that the record names, released ones included.
     public var blobs: [Blob] {
         files + baseFiles + header + input.map(\.blob) + results.flatMap(\.blobs) + (end.merged?.blobs ?? [])
-            + cacheKeys.map(\.blob)
+            + cacheKeys.map(\.blob) + referred + chain.archive
     }
 
     mutating func changeBlobs(_ change: (inout Blob) -> Void) {
@@ -129,6 +140,8 @@ public struct ScatterJob: TaggedRecord, Sendable {
         for i in input.indices { change(&input[i].blob) }
         for i in results.indices { for j in results[i].blobs.indices { change(&results[i].blobs[j]) } }
         for i in cacheKeys.indices { change(&cacheKeys[i].blob) }
+        for i in referred.indices { change(&referred[i]) }
+        for i in chain.archive.indices { change(&chain.archive[i]) }
         if var merged = end.merged {
             for j in merged.blobs.indices { change(&merged.blobs[j]) }
             end.merged = merged
@@ -194,13 +207,18 @@ public struct ScatterJobUpdate: TaggedRecord, Sendable {
     public init(of whole: ScatterJob, segments: Int, batches: Int, now: UInt64) {
         (job, self.now) = (whole, now)
         (job.rootPod, job.leafPod) = (nil, nil)
+        // Nodes resolve references, so followers of every release see plain results.
+        job.referred = []
+        job.superseded = ShardSet()
+        job.cacheDifference = ""
         job.input = Array(whole.input.dropFirst(segments).prefix(ScatterJobUpdate.pageItems))
         var blobs = 0
         job.results = Array(
             whole.results.dropFirst(batches).prefix { batch in
                 defer { blobs += batch.blobs.count }
                 return blobs < ScatterJobUpdate.pageItems
-            })
+            }
+        ).map(\.asRead)
         isPartial = segments + job.input.count < whole.input.count || batches + job.results.count < whole.results.count
     }
 

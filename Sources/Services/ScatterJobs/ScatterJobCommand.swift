@@ -39,6 +39,12 @@ public struct ScatterJobCommand: TaggedRecord, Sendable {
         public var filesDigest = ""
         /// That archive becomes ``ScatterJob/baseFiles``.
         public var isBase = false
+        /// Above 0, the root sends what it has taken from the job's sources: their files, or else input.
+        public var epoch: Int = 0
+        public var sourceFiles: [Blob] = []
+        /// The size of the shards, if the root has chosen it.
+        public var shardBytes: UInt64 = 0
+        public var warnings: [String] = []
 
         public init() {}
         public static var absent: Feed { Feed() }
@@ -52,6 +58,10 @@ public struct ScatterJobCommand: TaggedRecord, Sendable {
             field(6, &isLast)
             field(20, &filesDigest)
             field(70, &isBase)
+            field(120, &epoch)
+            field(121, &sourceFiles)
+            field(122, &shardBytes)
+            field(123, &warnings)
         }
     }
 
@@ -65,6 +75,12 @@ public struct ScatterJobCommand: TaggedRecord, Sendable {
         public var status = RootStatus()
         /// If set, the command adds only these.
         public var cacheKeys = CacheKeys.absent
+        /// What the batches refer to.
+        public var referred: [Blob] = []
+        /// With the keys of a job with `refresh`: the earlier results under them.
+        public var superseded: [SupersededResults] = []
+        /// With keys: why they were not in the cache.
+        public var difference: String = ""
 
         public init() {}
         public static var absent: Commit { Commit() }
@@ -76,6 +92,13 @@ public struct ScatterJobCommand: TaggedRecord, Sendable {
             field(4, &failures)
             field(5, &status)
             field(110, &cacheKeys)
+            field(111, &referred)
+            field(112, &superseded)
+            field(113, &difference)
+        }
+
+        fileprivate var needsLevel4: Bool {
+            !referred.isEmpty || !superseded.isEmpty || !difference.isEmpty || batches.contains { $0.resolvedBytes > 0 }
         }
     }
 
@@ -141,6 +164,12 @@ public struct ScatterJobCommand: TaggedRecord, Sendable {
     /// The lowest feature level at which the log may contain this command.
     public var neededLevel: Int {
         switch action {
+        case .create(let job) where job.chain != .absent || job.spec.neededLevel >= JobChain.featureLevel:
+            max(job.spec.neededLevel, JobChain.featureLevel)
+        case .feed(let feed)
+        where feed.epoch > 0 || !feed.sourceFiles.isEmpty || feed.shardBytes > 0 || !feed.warnings.isEmpty:
+            JobChain.featureLevel
+        case .commit(let commit) where commit.needsLevel4: CacheKeys.referenceLevel
         case .create(let job) where [job.rootPod, job.leafPod].contains { $0?.needsLevel3 == true }: 3
         case .feed(let feed) where feed.isBase: 3
         case .create(let job) where job.spec.shardsAreFiles && !job.spec.grid.isEmpty: 3

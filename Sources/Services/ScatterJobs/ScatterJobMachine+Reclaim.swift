@@ -13,10 +13,13 @@ extension ScatterJobMachine {
             request.sparesCache = canReclaim(request, level: level)
         }
         var freed = 0
-        let candidates = table.values.filter { request.owner ?? $0.owner == $0.owner }
-            .map { (rank: $0.isCollected ? 0 : 1, age: $0.endedAt, id: $0.id) }.sorted { $0 < $1 }
+        let candidates = table.compactMap {
+            request.owner ?? $0.owner == $0.owner ? (rank: $0.isCollected ? 0 : 1, age: $0.endedAt, id: $0.id) : nil
+        }.sorted { $0 < $1 }
         for candidate in candidates where freed < request.bytes {
-            guard let spent = table[candidate.id]?.releasableBlobs(for: request, level: level) else { continue }
+            guard let spent = table[candidate.id].map({ releasableBlobs(of: $0, for: request, level: level) }) else {
+                continue
+            }
             let bytes: Int = spent.bytes(on: request.node)
             guard bytes > 0 else { continue }
             freed += bytes
@@ -31,10 +34,17 @@ extension ScatterJobMachine {
 
     /// Whether the request would release anything, so that a node does not fill the log with useless ones.
     public func canReclaim(_ request: ScatterJobCommand.Reclaim, level: Int) -> Bool {
-        table.values.contains { job in
+        table.contains { job in
             request.owner ?? job.owner == job.owner
-                && job.releasableBlobs(for: request, level: level).contains { $0.holders.contains(request.node) }
+                && releasableBlobs(of: job, for: request, level: level).contains { $0.holders.contains(request.node) }
         }
+    }
+
+    private func releasableBlobs(of job: ScatterJob, for request: ScatterJobCommand.Reclaim, level: Int) -> [Blob] {
+        let spent: [Blob] = job.releasableBlobs(for: request, level: level)
+        guard !spent.isEmpty, isNeeded(job) else { return spent }
+        let needed: Set<ContentDigest> = Set(job.outputBlobs.map(\.digest))
+        return spent.filter { !needed.contains($0.digest) }
     }
 }
 
@@ -43,11 +53,11 @@ extension ScatterJob {
     public var hasReleasedResults: Bool { results.contains { $0.blobs.contains(where: \.isReleased) } }
 
     /// The job has ended without all its input, so it can never run again.
-    var isAbandoned: Bool { state.isTerminal && !inputEnded }
+    var isAbandoned: Bool { state.isTerminal && !isSubmitted }
 
     /// The job can be retried, now or after a failure.
     private var mayBeRetried: Bool {
-        state != .succeeded && rootPod != nil && (inputEnded || !state.isTerminal) && !hasReleasedResults
+        state != .succeeded && rootPod != nil && (isSubmitted || !state.isTerminal) && !hasReleasedResults
     }
 
     /// The blobs that may go: all of a collected job; otherwise the input of shards that are done, and acknowledged
@@ -65,7 +75,8 @@ extension ScatterJob {
     fileprivate func releasableBlobs(for request: ScatterJobCommand.Reclaim, level: Int) -> [Blob] {
         let spent: [Blob] = spentBlobs(for: request, level: level)
         guard spec.cache, request.sparesCache, !request.streams.contains(key) else { return spent }
-        let cached: Set<ContentDigest> = Set((results.flatMap(\.blobs) + cacheKeys.map(\.blob)).map(\.digest))
+        let cached: Set<ContentDigest> = Set(
+            (results.flatMap(\.blobs) + referred + cacheKeys.map(\.blob)).map(\.digest))
         return spent.filter { !cached.contains($0.digest) }
     }
 
@@ -95,11 +106,15 @@ extension ScatterJob {
     var acknowledgedResults: [Blob] {
         guard spec.merge == nil else { return [] }
         var spent: [Blob] = []
+        var unread: Int = referred.isEmpty ? 0 : results.count { $0.resolvedBytes > 0 }
         for (i, batch) in results.enumerated() where batch.failed.isEmpty && batch.timedOut.isEmpty {
             if spec.unordered ? i < delivered : batch.done.end <= delivered {
-                spent += batch.blobs.filter { !$0.isReleased }
+                spent += batch.blobs.prefix(batch.resolvedBytes > 0 ? 1 : .max).filter { !$0.isReleased }
+                if batch.resolvedBytes > 0 { unread -= 1 }
             }
         }
+        // Any batch may refer to any of these, also one that is still to come.
+        if unread == 0, hasAllRunnable || state.isTerminal { spent += referred.filter { !$0.isReleased } }
         return spent
     }
 }

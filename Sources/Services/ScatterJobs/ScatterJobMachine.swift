@@ -17,7 +17,7 @@ public struct ScatterJobMachine: Sendable {
     public static let clientPatience = TimeSpan.seconds(60)
     static let rootFailureLimit = 5
 
-    var table: [String: ScatterJob] = [:]
+    var table: JobTable = JobTable()
     /// The ids of the jobs that have not ended.
     public private(set) var running: Set<String> = []
     /// No job expires or is cancelled before this log time. It may be earlier than needed, which changes no state.
@@ -29,9 +29,20 @@ public struct ScatterJobMachine: Sendable {
     public init() {}
 
     public subscript(id: String) -> ScatterJob? { table[id] }
-    public var isEmpty: Bool { table.isEmpty }
+    public var isEmpty: Bool { table.count == 0 }
+    public func job(withKey key: UInt64) -> ScatterJob? { table.id(ofKey: key).flatMap { table[$0] } }
+    /// Oldest first, with the deleted ones whose data is kept.
+    public var jobs: [ScatterJob] { jobs { _ in true } }
+
     /// Oldest first.
-    public var jobs: [ScatterJob] { table.values.sorted { ($0.uid, $0.id) < ($1.uid, $1.id) } }
+    public func jobs(where isWanted: (borrowing ScatterJob) -> Bool) -> [ScatterJob] {
+        table.compactMap { isWanted($0) ? (uid: $0.uid, id: $0.id) : nil }.sorted { $0 < $1 }.compactMap {
+            table[$0.id]
+        }
+    }
+
+    /// The keys of the jobs that may differ from those of an earlier copy, or that only one of both has.
+    public func changedKeys(since earlier: ScatterJobMachine) -> Set<UInt64> { table.changedKeys(since: earlier.table) }
 
     /// The jobs that changed since the last call, and whether each was created, ended, retried or removed.
     public mutating func takeChanged() -> [(id: String, isNewState: Bool)] {
@@ -49,10 +60,26 @@ public struct ScatterJobMachine: Sendable {
         switch command.action {
         case .create(let seed): return create(command.id, seed, index: index, now: now, isNameTaken: isNameTaken)
         case .reclaim(let request): return reclaim(request, level: level)
-        default: break
+        case .relocate: break
+        default: if table[command.id]?.isDeleted == true { return .notFound("gather \(command.id)") }
         }
         guard table[command.id]?.key == command.key else { return .notFound("gather \(command.id)") }
-        return change(command.id) { $0.apply(command.action, now: now, level: level) }
+        if case .retry(let retry) = command.action, let job = table[command.id],
+            let refusal = chainRefusal(ofRetry: retry, of: job)
+        {
+            return refusal
+        }
+        let wasRunning: Bool = running.contains(command.id)
+        let result: SchedulingResult = change(command.id) { $0.apply(command.action, now: now, level: level) }
+        guard result == .done else { return result }
+        switch command.action {
+        case .commit(let commit) where commit.cacheKeys != .absent: supersede(commit.superseded, by: command.id)
+        // A client that only shows that it is there has been sending for a while.
+        case .feed(let feed): reviewChain(from: command.id, now: now, isPatient: feed != .absent)
+        case .retry: reviewChain(from: command.id, now: now)
+        default: if wasRunning, !running.contains(command.id) { noteEnd(of: command.id, now: now) }
+        }
+        return result
     }
 
     /// Clients cancel and delete all jobs with the commands of the scheduling machine. Nil if the command is not about a
@@ -60,8 +87,8 @@ public struct ScatterJobMachine: Sendable {
     public mutating func apply(onBehalfOf command: SchedulingCommand, now: UInt64) -> SchedulingResult? {
         switch command {
         case .createGather(let seed, _) where table[seed.id] != nil: return ScatterJobMachine.exists(seed.id)
-        case .cancelGather(let id) where table[id] != nil: return change(id) { $0.finish(JobEnd(.cancelled), now: now) }
-        case .forgetGather(let id) where table[id] != nil:
+        case .cancelGather(let id) where table[id] != nil: return finish(id, JobEnd(.cancelled), now: now)
+        case .forgetGather(let id) where table[id]?.isDeleted == false:
             guard !running.contains(id) else {
                 return .refused(.conflict, "gather \(id) is running", hint: "cancel it first")
             }
@@ -74,20 +101,28 @@ public struct ScatterJobMachine: Sendable {
     public mutating func expire(now: UInt64, level: Int = .max) {
         guard let next = nextDeadline, next <= now else { return }
         nextDeadline = nil
-        for (id, deadline) in table.mapValues(\.deadline) {
-            guard let deadline, deadline <= now else {
-                note(deadline)
-                continue
-            }
+        for id in table.compactMap({ $0.deadline ?? .max <= now ? $0.id : nil }).sorted() {
             if running.contains(id) {
                 let reason =
                     "the job's client was gone for \(ScatterJobMachine.clientPatience) before it had sent all input"
                 let end = JobEnd(.cancelled, because: reason, cause: level >= Cause.featureLevel ? .clientGone : nil)
-                _ = change(id) { $0.finish(end, now: now) }
+                _ = finish(id, end, now: now)
             } else {
                 remove(id)
             }
         }
+        note(table.compactMap { $0.deadline }.min())
+    }
+
+    private mutating func finish(_ id: String, _ end: JobEnd, now: UInt64) -> SchedulingResult {
+        let result: SchedulingResult = change(id) { $0.finish(end, now: now) }
+        if result == .done { noteEnd(of: id, now: now) }
+        return result
+    }
+
+    private mutating func noteEnd(of id: String, now: UInt64) {
+        supersedeAllIfKeysAreMissing(of: id)
+        reviewChain(from: id, now: now)
     }
 
     private static func exists(_ id: String) -> SchedulingResult {
@@ -100,8 +135,15 @@ public struct ScatterJobMachine: Sendable {
     {
         if let why = ScatterPods.violation(id: id) ?? seed.spec.violation { return .refused(.badInput, why, hint: nil) }
         guard table[id] == nil, !isNameTaken else { return ScatterJobMachine.exists(id) }
-        guard seed.key != 0, !table.values.contains(where: { $0.key == seed.key }) else {
+        guard seed.key != 0, table.id(ofKey: seed.key) == nil else {
             return .refused(.conflict, "gather \(id) has no key of its own", hint: "submit it again")
+        }
+        guard seed.chain.matches(seed.spec), seed.chain.sources.isEmpty || seed.rootPod != nil else {
+            return .refused(.badInput, "gather \(id): invalid sources", hint: nil)
+        }
+        if let gone = seed.chain.sources.first(where: { table[$0.id]?.key != $0.key || table[$0.id]?.isDeleted == true }
+        ) {
+            return .notFound("gather \(gone.id)")
         }
         guard running.count < SchedulingLimits.runningGathers else {
             return .refused(
@@ -109,9 +151,12 @@ public struct ScatterJobMachine: Sendable {
         }
         // Jobs with the cache are counted apart, so that many others do not displace their results.
         let isFull: Bool = table.count >= ScatterJobMachine.jobLimit
-        let collected = table.values.lazy.filter { $0.isCollected && (isFull || $0.spec.cache == seed.spec.cache) }
+        let collected = table.compactMap { job -> (endedAt: UInt64, id: String)? in
+            let isCounted: Bool = job.isCollected && (isFull || job.spec.cache == seed.spec.cache) && !job.isDeleted
+            return isCounted ? (job.endedAt, job.id) : nil
+        }
         if collected.count >= ScatterJobMachine.collectedLimit || isFull,
-            let oldest = collected.min(by: { ($0.endedAt, $0.id) < ($1.endedAt, $1.id) })
+            let oldest = collected.lazy.filter({ !seed.chain.sources.map(\.id).contains($0.id) }).min(by: <)
         {
             remove(oldest.id)
         }
@@ -124,21 +169,28 @@ public struct ScatterJobMachine: Sendable {
         (job.key, job.owner, job.client) = (seed.key, seed.owner, seed.client.clipped(Limits.nameBytes))
         (job.rootPod, job.leafPod, job.skipped) = (seed.rootPod, seed.leafPod, seed.skipped)
         (job.uid, job.startedAt, job.fedAt) = (index, now, now)
+        job.chain = seed.chain.submitted
         job.derive()
-        table[id] = job
+        table.insert(job)
+        defer { reviewChain(from: id, now: now) }
         return change(id) { _ in .created([seed.key]) }
     }
 
     /// All changes of a record go through here.
-    mutating func change(_ id: String, _ edit: (inout ScatterJob) -> SchedulingResult) -> SchedulingResult {
-        guard let at = table.index(forKey: id) else { return .notFound("gather \(id)") }
-        let result = edit(&table.values[at])
+    /// - Parameter isNewState: the job's pods must change, although it has neither begun nor ended.
+    mutating func change(_ id: String, isNewState: Bool = false, _ edit: (inout ScatterJob) -> SchedulingResult)
+        -> SchedulingResult
+    {
+        guard let result = table.edit(id, edit) else { return .notFound("gather \(id)") }
         guard result.error == nil, result != .unchanged else { return result }
-        table.values[at].revision += 1
+        let after: (isTerminal: Bool, deadline: UInt64?)? = table.edit(id) { job in
+            job.revision += 1
+            return (job.state.isTerminal, job.deadline)
+        }
         revision += 1
-        let isNewState = table.values[at].state.isTerminal ? running.remove(id) != nil : running.insert(id).inserted
-        changed[id] = isNewState || changed[id] == true
-        note(table.values[at].deadline)
+        let hasTurned: Bool = after?.isTerminal == true ? running.remove(id) != nil : running.insert(id).inserted
+        changed[id] = isNewState || hasTurned || changed[id] == true
+        note(after?.deadline)
         return result
     }
 
@@ -146,11 +198,17 @@ public struct ScatterJobMachine: Sendable {
         if let deadline { nextDeadline = min(deadline, nextDeadline ?? .max) }
     }
 
-    private mutating func remove(_ id: String) {
-        table[id] = nil
+    mutating func remove(_ id: String) {
+        guard var job = table.remove(id) else { return }
         running.remove(id)
         changed[id] = true
         revision += 1
+        if job.hasOutput, isNeeded(job) {
+            job.id = job.idAfterDeletion
+            job.cacheKeys = []
+            table.insert(job)
+        }
+        for source in job.chain.sources { removeIfUnneeded(source.key) }
     }
 
     // MARK: - Snapshot
@@ -160,7 +218,7 @@ public struct ScatterJobMachine: Sendable {
     public init(decoding reader: inout ByteReader) throws(WireError) {
         for var job in try [ScatterJob](reading: &reader) {
             job.derive()
-            table[job.id] = job
+            table.insert(job)
             if !job.state.isTerminal { running.insert(job.id) }
             note(job.deadline)
             changed[job.id] = true
@@ -169,8 +227,11 @@ public struct ScatterJobMachine: Sendable {
 
     /// Stops the program if the parts of the state disagree. Only tests and the simulator call it.
     package func checkInvariants() {
-        precondition(running == Set(table.values.filter { !$0.state.isTerminal }.map(\.id)))
-        for job in table.values {
+        precondition(running == Set(table.compactMap { $0.state.isTerminal ? nil : $0.id }))
+        for job in jobs {
+            precondition(!job.isDeleted || isNeeded(job), "a deleted job stays only while it is needed")
+            precondition(
+                !job.awaitsSources || job.state.isTerminal || !job.isSubmitted || !waitsForSources(of: job).isEmpty)
             precondition(job.done.isDisjoint(with: job.failed) && job.done.isDisjoint(with: job.timedOut))
             precondition(
                 job.results.reduce(job.skipped.count) { $0 + $1.done.count } == job.done.count, "no shard is done twice"

@@ -91,7 +91,7 @@ public struct ScatterPods: Sendable {
         let expired: Set<UInt64> = expiredRejections(owned.values.joined(), now: now)
         var steps: [Step] = []
         for (id, pods) in owned.sorted(by: { $0.key < $1.key }) {
-            let isRunning = jobs.running.contains(id)
+            let isRunning = jobs.running.contains(id) && jobs[id]?.awaitsSources == false
             var planned: [Step] = isRunning ? [] : ScatterPods.delete(pods)
             if let position = allotment.census.positions[id], allotment.shares[position].isAdmitted {
                 let (job, new): (LeafCensus.Job, [String?]) = (

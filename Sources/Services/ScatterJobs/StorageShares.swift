@@ -105,16 +105,22 @@ public struct StorageShares: Sendable {
     }
 }
 
-extension ScatterJobMachine {
-    public func job(withKey key: UInt64) -> ScatterJob? { table.values.first { $0.key == key } }
-}
-
 extension ScatterJob {
     /// The job waits for input that would complete a shard, so none of the input that it has can be used up.
-    public var isStarved: Bool { !state.isTerminal && !inputEnded && settledCount >= shardCount }
+    public var isStarved: Bool {
+        guard !state.isTerminal, !awaitsSources else { return false }
+        return awaitsSourceFiles || !inputEnded && settledCount >= shardCount
+    }
 
     /// The digests of the stored blobs that could leave before the job gets more input.
     public var passingDigests: Set<ContentDigest> {
         Set(blobs.map(\.digest)).subtracting((fileArchives.joined() + header + neededInput).map(\.digest))
+    }
+}
+
+extension ScatterJobMachine {
+    /// The bytes on a node that must stay until this job has read them.
+    public func sourceBytes(of job: ScatterJob, on node: NodeID) -> Int {
+        Set(job.neededSources.map(\.key)).reduce(0) { $0 + (self.job(withKey: $1)?.outputBlobs.bytes(on: node) ?? 0) }
     }
 }

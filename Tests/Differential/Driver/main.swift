@@ -46,6 +46,18 @@ func say(_ text: String) { send(Array((text + "\n").utf8), to: 2) }
 func run(_ verb: String, id: String, _ arguments: Arguments) async throws {
     let cluster = try await Cluster.connect()
     switch verb {
+    case "submit" where arguments["from"] != nil:
+        let (leaf, source): (String, String) = (arguments["leaf"] ?? "", arguments["from"] ?? "")
+        let (patterns, options): ([String], ScatterOptions) = (arguments.all("item"), try ScatterOptions(arguments))
+        let job: Gather =
+            if patterns.isEmpty {
+                try await cluster.scatter(
+                    leaf, from: source, .lines(arguments["count"].flatMap { Int($0) } ?? 0),
+                    format: arguments["format"] == "csv" ? .csv : .lines, options: options)
+            } else {
+                try await cluster.scatter(leaf, from: source, files: patterns, options: options)
+            }
+        job.warnings.forEach(say)
     case "submit" where arguments["sharder"] == "grid":
         let job = try await cluster.scatter(
             arguments["leaf"] ?? "", grid: arguments.all("item"), options: ScatterOptions(arguments))

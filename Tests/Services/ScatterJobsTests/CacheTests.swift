@@ -21,10 +21,10 @@ extension JobBench {
 
     /// Whether a later job that differs in this way finds the job.
     fileprivate func serves(_ change: (inout ScatterJob) -> Void) -> Bool {
-        var (later, query) = (job, CacheQuery())
-        (later.id, later.key, query.before) = ("later", 8, .max)
+        var later = job
+        (later.id, later.key) = ("later", 8)
         change(&later)
-        return machine.cacheSource(for: later, query) != nil
+        return machine.cachePeers(of: later, context: .absent).contains { !$0.cacheKeys.isEmpty }
     }
 }
 

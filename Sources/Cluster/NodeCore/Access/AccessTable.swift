@@ -117,6 +117,7 @@ public enum AccessTable {
     public static func verdict(on request: AccessRequest, by authority: Authority, _ facts: some AccessFacts) -> Verdict
     {
         if let verdict = SharedJobAccess.verdict(on: request, by: authority, facts) { return verdict }
+        if let verdict = verdict(onSourcesOf: request, by: authority, facts) { return verdict }
         let needed: [Claim]
         // Most commands come through doors that are open for all commands of their kind. They need no list of claims.
         switch (authority, request) {
@@ -156,6 +157,18 @@ public enum AccessTable {
             return verdict
         }
         return missing.isEmpty ? .allowed : .refused(refusal(of: authority, missing: missing))
+    }
+
+    /// Nil unless the request creates a job from one whose data the client may not read.
+    private static func verdict(onSourcesOf request: AccessRequest, by authority: Authority, _ facts: some AccessFacts)
+        -> Verdict?
+    {
+        guard case .command(.scatter(let command)) = request, case .create(let job) = command.action else { return nil }
+        // The key makes sure that the job which is judged here is the one that the command finds.
+        return job.chain.sources.lazy.map { source in
+            facts.hasJob(source.id, key: source.key)
+                ? verdict(on: .content(gather: source.id), by: authority, facts) : .unknownJob
+        }.first { $0 != .allowed }
     }
 
     static let invalidCredential = CoterieError(

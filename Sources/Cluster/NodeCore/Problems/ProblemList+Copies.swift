@@ -14,7 +14,7 @@ extension ProblemList {
 
     var copyProblems: [Problem] {
         guard let stores else { return [] }
-        return state.scatter.jobs.filter { !$0.isCollected }.compactMap { job in
+        return state.scatter.jobs { !$0.isCollected || !state.scatter.dependents(of: $0).isEmpty }.compactMap { job in
             let wanted: Int = ContentPlan.copies(of: job.spec, members: stores.members)
             var fewest: Int = wanted
             var isLost: Bool = false

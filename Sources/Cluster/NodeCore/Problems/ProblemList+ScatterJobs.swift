@@ -5,7 +5,7 @@ import Scheduling
 
 extension ProblemList {
     var scatterProblems: [Problem] {
-        let jobs: [ScatterJob] = state.scatter.jobs
+        let jobs: [ScatterJob] = state.scatter.jobs { $0.state == .running || $0.state == .failed }
         // A job with running shards does not wait, even if more leaves would like a node.
         let stalled: [ScatterJob] = jobs.filter {
             $0.state == .running && time.hasLasted(since: time.wall(ofLog: $0.startedAt))
@@ -21,7 +21,7 @@ extension ProblemList {
         let progress: GatherProgress = job.progress(now: time.log)
         let (failed, cause): (Int, GatherFailure?) = (progress.failed + progress.timedOut, progress.failures.first)
         let shards: String = failed == 0 ? "" : " in \(failed) of \(counted(progress.total, "shard"))"
-        let canRetry: Bool = job.retryRefusal == nil && job.inputEnded
+        let canRetry: Bool = job.retryRefusal == nil && job.isSubmitted
         return Problem(
             kind: .scatterFailed, object: ("Gather", job.id), source: .gather(job.id),
             message: "scatter job \(job.id) has failed\(shards)", since: time.wall(ofLog: job.endedAt),

@@ -36,6 +36,10 @@ public enum JobOption: Sendable {
     case rows
     case fileColumns
     case cache
+    case refresh
+    case fromJob
+    case fromFiles
+    case fileFrom
     case grid
     case csv
     case header
@@ -96,6 +100,10 @@ public enum JobOption: Sendable {
         case .rows: ["--rows", "rows", "rows", "scatter(leaf, rows:)"]
         case .fileColumns: ["--file-column", nil, "fileColumns", "fileColumns"]
         case .cache: ["--cache", "cache", "cache", "cache"]
+        case .refresh: ["--refresh", "refresh", "refresh", "refresh"]
+        case .fromJob: ["--from", "fromJob", "fromJob", "scatter(leaf, from:)"]
+        case .fromFiles: ["--files", "fromFiles", "fromFiles", "scatter(leaf, from:, files:)"]
+        case .fileFrom: ["--file-from", "fileFrom", "fileFrom", "fileFrom"]
         case .grid: ["--grid", "grid", "grid", "scatter(leaf, grid:)"]
         case .csv: ["--csv", "csv", "records=csv", "format: .csv"]
         case .header: ["--header", "header", "header=N", "header"]
@@ -159,6 +167,10 @@ public struct JobOptions: Sendable {
     public var hasRows: Bool = false
     public var fileColumns: [String] = []
     public var cache: Bool = false
+    public var refresh: Bool = false
+    public var fromJob: String? = nil
+    public var fromFiles: [String] = []
+    public var fileFrom: [String] = []
     public var grid: [String] = []
     public var csv: Bool = false
     public var header: Int? = nil
@@ -189,7 +201,7 @@ public struct JobOptions: Sendable {
         switch client {
         case .commandLine: nil
         case .manifest: nil
-        case .http: hasInput || open ? .lines(1) : .index(1)
+        case .http: hasInput || open || fromJob != nil ? .lines(1) : .index(1)
         case .swift: nil
         }
     }
@@ -221,6 +233,10 @@ public struct JobOptions: Sendable {
         spec.shardsAreRows = hasRows
         spec.fileColumns = fileColumns
         spec.cache = cache
+        spec.refresh = refresh
+        if let fromJob { spec.fromJob = fromJob }
+        spec.fromFiles = fromFiles
+        spec.fileFrom = fileFrom
         spec.grid = grid
         spec.csv = csv
         if let header { spec.header = header }
@@ -333,6 +349,27 @@ public struct JobOptions: Sendable {
         if cacheSetup && setup == nil {
             report(.cacheSetup, "needs \(names([.setup]))", nil, isWarning: false)
         }
+        if refresh && !cache {
+            report(.refresh, "needs \(names([.cache]))", nil, isWarning: false)
+        }
+        if !fromFiles.isEmpty && fromJob == nil {
+            report(.fromFiles, "needs \(names([.fromJob]))", nil, isWarning: false)
+        }
+        if fromJob == "" {
+            report(.fromJob, "needs the id of a job", nil, isWarning: false)
+        }
+        if fileFrom.contains("") {
+            report(.fileFrom, "needs the id of a job", nil, isWarning: false)
+        }
+        if fromJob != nil && hasInput {
+            report(.fromJob, "does not go with \(names([.input]))", "give only one", isWarning: false)
+        }
+        if fromJob != nil && !takesRecords && fromFiles.isEmpty {
+            report(.fromJob, "does not go with \(names(sharders))", "to give every shard that job's files, use \(names([.fileFrom]))", isWarning: false)
+        }
+        if here != nil && !(fromFiles + fileFrom).isEmpty {
+            report(.here, "ships nothing, so it cannot take the files of another job", nil, isWarning: false)
+        }
         if frames && !streamLeaf {
             report(.frames, "needs \(names([.streamLeaf]))", nil, isWarning: false)
         }
@@ -342,7 +379,7 @@ public struct JobOptions: Sendable {
         if tagged && frames {
             report(.tagged, "does not go with \(names([.frames]))", "give only one", isWarning: false)
         }
-        if streamLeaf && (hasShardFiles || hasRows || !grid.isEmpty) {
+        if streamLeaf && (hasFileShards || hasRows || !grid.isEmpty) {
             report(.streamLeaf, "does not go with \(names(sharders))", "list the work as lines of input", isWarning: false)
         }
         if !fileColumns.isEmpty && !hasRows {
@@ -393,7 +430,7 @@ public struct JobOptions: Sendable {
         if [.http].contains(client), open && (hasInput || hasFiles) {
             report(.open, "does not go with \(names([.input])) or \(names([.files]))", "send them later", isWarning: false)
         }
-        if [.http].contains(client), !open && !hasInput && takesRecords && !sharders.isEmpty {
+        if [.http].contains(client), !open && !hasInput && fromJob == nil && takesRecords && !sharders.isEmpty {
             report(nil, "this sharder needs \(names([.input])), or \(names([.open]))", nil, isWarning: false)
         }
         if [.http].contains(client), hasShardFiles && !open {
@@ -417,10 +454,10 @@ public struct JobOptions: Sendable {
         if cache && shards ?? 1 > 1 {
             report(.cache, "reuses little with \(names([.shards])), whose cuts all move when the input grows", "use \(names([.lines]))", isWarning: true)
         }
-        if decompress == true && hasShardFiles {
+        if decompress == true && hasFileShards {
             report(.decompress, "has no effect on \(names([.shardFiles]))", "decompress \"$1\" in the leaf", isWarning: true)
         }
-        if decompress == true && !takesRecords && !hasShardFiles && !hasRows {
+        if decompress == true && !takesRecords && !hasFileShards && !hasRows {
             report(.decompress, "has no effect, because the job has no input", nil, isWarning: true)
         }
         if [.swift].contains(client), args && (decompress == true || hasRecordFormat) {

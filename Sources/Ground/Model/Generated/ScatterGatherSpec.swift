@@ -78,6 +78,15 @@ public struct ScatterGatherSpec: Hashable, Sendable {
     public var strict: Bool
     /// With `streamLeaf`: each line begins with an id, which its answer repeats; other output goes to the log.
     public var streamTagged: Bool
+    /// With `cache`: run every shard again, and never reuse its older results afterwards.
+    public var refresh: Bool
+    /// A job whose output is the input. This job waits until that one has succeeded.
+    public var fromJob: String?
+    /// With `fromJob`: one shard for each of its returned files that matches a pattern, or each folder if that ends
+    /// with /.
+    public var fromFiles: [String]
+    /// Jobs whose returned files every shard and the merge get. This job waits until they have succeeded.
+    public var fileFrom: [String]
     /// Records are rows of CSV or TSV, and every shard gets the header.
     public var csv: Bool
     /// Number of header lines, which every shard gets.
@@ -133,6 +142,10 @@ public struct ScatterGatherSpec: Hashable, Sendable {
         copyFiles: Bool = false,
         strict: Bool = false,
         streamTagged: Bool = false,
+        refresh: Bool = false,
+        fromJob: String? = nil,
+        fromFiles: [String] = [],
+        fileFrom: [String] = [],
         csv: Bool = false,
         header: Int? = nil,
         recordStart: String? = nil,
@@ -178,6 +191,10 @@ public struct ScatterGatherSpec: Hashable, Sendable {
         self.copyFiles = copyFiles
         self.strict = strict
         self.streamTagged = streamTagged
+        self.refresh = refresh
+        self.fromJob = fromJob
+        self.fromFiles = fromFiles
+        self.fileFrom = fileFrom
         self.csv = csv
         self.header = header
         self.recordStart = recordStart
@@ -193,6 +210,10 @@ public struct ScatterGatherSpec: Hashable, Sendable {
     public var neededLevel: Int {
         if streamTagged != false { return 4 }
         if strict != false { return 4 }
+        if refresh != false { return 4 }
+        if fromJob != nil { return 4 }
+        if fromFiles != [] { return 4 }
+        if fileFrom != [] { return 4 }
         if copyFiles != false { return 4 }
         if failFast != false { return 3 }
         if outputHeader != nil { return 3 }

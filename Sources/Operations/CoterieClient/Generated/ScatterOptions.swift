@@ -54,6 +54,10 @@ public struct ScatterOptions: Hashable, Sendable {
     public var fileColumns: [String] = []
     /// Reuse the results of your earlier jobs with this option, for shards that would get the same.
     public var cache: Bool = false
+    /// With cache: run every shard again, and never reuse its older results afterwards.
+    public var refresh: Bool = false
+    /// Jobs whose returned files every shard and the merge get. This job waits until they have succeeded.
+    public var fileFrom: [String] = []
     /// Number of header lines, which every shard gets.
     public var header: Int? = nil
     /// A record begins at a line with this prefix, as > in FASTA.
@@ -136,6 +140,8 @@ public struct ScatterOptions: Hashable, Sendable {
         options.keep = keep.map { TimeSpan($0) }
         options.fileColumns = fileColumns
         options.cache = cache
+        options.refresh = refresh
+        options.fileFrom = fileFrom
         options.header = header
         options.recordStart = recordStart
         options.recordLines = recordLines

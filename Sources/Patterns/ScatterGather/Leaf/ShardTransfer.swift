@@ -32,8 +32,7 @@ struct ShardTransfer {
     func store(_ result: ShardTask.Result, head: ShardResult, epoch: Int) async -> [Blob] {
         var writes: [LoopFuture<Blob?>] = []
         var (offset, isSound): (Int, Bool) = (0, true)
-        // The root counts its own blobs from 1.
-        let firstSerial: UInt64 = 1 << 63 | task.order.attempt.number << 20
+        let firstSerial: UInt64 = .random(in: 0..<1 << 62)
         while isSound, offset < result.facts.bodyBytes, !task.isDropped {
             var beginning = ByteWriter()
             beginning.raw(ResultBlob.prefix(epoch: epoch, serial: firstSerial + UInt64(writes.count)))

@@ -41,7 +41,9 @@ struct WorkspacePreparation {
                 report("leaf: the setup's result is not cached, so each leaf runs it: \(error.message)")
                 _ = try? await node.send(.withholdResult)
                 // The setup has not seen the second archive, so it must start over with all files.
-                guard !job.baseFiles.isEmpty, !job.files.isEmpty else { return try await keepChanges(of: workspace) }
+                guard !job.baseFiles.isEmpty, job.fileArchives.count > 1 else {
+                    return try await keepChanges(of: workspace)
+                }
                 mounted = try await node.mount(.files)
             }
         }

@@ -10,7 +10,7 @@ extension JobHandle {
     /// Only a job with all its input can be retried, so an upload gets a moment to finish. It may be endless.
     func awaitInputAfterFailingFast() async {
         let until: MonotonicTime = loop.now + JobHandle.inputGrace
-        while job.hasFailedFast, !job.inputEnded, loop.now < until {
+        while job.hasFailedFast, !job.isSubmitted, loop.now < until {
             await changed.wait(atMost: until - loop.now, on: loop)
         }
     }

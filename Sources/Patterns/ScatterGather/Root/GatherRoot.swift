@@ -67,6 +67,13 @@ public final class GatherRoot: SuppliedContainer {
         try await handle.refresh()
         try handle.checkOpen()
         handle.follow()
+        let sources: SourceFeed = SourceFeed(handle, epoch: epoch, scratch: scratch) { [transport] in
+            transport.backend(for: handle.id)
+        }
+        if handle.job.awaitsSourceFiles, let failure = try await sources.storeFiles() {
+            try await handle.send(.finish(epoch: epoch, JobEnd(.failed, because: "\(failure)")))
+            return
+        }
         let job = handle.job
         let elapsed = TimeSpan.milliseconds(Int64(clamping: handle.logTime - min(handle.logTime, job.startedAt)))
         let writer = ResultWriter(handle, epoch: epoch)
@@ -75,8 +82,12 @@ public final class GatherRoot: SuppliedContainer {
             legacy: legacy)
         self.dispatcher = dispatcher
         if job.spec.cache {
-            CacheLookup.start(
-                for: dispatcher, writer: writer, backend: transport.backend(for: handle.id), scratch: scratch)
+            CacheLookup.start(for: dispatcher, writer: writer, backend: transport.backend(for: handle.id))
+        }
+        if job.chain.input != nil, !job.inputEnded {
+            loop.spawn { [weak dispatcher] in
+                do throws(CoterieError) { try await sources.feedInput() } catch { dispatcher?.fail("\(error)") }
+            }
         }
         handle.onLoss = { [weak dispatcher] in dispatcher?.fail("\($0)") }
         legacy?.attach(dispatcher)

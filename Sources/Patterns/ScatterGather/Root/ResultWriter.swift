@@ -32,6 +32,7 @@ final class ResultWriter {
         var lowest = Int.max
         var holders: [Holder] = []
         var failures: [GatherFailure] = []
+        var referred: [Blob] = []
 
         var size: Int { bytes.count + Int(large?.count ?? 0) }
         var isFull: Bool {
@@ -54,7 +55,7 @@ final class ResultWriter {
     /// The batch that takes further small results.
     private var open: Batch?
     private var committed: (batches: Int, shards: ShardSet)
-    private var serial: UInt64 = 0
+    private var serial: UInt64 = .random(in: 0..<1 << 62)
     private var isEnded = false
     private var isStatusUrgent: Bool = false
     private var failure: CoterieError?
@@ -83,6 +84,18 @@ final class ResultWriter {
         let batch = Batch()
         batch.record.note(head)
         (batch.record.blobs, batch.count, batch.lowest, batch.holders) = (blobs, 1, head.shard, [holder])
+        batches.append(batch)
+        hasWork.signal()
+    }
+
+    /// Results from the cache, which the node has stored.
+    /// - Parameter referring: is committed no later than any batch with higher shards.
+    func add(reused record: ResultBatch, referring referred: [Blob]) {
+        let batch: Batch = Batch()
+        batch.record = record
+        batch.referred = referred
+        batch.count = record.done.count
+        batch.lowest = record.done.ranges.first?.lowerBound ?? 0
         batches.append(batch)
         hasWork.signal()
     }
@@ -137,6 +150,7 @@ final class ResultWriter {
             var commit = ScatterJobCommand.Commit()
             (commit.epoch, commit.position, commit.status) = (epoch, committed.batches, currentStatus)
             commit.batches = stored.map(\.record)
+            commit.referred = stored.flatMap(\.referred)
             commit.failures = Array(stored.flatMap(\.failures).prefix(GatherProgress.failureLimit))
             if isEnded, stored.count == batches.count, await maySucceed() {
                 try await succeed(with: commit)
@@ -172,7 +186,7 @@ final class ResultWriter {
         for batch in batches.sorted(by: { $0.lowest < $1.lowest }) {
             let needsWriting: Bool = batch.stored < batch.size
             if needsWriting, writing >= (isShortOfRoom ? 1 : ResultWriter.blobsInFlight) { continue }
-            blobs += max(batch.record.blobs.count, batch.size / Blob.usualBytes + 1)
+            blobs += max(batch.record.blobs.count + batch.referred.count, batch.size / Blob.usualBytes + 1)
             guard round.isEmpty || blobs <= ResultWriter.blobLimit else { break }
             round.append(batch)
             writing += needsWriting ? 1 : 0

@@ -7,27 +7,6 @@ import ScatterJobs
 import Security
 import Wire
 
-/// A SHA-256 hash, in less memory than a ``ContentDigest``.
-struct CacheKey: Hashable {
-    private var words = SIMD4<UInt64>()
-
-    init(_ digest: ContentDigest) {
-        for (index, digit) in digest.digits.utf8.enumerated() {
-            words[index / 16] = words[index / 16] << 4 | UInt64(digit > 57 ? digit - 87 : digit - 48)
-        }
-    }
-
-    /// The key of a shard that has so many equal ones before it in its job.
-    func replicate(_ number: Int) -> CacheKey {
-        var key: CacheKey = self
-        key.words[0] &+= UInt64(number)
-        return key
-    }
-
-    init(decoding reader: inout ByteReader) throws(WireError) { for index in 0..<4 { words[index] = try reader.u64() } }
-    func encode(into writer: inout ByteWriter) { for index in 0..<4 { writer.u64(words[index]) } }
-}
-
 final class ShardHasher {
     /// Must change whenever a release gives a shard with the same key something else.
     private static let version: UInt8 = 1
@@ -145,11 +124,7 @@ private struct Hashing {
     mutating func add(archive bytes: ArraySlice<UInt8>) throws(CoterieError) {
         reader.feed(Array(bytes))
         while true {
-            let event: TarReader.Event?
-            do { event = try reader.next() } catch {
-                throw CoterieError(.failed, "the job's files are damaged: \(error)")
-            }
-            switch event {
+            switch try reader.nextOfJob() {
             case nil: return
             case .content(let content): try add(content[...])
             case .entry(let entry):

@@ -60,8 +60,11 @@ export function gatherDetails(name, timeline) {
       return [
         h('p', { class: { running: 'watch', succeeded: 'good', cancelled: 'faint' }[gather.state] ?? 'bad' }, `${gather.state}: ${outcome(gather)}`), bar,
         h('dl', null, [['leaf', h('code', null, gather.leaf)], gather.merge && ['merge', h('code', null, gather.merge)], ['took', span(gather.milliseconds)], ['retried', count(gather.retried)], ['copied', count(gather.hedged)],
-          ['input', bytes(gather.bytesIn)], ['result', bytes(gather.bytesOut)], ['client', gather.client]].filter(Boolean).map(([term, text]) => [h('dt', null, term), h('dd', null, text)])),
-        gather.waiting?.map(reason => h('p', { class: 'watch' }, reason)),
+          ['input', bytes(gather.bytesIn)], ['result', bytes(gather.bytesOut)], ['client', gather.client],
+          ...(gather.sources ?? []).map(source => [`${source.use} from`, source.state === 'deleted' ? `${source.id} (deleted)` : link('gathers', source.id)]),
+          ...(gather.consumers ?? []).map(id => ['used by', link('gathers', id)]),
+          gather.cacheDifference && ['not reused', gather.cacheDifference]].filter(Boolean).map(([term, text]) => [h('dt', null, term), h('dd', null, text)])),
+        [...gather.waiting ?? [], ...gather.sourceWarnings ?? []].map(reason => h('p', { class: 'watch' }, reason)),
         gather.failures.map(failure => [h('p', { class: 'bad' }, `${failure.shard == null ? '' : `shard ${failure.shard} `}on ${failure.node}: ${failure.error}`), failure.stderr && h('pre', null, failure.stderr)]),
       ];
     });

@@ -38,9 +38,10 @@ final class FileCache: ReplicaStore {
     private(set) var view: View
     private let client: ClusterClient
     private var keysOfJobs: [UInt64: (run: Int, keys: FileCacheKeys)] = [:]
-    /// The owner of each key that a job has, as of a revision of the jobs.
-    private var owners: (revision: Int, byKey: [String: String]) = (-1, [:])
-    private var stored: (bytes: Int, at: MonotonicTime)?
+    /// The owner of each key that jobs have, and their number, as of ``counted``.
+    private var owners: [String: (owner: String, jobs: Int)] = [:]
+    private var counted: (jobs: ScatterJobMachine, keys: [UInt64: [String]]) = (ScatterJobMachine(), [:])
+    private var stored: (bytes: StoredBytes, at: MonotonicTime?)
     private var fetches: [String: (handle: JobHandle, end: LoopFuture<Void>)] = [:]
     private var claims: [String: Claim] = [:]
     /// Setups whose result a leaf could not share, and the key of that leaf's job.
@@ -49,6 +50,7 @@ final class FileCache: ReplicaStore {
 
     init(loop: EventLoop, settings: ContentHost.Settings, view: View) {
         (self.loop, self.settings, self.view) = (loop, settings, view)
+        stored = (StoredBytes(on: settings.node), nil)
         disk = FileCacheDisk(loop: loop, directory: settings.directory)
         client = ClusterClient(
             loop: loop, endpoints: [SocketAddress(host: .unix(path: settings.socket), port: 0)], key: nil,
@@ -71,7 +73,7 @@ final class FileCache: ReplicaStore {
         for entry in plan.entries where !entry.isInUse {
             fetches[entry.name]?.handle.close(CoterieError(.unavailable, "no pod needs the files any more"))
         }
-        let orphans: [String] = disk.entries.keys.filter { owners.byKey[FileCacheKeys.key(ofEntry: $0)] == nil }
+        let orphans: [String] = disk.entries.keys.filter { owners[FileCacheKeys.key(ofEntry: $0)] == nil }
         remove(orphans.isEmpty ? plan.evictions() : orphans)
     }
 
@@ -80,24 +82,34 @@ final class FileCache: ReplicaStore {
     func keys(of job: ScatterJob) throws(CoterieError) -> FileCacheKeys {
         if let known = keysOfJobs[job.key], known.run == job.run { return known.keys }
         let keys = try FileCacheKeys(job)
-        if job.isOpen { keysOfJobs[job.key] = (job.run, keys) }
+        if job.isOpen, !job.awaitsSourceFiles { keysOfJobs[job.key] = (job.run, keys) }
         return keys
     }
 
-    private func plan() -> FileCachePlan {
-        if owners.revision != view.jobs.revision {
-            let jobs: [ScatterJob] = view.jobs.jobs
-            let known: Set<UInt64> = Set(jobs.map(\.key))
-            keysOfJobs = keysOfJobs.filter { known.contains($0.key) }
-            owners = (view.jobs.revision, [:])
-            for job in jobs { for key in (try? keys(of: job).all) ?? [] { owners.byKey[key] = job.owner } }
+    private func countOwners() {
+        for job in view.jobs.changedKeys(since: counted.jobs) {
+            for key in counted.keys.removeValue(forKey: job) ?? [] {
+                owners[key]?.jobs -= 1
+                if owners[key]?.jobs == 0 { owners[key] = nil }
+            }
+            guard let record = view.jobs.job(withKey: job), let keys = try? keys(of: record).all else {
+                keysOfJobs[job] = nil
+                continue
+            }
+            counted.keys[job] = keys
+            for key in keys { owners[key, default: (record.owner, 0)].jobs += 1 }
         }
+        counted.jobs = view.jobs
+    }
+
+    private func plan() -> FileCachePlan {
+        countOwners()
         let used: Set<String> = Set(
             view.present.flatMap { id in view.jobs[id].flatMap { try? keys(of: $0).all } ?? [] })
         let entries: [FileCachePlan.Entry] = disk.entries.sorted { $0.value.lastUsed < $1.value.lastUsed }.map {
             let key: String = FileCacheKeys.key(ofEntry: $0.key)
             return FileCachePlan.Entry(
-                name: $0.key, bytes: $0.value.info.bytes, owner: owners.byKey[key] ?? "",
+                name: $0.key, bytes: $0.value.info.bytes, owner: owners[key]?.owner ?? "",
                 isInUse: used.contains(key) || !view.isCurrent)
         }
         return FileCachePlan(
@@ -105,16 +117,13 @@ final class FileCache: ReplicaStore {
             stored: entries.allSatisfy(\.isInUse) ? 0 : storedBytes(), room: disk.room)
     }
 
-    /// What the content store holds here. It takes a look at every blob, so the figure may be two seconds old.
+    /// What the content store holds here. It takes a look at every blob of the changed jobs, so the figure may be two seconds old.
     private func storedBytes() -> Int {
-        if let stored, loop.now - stored.at < .seconds(2) { return stored.bytes }
-        var sizes: [ContentDigest: Int] = [:]
-        for job in view.jobs.jobs {
-            for blob in job.blobs where blob.holders.contains(settings.node) { sizes[blob.digest] = blob.size }
+        if stored.at.map({ loop.now - $0 >= .seconds(2) }) ?? true {
+            stored.bytes.follow(view.jobs)
+            stored.at = loop.now
         }
-        let bytes: Int = sizes.values.reduce(0, +)
-        stored = (bytes, loop.now)
-        return bytes
+        return stored.bytes.total
     }
 
     // MARK: - Room

@@ -48,7 +48,7 @@ final class FileCacheSession: StoreSession {
             throw CoterieError(
                 cache.view.isCurrent ? .notFound : .unavailable, "this run of gather \(caller.job) is over")
         }
-        guard job.run == request.run, job.isOpen else {
+        guard job.run == request.run, job.isOpen, !job.awaitsSourceFiles else {
             throw CoterieError(.unavailable, "this node does not know the job's files yet")
         }
         switch request.kind {

@@ -52,7 +52,7 @@ final class ContentCopies {
     }
 
     /// The living nodes: this one, then `preferred` ones, then the others in an order that spreads blobs over them.
-    private func candidates(for digest: ContentDigest, preferred: [NodeID] = []) -> [NodeID] {
+    func candidates(for digest: ContentDigest, preferred: [NodeID] = []) -> [NodeID] {
         let salt = digest.word(0)
         func rank(_ id: NodeID) -> (Int, UInt64) {
             (preferred.contains(id) ? 0 : 1, (id.low ^ salt) &* 0x9E37_79B9_7F4A_7C15)
@@ -111,10 +111,15 @@ final class ContentCopies {
         case .makeRoom:
             let job: ScatterJob? = view.isCurrent ? view.jobs.job(withKey: request.key) : nil
             guard refused.note(request, of: job, now: loop.now), let job,
-                let why = disk.lastingRefusal(of: request.blob.size, for: job)
+                let why = disk.lastingRefusal(
+                    of: request.blob.size, for: job, sources: view.jobs.sourceBytes(of: job, on: node))
             else { return [] }
             return Array("\(name): \(why)".utf8)
-        case .reuse: break
+        case .link:
+            return await disk.link(try request.digests(), from: request.source, to: request.key, owner: request.owner)
+                .map { $0 ? 1 : 0 }
+        case .slices: return try await answer(slicesIn: request)
+        case .reuse, .lookUp, .record: break
         }
         throw CoterieError(.notFound, "\(name) does not have this data")
     }
@@ -229,7 +234,7 @@ final class ContentCopies {
         throw unreachable
     }
 
-    private var unreachable: CoterieError {
+    var unreachable: CoterieError {
         CoterieError(
             .unavailable, "no running node has a part of the job's data",
             hint: view.awaitedNodes > 0
@@ -240,7 +245,9 @@ final class ContentCopies {
     /// Returns if some node has each of the blobs that the request names. Throws `notFound` only if no node can have one of
     /// them: every member has answered, and no other node is expected.
     func locate(_ request: ContentRequest, of record: ScatterJob) async throws(CoterieError) {
-        let (digests, job): ([ContentDigest], Job) = (try request.digests(), Job(key: record.key, owner: record.owner))
+        let digests: [ContentDigest] = record.including(referredBy: try request.digests())
+        let request: ContentRequest = ContentRequest(.locate, bytes: digests.encoded)
+        let job: Job = Job(key: record.key, owner: record.owner)
         var missing: Set<ContentDigest> = Set(digests)
         var answered: Set<NodeID> = []
         let others: [NodeID] = view.peers.filter(\.isAlive).map(\.id)

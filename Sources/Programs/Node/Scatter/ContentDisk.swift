@@ -6,6 +6,7 @@ import Glibc
 import Model
 import Protocol
 import Replicas
+import ScatterCore
 import ScatterJobs
 import Security
 import Transport
@@ -29,9 +30,11 @@ final class ContentDisk {
     private let loop: EventLoop
     private let directory: String
     private var files: [UInt64: [String: File]] = [:]
-    /// Bytes by job, with writes in progress.
-    private var usage: [UInt64: Int] = [:]
-    private var owners: [UInt64: String] = [:]
+    /// With writes in progress.
+    private var usage: DiskUsage = DiskUsage()
+    private var owners: [UInt64: String] { usage.owners }
+    /// The jobs that have gained or lost a file since ``takeTouched()``.
+    private var touched: Set<UInt64> = []
     private var index = PieceIndex()
     /// The jobs whose directories are known to be durable.
     private var synced: Set<UInt64> = []
@@ -60,19 +63,26 @@ final class ContentDisk {
 
     private func store(_ key: UInt64) -> ContentStore { ContentStore(directory: directory + "/" + hexadecimal(key)) }
 
-    var stored: [UInt64: [String: ContentPlan.Stored]] {
-        let now = loop.now
-        return files.mapValues { $0.mapValues { ContentPlan.Stored(size: $0.size, isOld: $0.oldAt <= now) } }
+    func takeTouched() -> Set<UInt64> {
+        defer { touched = [] }
+        return touched
     }
 
-    func note(owner: String, of key: UInt64) { if files[key] != nil { owners[key] = owner } }
+    /// - Parameter keys: nil for all jobs.
+    func stored(of keys: Set<UInt64>? = nil) -> [UInt64: [String: ContentPlan.Stored]] {
+        let now = loop.now
+        let wanted: [UInt64: [String: File]] =
+            keys.map { keys in Dictionary(uniqueKeysWithValues: keys.compactMap { key in files[key].map { (key, $0) } })
+            } ?? files
+        return wanted.mapValues { $0.mapValues { ContentPlan.Stored(size: $0.size, isOld: $0.oldAt <= now) } }
+    }
+
+    func note(owner: String, of key: UInt64) { if files[key] != nil { usage.note(owner: owner, of: key) } }
 
     // MARK: - Room
 
     /// The bytes of all jobs, or of one owner's.
-    private func use(by owner: String?) -> Int {
-        usage.reduce(0) { $0 + (owner == nil || owners[$1.key] == owner ? $1.value : 0) }
-    }
+    private func use(by owner: String?) -> Int { owner.map { usage.byOwner[$0] ?? 0 } ?? usage.total }
 
     private var headroom: Int { DiskSpace.headroom(in: directory) }
 
@@ -87,17 +97,20 @@ final class ContentDisk {
     }
 
     /// Why more input would not fit even if the node had only what this job cannot give up; nil if it would.
-    func lastingRefusal(of size: Int, for job: ScatterJob) -> String? {
+    /// - Parameter sources: the bytes of the results that the job has yet to read.
+    func lastingRefusal(of size: Int, for job: ScatterJob, sources: Int) -> String? {
         let passing: Set<String> = Set(job.passingDigests.map(\.digits))
         let needed: Int = (files[job.key] ?? [:]).reduce(0) { $0 + (passing.contains($1.key) ? 0 : $1.value.size) }
         let limit: Int = StorageShares(budget: budget, owner: job.owner).inputLimit
-        return needed + size > limit ? "it has room for \(limit >> 20) MiB of input" : nil
+        guard needed + sources + size > limit else { return nil }
+        return "it has room for \(limit >> 20) MiB of input"
+            + (sources > 0 ? ", and the job's sources take \(sources >> 20)" : "")
     }
 
     /// What should be released so that writes do not have to wait.
     /// - Parameter percent: the part of each limit that may stay in use.
     func wishes(of node: NodeID, above percent: Int) -> [ScatterJobCommand.Reclaim] {
-        let parts: [String?] = [nil] + Set(owners.values).subtracting([""]).sorted()
+        let parts: [String?] = [nil] + Set(usage.byOwner.keys).subtracting([""]).sorted()
         let headroom: Int = headroom
         return parts.compactMap { owner in
             let excess: Int = StorageShares(budget: budget, owner: owner ?? "")
@@ -123,10 +136,10 @@ final class ContentDisk {
         isRecorded: Bool = false
     ) async throws(CoterieError) -> Bool {
         files[key] = files[key] ?? [:]
-        owners[key] = owner
-        usage[key, default: 0] += bytes.count
-        // The job may be removed meanwhile, and its figure with it.
-        defer { usage[key] = usage[key].map { max(0, $0 - bytes.count) } }
+        touched.insert(key)
+        usage.note(owner: owner, of: key)
+        usage.add(bytes.count, to: key)
+        defer { usage.add(-bytes.count, to: key) }
         let (store, isSmall): (ContentStore, Bool) = (store(key), bytes.count < ContentDisk.smallBytes && !isRecorded)
         let (checksum, isSynced): (UInt32, Bool) = try await loop.blocking {
             Result { () throws(CoterieError) -> (UInt32, Bool) in
@@ -164,6 +177,45 @@ final class ContentDisk {
 
     /// Nil if the blob is missing or damaged. Large blobs are mostly read once, and then leave the page cache.
     func read(_ digest: ContentDigest, key: UInt64, staysCached: Bool = false) async -> [UInt8]? {
+        let shared: StoredBlob? = files[key]?[digest.digits]?.blob
+        if let bytes = await readOwn(digest, key: key, staysCached: staysCached) { return bytes }
+        // A damaged file must lose all its names, or later jobs would be given it again.
+        for other in shared?.jobs ?? [] where other != key {
+            guard await readOwn(digest, key: other, staysCached: false) == nil else { break }
+        }
+        return nil
+    }
+
+    /// Each of these stretches, unless its blob is missing or damaged.
+    func read(_ slices: [BlobSlice], key: UInt64) async -> [[UInt8]?] {
+        let directory: String = store(key).directory
+        let present: [Bool] = slices.map { files[key]?[$0.digest.digits] != nil }
+        let found: [[UInt8]?] = await loop.blocking {
+            zip(slices, present).map { slice, isPresent in
+                let range: Range<Int> = slice.offset..<slice.offset + slice.count
+                let bytes: [UInt8]? =
+                    isPresent ? ContentDisk.read(range, of: directory + "/" + slice.digest.digits) : nil
+                return bytes.flatMap { slice.matches($0[...]) ? $0 : nil }
+            }
+        }
+        transferredAt = loop.now
+        for digest in Set(slices.indices.filter { present[$0] && found[$0] == nil }.map { slices[$0].digest }) {
+            _ = await read(digest, key: key)
+        }
+        return found
+    }
+
+    /// Blocks. Nil if the file cannot be opened.
+    private static func read(_ range: Range<Int>, of path: String) -> [UInt8]? {
+        let descriptor: Int32 = open(path, O_RDONLY | O_CLOEXEC)
+        guard descriptor >= 0 else { return nil }
+        defer { close(descriptor) }
+        return [UInt8](unsafeUninitializedCapacity: range.count) { buffer, filled in
+            filled = max(0, pread(descriptor, buffer.baseAddress, range.count, off_t(range.lowerBound)))
+        }
+    }
+
+    private func readOwn(_ digest: ContentDigest, key: UInt64, staysCached: Bool) async -> [UInt8]? {
         guard let file = files[key]?[digest.digits] else { return nil }
         let (store, size, checksum): (ContentStore, Int, UInt32?) = (store(key), file.size, file.blob.checksum)
         let bytes = await loop.blocking {
@@ -189,7 +241,8 @@ final class ContentDisk {
         for name in names { forget(name, key) }
         if isJobGone {
             for name in (files[key] ?? [:]).keys { forget(name, key) }
-            (files[key], usage[key], owners[key]) = (nil, nil, nil)
+            files[key] = nil
+            usage.remove(key)
             synced.remove(key)
         }
         let (store, all): (ContentStore, [String]) = (store(key), names + names.map { ContentDisk.listPrefix + $0 })
@@ -198,16 +251,18 @@ final class ContentDisk {
 
     private func add(_ blob: StoredBlob, to key: UInt64, oldAt: MonotonicTime) {
         forget(blob.name, key)
-        if blob.jobs.isEmpty { usage[key, default: 0] += blob.size }
+        touched.insert(key)
+        if blob.jobs.isEmpty { usage.add(blob.size, to: key) }
         blob.jobs.append(key)
         files[key, default: [:]][blob.name] = File(blob: blob, oldAt: oldAt)
     }
 
     private func forget(_ name: String, _ key: UInt64) {
         guard let blob = files[key]?.removeValue(forKey: name)?.blob, let charged = blob.jobs.first else { return }
-        usage[charged, default: 0] -= blob.size
+        touched.insert(key)
+        usage.add(-blob.size, to: charged)
         blob.jobs.removeAll { $0 == key }
-        if let next = blob.jobs.first { usage[next, default: 0] += blob.size } else { index.remove(blob) }
+        if let next = blob.jobs.first { usage.add(blob.size, to: next) } else { index.remove(blob) }
     }
 
     // MARK: - Reuse
@@ -221,12 +276,13 @@ final class ContentDisk {
         else { return nil }
         if files[key]?[name] == nil {
             files[key] = files[key] ?? [:]
-            owners[key] = owner
+            touched.insert(key)
+            usage.note(owner: owner, of: key)
             let (from, to): (ContentStore, ContentStore) = (store(source), store(key))
             let isLinked: Bool = await loop.blocking {
                 guard (try? to.link(digest, from: from)) != nil else { return false }
                 let list: String = "/" + ContentDisk.listPrefix + name
-                link(from.directory + list, to.directory + list)
+                Glibc.link(from.directory + list, to.directory + list)
                 return true
             }
             guard isLinked, (try? await sync(digest, key: key)) != nil else { return nil }
@@ -235,6 +291,30 @@ final class ContentDisk {
         files[key]?[name]?.oldAt = loop.now + ContentDisk.patience
         if blob.pieces.isEmpty { await record(pieces, of: blob, key: key) }
         return blob.size
+    }
+
+    /// Gives a job durable names for committed blobs of another, without reading them. Returns whether it has each.
+    func link(_ digests: [ContentDigest], from source: UInt64, to key: UInt64, owner: String) async -> [Bool] {
+        let new: [ContentDigest: StoredBlob] = digests.reduce(into: [:]) { new, digest in
+            if files[key]?[digest.digits] == nil { new[digest] = files[source]?[digest.digits]?.blob }
+        }
+        if !new.isEmpty {
+            let (from, to, top): (ContentStore, ContentStore, String) = (store(source), store(key), directory)
+            let linked: [ContentDigest] = await loop.blocking { [wanted = Array(new.keys)] in
+                let linked: [ContentDigest] = wanted.filter { (try? to.link($0, from: from)) != nil }
+                guard [to.directory, top].allSatisfy({ (try? ContentStore.sync($0)) != nil }) else {
+                    for digest in linked { to.remove(digest.digits) }
+                    return []
+                }
+                return linked
+            }
+            files[key] = files[key] ?? [:]
+            touched.insert(key)
+            usage.note(owner: owner, of: key)
+            for digest in linked { if let blob = new[digest] { add(blob, to: key, oldAt: .zero) } }
+        }
+        for digest in digests { files[key]?[digest.digits]?.oldAt = loop.now + ContentDisk.patience }
+        return digests.map { files[key]?[$0.digits] != nil }
     }
 
     /// The list is not synced. If it is lost, clients send these pieces again.
@@ -283,13 +363,10 @@ final class ContentDisk {
         return await loop.blocking {
             var all: [UInt8] = []
             for (path, range, digest) in wanted {
-                let descriptor: Int32 = open(path, O_RDONLY | O_CLOEXEC)
-                guard descriptor >= 0 else { return nil }
-                defer { close(descriptor) }
-                let bytes = [UInt8](unsafeUninitializedCapacity: range.count) { buffer, filled in
-                    filled = max(0, pread(descriptor, buffer.baseAddress, range.count, off_t(range.lowerBound)))
+                guard let bytes = ContentDisk.read(range, of: path), (try? ContentHasher.digest(of: bytes)) == digest
+                else {
+                    return nil
                 }
-                guard (try? ContentHasher.digest(of: bytes)) == digest else { return nil }
                 all += bytes
             }
             return all

@@ -46,7 +46,9 @@ final class ContentHost {
     /// - Parameter job: nil for another node.
     func serve(_ link: FrameLink, by authority: Authority, job: (id: String, key: UInt64)?) {
         if case .credential(let credential) = authority { users.insert(credential) }
-        thread.serve(link) { ContentSession(loop: $0.loop, copies: $0.copies, authority: authority, job: job) }
+        thread.serve(link) {
+            ContentSession(loop: $0.loop, copies: $0.copies, cache: $0.cache, authority: authority, job: job)
+        }
     }
 
     /// Why copies could not be made.
@@ -64,6 +66,7 @@ private final class JobDataStore: ReplicaStore {
 
     let loop: EventLoop
     let copies: ContentCopies
+    let cache: ResultCache
     let keeper: ContentKeeper
 
     init(loop: EventLoop, settings: ContentHost.Settings, view: ContentView, key: ClusterKey) {
@@ -74,7 +77,8 @@ private final class JobDataStore: ReplicaStore {
             origin: "this node", timeout: .seconds(10))
         self.loop = loop
         copies = ContentCopies(loop: loop, node: settings.node, name: settings.name, disk: disk, view: view, key: key)
-        keeper = ContentKeeper(loop: loop, copies: copies, client: client, log: settings.log)
+        cache = ResultCache(copies)
+        keeper = ContentKeeper(loop: loop, copies: copies, cache: cache, client: client, log: settings.log)
     }
 
     func close() {

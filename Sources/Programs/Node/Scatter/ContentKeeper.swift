@@ -21,11 +21,19 @@ final class ContentKeeper {
     private let repairer: Repairer
     private var known: Set<UInt64> = []
     private var planned: (revision: Int, living: Set<NodeID>, leaving: Set<NodeID>, at: MonotonicTime)?
+    /// What the last plan has seen, and the jobs that it has left to the next.
+    private var last: (jobs: ScatterJobMachine, members: Int, unsettled: Set<UInt64>) = (ScatterJobMachine(), 0, [])
 
-    init(loop: EventLoop, copies: ContentCopies, client: ClusterClient, log: @escaping @Sendable (String) -> Void) {
+    init(
+        loop: EventLoop, copies: ContentCopies, cache: ResultCache, client: ClusterClient,
+        log: @escaping @Sendable (String) -> Void
+    ) {
         (self.loop, self.copies, self.client, repairer) = (loop, copies, client, Repairer(loop: loop, log: log))
         repairer.schedule(every: .milliseconds(250)) { [self] in await turn() }
-        repairer.schedule(every: .seconds(1)) { copies.disk.restIfIdle() }
+        repairer.schedule(every: .seconds(1)) {
+            cache.restIfIdle()
+            copies.disk.restIfIdle()
+        }
         repairer.schedule(every: ContentKeeper.scrubInterval) { [self] in await scrub() }
     }
 
@@ -40,7 +48,9 @@ final class ContentKeeper {
     /// Remembers the running jobs, so that the data of one that is deleted before the next plan goes at once too.
     /// Before the first plan it remembers all jobs, and notes who owns the data on the disk, because reuse and the shares depend on that.
     func notice(_ jobs: ScatterJobMachine) {
-        known.formUnion(jobs.running.compactMap { jobs[$0]?.key })
+        let running: [UInt64] = jobs.running.compactMap { jobs[$0]?.key }
+        known.formUnion(running)
+        last.unsettled.formUnion(running)
         guard planned == nil else { return }
         known.formUnion(jobs.jobs.map(\.key))
         noteOwners(of: jobs.jobs)
@@ -57,23 +67,32 @@ final class ContentKeeper {
         let living: Set<NodeID> = Set(others + [copies.node])
         let leaving: Set<NodeID> = living.filter { view.stores[$0]?.keepsCopies == false }
         let wishes: [ScatterJobCommand.Reclaim] = copies.wishes
-        // Planning looks at every blob, so it is rare unless something has changed or room is short.
+        // Planning is rare unless something has changed or room is short.
         let isChanged = planned?.revision != view.jobs.revision || planned?.living != living
         var pause: TimeSpan = !isChanged ? .seconds(10) : wishes.isEmpty ? .seconds(2) : .zero
         if planned?.leaving != leaving { pause = .zero }
         copies.refused.expire(now: now)
         if !copies.refused.isEmpty { pause = min(pause, .milliseconds(500)) }
         guard planned.map({ now - $0.at >= pause }) ?? true else { return }
+        // With the same nodes, only a job whose record or files have changed can need anything.
+        let hasSameNodes: Bool =
+            planned?.living == living && planned?.leaving == leaving && last.members == view.members
+        let changed: Set<UInt64> = view.jobs.changedKeys(since: last.jobs).union(copies.disk.takeTouched())
+        let scope: Set<UInt64>? = hasSameNodes ? changed.union(last.unsettled) : nil
         planned = (view.jobs.revision, living, leaving, now)
 
-        let jobs = view.jobs.jobs
-        noteOwners(of: jobs)
+        noteOwners(of: scope?.compactMap(view.jobs.job(withKey:)) ?? view.jobs.jobs)
         let plan = ContentPlan(
-            node: copies.node, jobs: view.jobs, stored: copies.disk.stored, known: known, living: living,
+            node: copies.node, jobs: view.jobs, stored: copies.disk.stored(of: scope), known: known, living: living,
             leaving: leaving,
-            members: view.members)
-        known = Set(jobs.map(\.key))
-        for (key, names) in plan.removals { await copies.disk.remove(names, key: key, isJobGone: !known.contains(key)) }
+            members: view.members, scope: scope)
+        last = (view.jobs, view.members, plan.unsettled)
+        for key in scope ?? known.union(changed) {
+            if view.jobs.job(withKey: key) == nil { known.remove(key) } else { known.insert(key) }
+        }
+        for (key, names) in plan.removals {
+            await copies.disk.remove(names, key: key, isJobGone: view.jobs.job(withKey: key) == nil)
+        }
         if !plan.removals.isEmpty {
             planned?.revision = -1
         } else if let wish = wishes.first(where: { view.jobs.canReclaim($0, level: view.level) }) {
@@ -148,7 +167,7 @@ final class ContentKeeper {
 
     /// Reading removes a damaged file, and the plan then fetches it again. At most 40 MB a second.
     private func scrub() async {
-        for (key, files) in copies.disk.stored {
+        for (key, files) in copies.disk.stored() {
             for (name, file) in files where !repairer.isStopped {
                 guard let digest = ContentDigest(digits: name) else { continue }
                 if await copies.disk.read(digest, key: key) == nil { planned = nil }

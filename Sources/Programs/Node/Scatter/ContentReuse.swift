@@ -7,7 +7,7 @@ import ScatterJobs
 
 extension ContentCopies {
     /// The nodes to ask. Those of an earlier release cannot be, and those that give up their copies must not add any.
-    private var searched: [NodeID] {
+    var searched: [NodeID] {
         ([node] + (view.level >= 3 ? offers.candidates(by: <) : [])).filter { view.stores[$0]?.keepsCopies ?? true }
     }
 

@@ -132,7 +132,8 @@ extension Agent {
     /// Answers `own-archive/SHA256` with the newest job of this client that still has that archive of files.
     func ownArchive(_ digest: String, of authority: Authority) -> ClientResponse {
         let owner: String = core.jobOwner(authority)
-        let job = core.scatterJobs.jobs.last { $0.owner == owner && $0.archive(withDigest: digest) != nil }
+        let job = core.scatterJobs.jobs { $0.archive(withDigest: digest) != nil && $0.owner == owner && !$0.isDeleted }
+            .last
         return .success(JSONValue.object([.init("gather", JSONValue(job?.id))]).utf8)
     }
 

@@ -14,7 +14,10 @@ struct JobRequest {
     private static let identityField: Field = Field(
         name: "hereIdentity", schema: .string, isRequired: false,
         text: "INODE:CTIME of the directory here, in nanoseconds. Only nodes that see this directory run the job.")
-    static let schema = Schema.object(JobOptions.fields + recordFields + [identityField])
+    private static let decompressField: Field = Field(
+        name: "decompress", schema: .boolean, isRequired: false,
+        text: "With fromJob: whether its output is decompressed.")
+    static let schema = Schema.object(JobOptions.fields + recordFields + [identityField, decompressField])
     static let inputParameters: [Field] = recordFields + [.optional("decompress", .flag), .optional("folders", .flag)]
 
     private(set) var spec: ScatterGatherSpec
@@ -28,7 +31,13 @@ struct JobRequest {
     init(body: JSONValue, id: String) throws(CoterieError) {
         var options = JobOptions(body: body)
         try JobRequest.addRecords(of: body, to: &options)
-        if options.open, let field = JobRequest.recordFields.first(where: { body[$0.name] != nil }) {
+        options.decompress = body["decompress"].map { $0 == true }
+        guard options.decompress == nil || options.fromJob != nil else {
+            throw CoterieError(.badInput, "decompress needs fromJob")
+        }
+        if options.open, options.fromJob == nil,
+            let field = JobRequest.recordFields.first(where: { body[$0.name] != nil })
+        {
             throw CoterieError(.badInput, "\(field.name) does not go with open", hint: "give it with the input")
         }
         let aboutOptions: [String] = try options.check()
@@ -52,6 +61,9 @@ struct JobRequest {
 
     /// Only the specification's sharder and its options for records are set.
     init(inputParameters parameters: JSONValue, for job: ScatterGatherSpec) throws(CoterieError) {
+        if job.fromJob != nil, let field = JobRequest.inputParameters.first(where: { parameters[$0.name] != nil }) {
+            throw CoterieError(.badInput, "\(field.name) does not go with fromJob here", hint: "give it with the job")
+        }
         var options = JobOptions(of: .http)
         (options.open, options.streamLeaf, options.frames) = (true, job.streamLeaf, job.streamFrames)
         (options.hasShardFiles, options.grid) = (job.shardsAreFiles, job.grid)

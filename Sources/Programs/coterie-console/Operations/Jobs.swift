@@ -76,10 +76,13 @@ extension Operation {
             return try await call.jobDocument(call.name)
         },
         retryFiles, retry,
-        Operation(method: "DELETE", path: "/v1/gathers/{id}", summary: "Delete an ended job", response: nothing) {
+        Operation(
+            method: "DELETE", path: "/v1/gathers/{id}", summary: "Delete an ended job",
+            response: .json(.object([.optional("keptFor", .list(.string, limit: .max))]))
+        ) {
             call in
-            try await call.client.schedule(.forgetGather(id: call.name), key: call.key)
-            return .object([])
+            let keepers: [String] = try await call.api.forget(call.name)
+            return .object(keepers.isEmpty ? [] : [.init("keptFor", .array(keepers.map { .string($0) }))])
         },
     ]
 }
@@ -189,11 +192,12 @@ extension Call {
                 try await body.read()
             }
             var count = 0
-            if before.spec.shardsAreFiles {
+            let takesArchive: Bool = before.spec.shardsAreFiles && before.spec.fromJob == nil
+            if takesArchive {
                 try await api.feed(
                     feeder, for: before.spec, takesFolders: parameters.isSet("folders"), with: input.read)
             }
-            while !before.spec.shardsAreFiles, case let piece = try await input.read(), !piece.isEmpty {
+            while !takesArchive, case let piece = try await input.read(), !piece.isEmpty {
                 guard Sharder.readsInput(before.spec.sharder) else {
                     throw CoterieError(.badInput, "index and grid take no input", hint: "send an empty body")
                 }

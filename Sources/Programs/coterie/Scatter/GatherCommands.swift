@@ -180,6 +180,7 @@ struct GatherWait: ParsableCommand {
                 writeError("coterie: \(GatherReport.waiting(obstacles, id: id))")
             }
             Invocation.show(end, human: GatherText.line)
+            if !Invocation.options.json { end.list("sourceWarnings").compactMap(\.stringValue).forEach(writeWarning) }
             await GatherText.explain(end, ClusterAPI(client, loop))
             let shards = end["shards"] ?? .null
             switch GatherState(rawValue: end.string("state")) {
@@ -246,12 +247,18 @@ struct GatherDelete: ParsableCommand {
 
     func run() throws {
         let ids = ids
-        try Invocation.withClient { client in
+        try Invocation.withClientAndLoop { client, loop in
+            var kept: [JSONValue.Member] = []
             for id in ids {
-                try await client.schedule(.forgetGather(id: id))
-                if !Invocation.options.json { writeOut("\(id) is deleted\n") }
+                let keepers: [String] = try await ClusterAPI(client, loop).forget(id)
+                if !keepers.isEmpty { kept.append(.init(id, .array(keepers.map { .string($0) }))) }
+                let note: String =
+                    keepers.isEmpty ? "" : "; its results are kept for: \(keepers.joined(separator: ", "))"
+                if !Invocation.options.json { writeOut("\(id) is deleted\(note)\n") }
             }
-            if Invocation.options.json { Invocation.print(["deleted": .array(ids.map { .string($0) })]) }
+            guard Invocation.options.json else { return }
+            let deleted: JSONValue.Member = .init("deleted", .array(ids.map { .string($0) }))
+            Invocation.print(.object([deleted] + (kept.isEmpty ? [] : [.init("keptFor", .object(kept))])))
         }
     }
 }

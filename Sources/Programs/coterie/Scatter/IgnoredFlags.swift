@@ -15,6 +15,11 @@ extension ScatterCommand {
             guard option != "--rows" else {
                 throw CoterieError(.badInput, "--rows is given more than once, but a job has one sample sheet")
             }
+            guard option != "--from" else {
+                throw CoterieError(
+                    .badInput, "--from is given more than once, but a job has one input",
+                    hint: "to give every shard the files of further jobs, use --file-from")
+            }
             warnings.append("\(option) is given more than once, and only its last value counts")
         }
         for (option, pairs) in [("--env", flags.env), ("--on", submission.on)] {

@@ -71,7 +71,11 @@ final class JobRun {
         let notices = WaitNotices(handle, freesRoom: display.acknowledgesParts && !detaches) { [self] in say($0) }
         let uploaded = LoopFuture(on: loop) { () throws(CoterieError) in
             do throws(CoterieError) {
-                for warning in try await upload?.value() ?? [] { writeWarning("\(warning)") }
+                for warning in try await upload?.value() ?? [] {
+                    // The job's record has these, and they are shown at its end.
+                    if case .source = warning, !detaches { continue }
+                    writeWarning("\(warning)")
+                }
             } catch {
                 // A job that has ended for another reason takes no more input, and says why itself.
                 if error.code != .conflict || detaches { handle.close(error) }
@@ -87,7 +91,7 @@ final class JobRun {
             }
             try await printer.print(handle)
             // The upload has warnings to give, or the reason why it cancelled the job. Otherwise it may still wait for input.
-            if handle.job.inputEnded { try await uploaded.value() }
+            if handle.job.isSubmitted { try await uploaded.value() }
             if handle.job.state == .cancelled, upload != nil {
                 await loop.sleep(.milliseconds(100))
                 try handle.checkOpen()
@@ -96,7 +100,7 @@ final class JobRun {
             while isEnding { await loop.sleep(.seconds(1)) }
             if printer.isPipeClosed { await end(handle, code: 141, cancels: display.cancelsOnSignal, isQuiet: true) }
             wasLost = error.code == .notFound && error != handle.loss
-            if error.code != .notFound, handle.job.inputEnded, !handle.job.state.isTerminal {
+            if error.code != .notFound, handle.job.isSubmitted, !handle.job.state.isTerminal {
                 say("gather \(handle.id) may still run: coterie gather attach \(handle.id)")
             }
             throw error
@@ -124,13 +128,20 @@ final class JobRun {
             deadlinePassed: job.end.deadlinePassed,
             message: job.state == .failed ? job.end.failure?.error : nil)
         if let reused = progress.reused { say("reused \(reused) of \(progress.total) shards from the cache") }
+        if progress.reused == 0,
+            let text = try? await display.client.query(.gather(job.id))["cacheDifference"]?.stringValue
+        {
+            say("nothing is reused: \(text)")
+        }
         // What /bin/sh did not find is then a word of bash, which the warning at the submission has named.
         let needsBash: Bool = job.spec.foreignConstruct(in: job.spec.leaf) != nil
         func applies(_ text: String) -> Bool { !needsBash && job.spec.here == nil || text != GatherReport.shippingHint }
         printer.warnings(job).filter(applies).forEach(writeWarning)
         let report: [String] = GatherReport.end(end, id: job.id, details: details, setupOutput: job.end.setupOutput)
         (report + printer.hints(job)).filter(applies).forEach(say)
-        if job.state == .failed, job.inputEnded { await adviseOnRetry(handle) }
+        if job.state == .failed, job.isSubmitted, job.end.failure?.cause != .sourceUnusable {
+            await adviseOnRetry(handle)
+        }
         try writeSummary(progress, job)
         if !job.state.isTerminal {
             say("gather \(job.id) still runs: \(job.done.count) of \(progress.total) shards are done")

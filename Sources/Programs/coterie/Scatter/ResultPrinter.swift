@@ -109,7 +109,7 @@ final class ResultPrinter {
     func warnings(_ job: ScatterJob) -> [String] {
         let missingProgram: String? = hasMissingProgram && job.failures.isEmpty ? GatherReport.shippingHint : nil
         return [headerWarning, folderWarning, files.warning(job: job.id), missingProgram].compactMap { $0 }
-            + job.status.warnings
+            + job.warnings
     }
 
     /// What else the user should know beside the job's outcome.
@@ -121,7 +121,7 @@ final class ResultPrinter {
             hints.append("a shard was killed, probably because it exceeded its memory limit; raise --memory")
         }
         if job.hasFailedFast, job.settledCount < job.shardCount || !job.inputEnded {
-            let early: String = job.inputEnded ? "" : ", before it had all its input, so it cannot be retried"
+            let early: String = job.isSubmitted ? "" : ", before it had all its input, so it cannot be retried"
             hints.append("--fail-fast has stopped the job at its first failure" + early)
         }
         if isIncomplete { hints.append("a part of the result was delivered before, and has been removed to make room") }

@@ -46,7 +46,11 @@ struct ScatterCommand: ParsableCommand {
     func run() throws {
         for warning in try ignoredFlags(in: Invocation.options.rest) { writeWarning(warning) }
         if let to { return try ServiceRequests(to: to, self).run() }
-        let options = try JobOptions(flags: [command, flags, source, records, shipped, output, submission])
+        var options = try JobOptions(flags: [command, flags, source, records, shipped, output, submission])
+        if options.fromJob != nil {
+            options.fromFiles = source.files
+            options.hasShardFiles = false
+        }
         guard options.leaf != nil else { throw CoterieError(.badInput, "scatter: --leaf or --to is needed") }
         let warnings: [String] = try options.check()
         let spec: ScatterGatherSpec = try options.spec(id: String(hexadecimal(.random(in: 0 ... .max)).prefix(10)))
@@ -83,13 +87,18 @@ struct ScatterCommand: ParsableCommand {
         // No input is read before a cluster has answered.
         var (spec, begun): (ScatterGatherSpec, [UInt8]) = (spec, [])
         let sizing = ShardSizing(spec, clusterSlots: support.slots)
-        if plan.sharder == nil { (spec.sharder, begun) = await loop.blocking { plan.chooseSharder(sizing) } }
+        if plan.sharder == nil, spec.fromJob != nil {
+            spec.sharder = .bytes(UInt64(sizing.longPipeBytes))
+        } else if plan.sharder == nil {
+            (spec.sharder, begun) = await loop.blocking { plan.chooseSharder(sizing) }
+        }
         guard support.isDurable else { return try await submitLegacyJob(spec, plan, begun, support, client, loop) }
         var request = try await api.request(for: spec, template: templateFile, in: support) {
             writeWarning($0)
         }
         let keepsCopy = support.isPool && !plan.isRegularFile
         (request.input, request.files) = (try plan.open(spec, begun: begun, keepsCopy: keepsCopy, on: loop), files)
+        request.leavesSharderOpen = plan.sharder == nil
         var display = try JobDisplay(output, client: client, loop: loop)
         display.cancelsOnSignal = true
         let run = JobRun(display)

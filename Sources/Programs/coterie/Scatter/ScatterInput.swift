@@ -22,7 +22,7 @@ struct ScatterInput: Sendable {
         var doubts: [String] = []
         let matches: [ShardFile]
         do {
-            matches = try FileGlob.expand(flags.files) { doubts.append($0) }
+            matches = try FileGlob.expand(spec.fromJob == nil ? flags.files : []) { doubts.append($0) }
         } catch {
             doubts.forEach(writeWarning)
             throw error
@@ -87,6 +87,7 @@ struct ScatterInput: Sendable {
     func open(_ spec: ScatterGatherSpec, begun: [UInt8], keepsCopy: Bool, on loop: EventLoop) throws(CoterieError)
         -> SubmitRequest.Input
     {
+        guard spec.fromJob == nil else { return .inline }
         if spec.shardsAreFiles { return .files(files) }
         guard Sharder.readsInput(spec.sharder) else { return .inline }
         let source =

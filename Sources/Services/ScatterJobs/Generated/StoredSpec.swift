@@ -42,6 +42,10 @@ extension ScatterGatherSpec {
         field(127, &copyFiles)
         field(128, &strict)
         field(129, &streamTagged)
+        field(130, &refresh)
+        field(131, &fromJob)
+        field(132, &fromFiles)
+        field(133, &fileFrom)
     }
 
     /// The specification as the cluster keeps it.

@@ -30,6 +30,8 @@ extension ScatterOptions {
         try arguments.read("keep", into: &self.keep)
         try arguments.read("fileColumns", into: &self.fileColumns)
         try arguments.read("cache", into: &self.cache)
+        try arguments.read("refresh", into: &self.refresh)
+        try arguments.read("fileFrom", into: &self.fileFrom)
         try arguments.read("header", into: &self.header)
         try arguments.read("recordStart", into: &self.recordStart)
         try arguments.read("recordLines", into: &self.recordLines)

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from . import _discovery, _here
+from . import _chain, _discovery, _here
 from ._archive import StrPath, Tree, project_tree
 from ._doubts import strictly
 from ._durable import Maps
@@ -122,10 +122,12 @@ class Cluster(Submitter, Maps):
             options["file_columns"] = [options["file_columns"]]
         has_sharder = any(options[keyword] is not None for keyword in SHARDERS)
         if not has_sharder:
-            sharder, count = DEFAULT_WITH_INPUT if options["input"] else DEFAULT_WITHOUT_INPUT
-            options["lines" if options["stream_leaf"] and options["input"] else sharder] = count
+            has_input = options["input"] or options["from_job"] is not None
+            sharder, count = DEFAULT_WITH_INPUT if has_input else DEFAULT_WITHOUT_INPUT
+            options["lines" if options["stream_leaf"] and has_input else sharder] = count
         query = _input_parameters(options)
-        fields = job_fields(options) | {
+        sources = _chain.take_fields(options, query)
+        fields = job_fields(options) | sources | {
             "leaf": command,
             "template": _template(options["template"]),
             "rows": options["rows"] is not None or None,

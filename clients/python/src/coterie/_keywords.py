@@ -52,6 +52,9 @@ FIELDS: dict[str, tuple[str, Callable[[Any], object]]] = {
     "keep": ("keep", lambda value: duration(value)),
     "file_columns": ("fileColumns", lambda value: list(value)),
     "cache": ("cache", lambda value: value or None),
+    "refresh": ("refresh", lambda value: value or None),
+    "from_job": ("fromJob", lambda value: value),
+    "file_from": ("fileFrom", lambda value: value),
     "grid": ("grid", lambda value: list(value)),
     "copy_files": ("copyFiles", lambda value: value or None),
     "here": ("here", lambda value: directory(value)),
@@ -113,6 +116,9 @@ class Submitter(abc.ABC):
         rows: StrPath | None = None,
         file_columns: Sequence[str] | None = None,
         cache: bool = False,
+        refresh: bool = False,
+        from_job: Job | str | None = None,
+        file_from: Job | str | Sequence[Job | str] | None = None,
         grid: Sequence[str] | None = None,
         csv: bool = False,
         header: int | None = None,
@@ -169,6 +175,9 @@ class Submitter(abc.ABC):
         rows: A sample sheet in CSV or TSV: one shard for each row, with a variable for each column.
         file_columns: Columns of the sample sheet whose cells name a file or folder, which goes to that row's shard.
         cache: Reuse the results of your earlier jobs with this option, for shards that would get the same.
+        refresh: With cache: run every shard again, and never reuse its older results afterwards.
+        from_job: A job whose output is the input. This job waits until that one has succeeded.
+        file_from: Jobs whose returned files every shard and the merge get. This job waits until they have succeeded.
         grid: Axes such as NAME=A,B or NAME=1..5: one shard for each combination, in $NAME.
         csv: Records are rows of CSV or TSV, and every shard gets the header.
         header: Number of header lines, which every shard gets.
@@ -221,6 +230,9 @@ class Submitter(abc.ABC):
             "rows": rows,
             "file_columns": file_columns,
             "cache": cache,
+            "refresh": refresh,
+            "from_job": from_job,
+            "file_from": file_from,
             "grid": grid,
             "csv": csv,
             "header": header,

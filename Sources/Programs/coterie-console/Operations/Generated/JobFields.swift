@@ -39,6 +39,10 @@ extension JobOptions {
         Field(name: "rows", schema: .boolean, isRequired: false, text: "The input is a sample sheet, and each of its rows is a shard."),
         Field(name: "fileColumns", schema: .list(.string, limit: 64), isRequired: false, text: "Columns of the sample sheet whose cells name a file or folder, which goes to that row's shard."),
         Field(name: "cache", schema: .boolean, isRequired: false, text: "Reuse the results of your earlier jobs with this option, for shards that would get the same."),
+        Field(name: "refresh", schema: .boolean, isRequired: false, text: "With cache: run every shard again, and never reuse its older results afterwards."),
+        Field(name: "fromJob", schema: .string, isRequired: false, text: "A job whose output is the input. This job waits until that one has succeeded."),
+        Field(name: "fromFiles", schema: .list(.string, limit: 64), isRequired: false, text: "With fromJob: one shard for each of its returned files that matches a pattern, or each folder if that ends with /."),
+        Field(name: "fileFrom", schema: .list(.string, limit: 64), isRequired: false, text: "Jobs whose returned files every shard and the merge get. This job waits until they have succeeded."),
         Field(name: "grid", schema: .list(.string, limit: 64), isRequired: false, text: "Axes such as NAME=A,B or NAME=1..5: one shard for each combination, in $NAME."),
         Field(name: "files", schema: .strings, isRequired: false, text: "Relative paths to texts, put into the working directories of leaves and merge."),
         Field(name: "copyFiles", schema: .boolean, isRequired: false, text: "Give each leaf a plain copy of the shipped files, however large, and let it run the setup itself."),
@@ -93,6 +97,10 @@ extension JobOptions {
         self.hasRows = body["rows"] == true
         self.fileColumns = body["fileColumns"]?.arrayValue?.compactMap(\.stringValue) ?? []
         self.cache = body["cache"] == true
+        self.refresh = body["refresh"] == true
+        self.fromJob = body["fromJob"]?.stringValue
+        self.fromFiles = body["fromFiles"]?.arrayValue?.compactMap(\.stringValue) ?? []
+        self.fileFrom = body["fileFrom"]?.arrayValue?.compactMap(\.stringValue) ?? []
         self.grid = body["grid"]?.arrayValue?.compactMap(\.stringValue) ?? []
         self.hasFiles = body["files"]?.objectValue?.isEmpty == false
         self.copyFiles = body["copyFiles"] == true

@@ -71,6 +71,8 @@ struct GatherFlags: JobFlags {
     var keep: TimeSpan?
     @Flag(help: "Reuse the results of your earlier jobs with this option, for shards that would get the same.")
     var cache: Bool = false
+    @Flag(help: "With --cache: run every shard again, and never reuse its older results afterwards.")
+    var refresh: Bool = false
 
     func add(to options: inout JobOptions) throws(CoterieError) {
         options.merge = merge
@@ -101,6 +103,7 @@ struct GatherFlags: JobFlags {
         options.copies = copies
         options.keep = keep
         options.cache = cache
+        options.refresh = refresh
     }
 }
 
@@ -113,12 +116,18 @@ struct SourceFlags: JobFlags {
     var rows: String?
     @Option(help: ArgumentHelp("A column of --rows whose cells name a file or folder, which goes to that row's shard; may be repeated.", valueName: "column"))
     var fileColumn: [String] = []
+    @Option(help: ArgumentHelp("Take the input from this job, once it has succeeded: its output, or with --files its returned files.", valueName: "job"))
+    var from: String?
+    @Option(help: ArgumentHelp("Give every shard and the merge the returned files of this job, once it has succeeded; may be repeated.", valueName: "job"))
+    var fileFrom: [String] = []
 
     func add(to options: inout JobOptions) throws(CoterieError) {
         options.hasInput = input != nil
         options.hasShardFiles = !files.isEmpty
         options.hasRows = rows != nil
         options.fileColumns = fileColumn
+        options.fromJob = from
+        options.fileFrom = fileFrom
     }
 }
 
@@ -214,10 +223,10 @@ struct ResultFlags: JobFlags {
 
 extension ScatterCommand {
     static let helpSections: [HelpSection] = [
-        HelpSection(title: "Input", introduction: "", flags: ["--input", "--decompress", "--csv", "--header", "--record-start", "--record-lines", "--null"]),
+        HelpSection(title: "Input", introduction: "", flags: ["--input", "--from", "--decompress", "--csv", "--header", "--record-start", "--record-lines", "--null"]),
         HelpSection(title: "Sharders", introduction: "A sharder says how the work is divided into shards. Without one, the input is cut between records, into at least 64 shards if it has enough. Give at most one, except that --grid can be added to --files or --rows: each file or row then runs once for each combination.", flags: ["--lines", "--bytes", "--shards", "--args", "--files", "--rows", "--file-column", "--index", "--grid"]),
-        HelpSection(title: "Program", introduction: "", flags: ["--leaf", "--to", "--strict", "--workdir", "--file", "--copy-files", "--here", "--setup", "--cache-setup", "--env", "--shell", "--image", "--template", "--stream-leaf", "--tagged", "--frames"]),
-        HelpSection(title: "Results", introduction: "", flags: ["--merge", "--merge-files", "--output-header", "--unordered", "--out", "--summary", "--cache", "--keep", "--copies"]),
+        HelpSection(title: "Program", introduction: "", flags: ["--leaf", "--to", "--strict", "--workdir", "--file", "--file-from", "--copy-files", "--here", "--setup", "--cache-setup", "--env", "--shell", "--image", "--template", "--stream-leaf", "--tagged", "--frames"]),
+        HelpSection(title: "Results", introduction: "", flags: ["--merge", "--merge-files", "--output-header", "--unordered", "--out", "--summary", "--cache", "--refresh", "--keep", "--copies"]),
         HelpSection(title: "Failures", introduction: "", flags: ["--retries", "--ok-exit", "--fail-fast", "--min-success", "--shard-timeout", "--deadline", "--hedge", "--propagate"]),
         HelpSection(title: "Resources", introduction: "", flags: ["--parallel", "--cpus", "--memory", "--gpus", "--on"]),
         HelpSection(title: "Job", introduction: "", flags: ["--name", "--detach"]),

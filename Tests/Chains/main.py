@@ -1,0 +1,295 @@
+"""`main.py PROGRAMS CASE`: what chains of jobs, reruns and kept jobs cost, with real agents. Needs root.
+
+Each case prints its figures, and fails if one misses its goal. Those that compare CPU times are not run in CI.
+"""
+
+import http.client
+import json
+import os
+import random
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "scripts/lib"))
+
+import hosts
+from cluster import TIMEOUT, Client, Cluster, note, run_script, until
+
+ALIGN = 'bwa mem ref/genome.fa "$reads" | samtools sort --write-index -o "$COTERIE_OUT/$sample.bam"'
+CALL = 'for bam in *.bam; do echo $bam chr$1 $(samtools view $bam chr$1 | cksum); done\n'
+PARTITION = """awk -F, 'NR > 1 {f = ENVIRON["COTERIE_OUT"] "/" $2; if (!seen[f]++) system("mkdir " f); print $3 > (f "/" ENVIRON["COTERIE_SHARD"])}'"""
+
+
+def gate(what, figure, goal):
+    note(f"{what}: {figure:.4g} (goal: at most {goal})")
+    assert figure <= goal, what
+
+
+def shell(client, script):
+    done = subprocess.run(["bash", "-euo", "pipefail", "-c", script], cwd=client.directory, env=client.environment, capture_output=True, text=True,
+                          stdin=subprocess.DEVNULL, timeout=10 * TIMEOUT, check=False)
+    assert done.returncode == 0, f"{script}: {done.stderr}"
+    return done.stdout
+
+
+def cpu(cluster):
+    """The seconds of all threads of the agents."""
+    return sum(int(path.read_text().split()[0]) for node in cluster.nodes for path in Path(f"/proc/{node.process.pid}/task").glob("*/schedstat")) / 1e9
+
+
+def cpu_of(cluster, action, times=5):
+    """The median, each until the job's pods are gone."""
+    costs = []
+    for _ in range(times):
+        before = cpu(cluster)
+        action()
+        until("no pod is left", lambda: not any(list(hosts.pod_processes(node.data)) for node in cluster.nodes))
+        costs.append(cpu(cluster) - before)
+    return sorted(costs)[times // 2]
+
+
+def stored(node):
+    return sum({(info := path.stat()).st_ino: info.st_size for path in node.data.glob("content/*/*")}.values())
+
+
+def ran(client, job):
+    document = client.json("gather", "wait", job)
+    return document["shards"]["total"] - document["reused"]
+
+
+def pipeline(programs):
+    """Three stages with bwa and samtools, while a node is killed."""
+    rng = random.Random(1)
+    with Cluster(programs) as cluster:
+        client, top = cluster.client(), cluster.directory
+        genome = {f"chr{number}": "".join(rng.choices("ACGT", k=3_000)) for number in range(1, 23)}
+        (top / "ref").mkdir()
+        (top / "ref/genome.fa").write_text("".join(f">{name}\n{bases}\n" for name, bases in genome.items()))
+        samples = [f"s{number}" for number in range(6)]
+        for sample in samples:
+            reads = (rng.choice(list(genome.values()))[(start := rng.randrange(2_900)):start + 100] for _ in range(500))
+            (top / f"{sample}.fq").write_text("".join(f"@r{number}\n{read}\n+\n{'I' * 100}\n" for number, read in enumerate(reads)))
+        (top / "samples.csv").write_text("sample,reads\n" + "".join(f"{sample},{sample}.fq\n" for sample in samples))
+        (top / "call.sh").write_text(CALL)
+        serial = shell(client, f"""
+            bwa index ref/genome.fa; mkdir serial; export COTERIE_OUT=serial
+            for sample in {' '.join(samples)}; do reads=$sample.fq; {ALIGN}; done
+            cd serial; for bam in *.bam; do samtools flagstat $bam; done; for chr in $(seq 22); do sh ../call.sh $chr; done""")
+        jobs = shell(client, f"""
+            bams=$(coterie scatter --detach --strict --cache --rows samples.csv --file-column reads --file ref --leaf '{ALIGN}')
+            coterie scatter --detach --strict --cache --from "$bams" --files '*.bam' --leaf 'samtools flagstat "$1"'
+            coterie scatter --detach --strict --grid chr=1..22 --file-from "$bams" --file call.sh --leaf 'sh call.sh $chr'""").split()
+
+        def victim():
+            document = client.json("gather", "show", jobs[1])
+            return document.get("podNodes", {}).get(f"gather-{jobs[1]}-root") or document["state"] != "running" and "n0"
+
+        cluster.kill([until("the last stage has a root", victim)], with_pods=True)
+        assert "".join(client.run("gather", "result", job) for job in jobs) == serial
+        note(f"{len(serial.splitlines())} lines are equal to those of a serial run")
+
+
+def link(programs):
+    """The bytes of a client on the bridge, and a root that is killed while it reads its source."""
+    with Cluster(programs, hosts=True) as cluster:
+        client = Client(programs, cluster.directory, cluster.nodes[0].address, cluster.inside("switch"))
+
+        def traffic():
+            counts = json.loads(subprocess.check_output(cluster.inside("switch", "ip", "-j", "-s", "link", "show", "bridge"), timeout=TIMEOUT))[0]["stats64"]
+            return counts["rx"]["bytes"] + counts["tx"]["bytes"]
+
+        before, size = traffic(), 20 * 2_000_000
+        first = client.run("scatter", "--detach", "--grid", "n=10..29", "--leaf", "head -c 2000000 /dev/urandom | tee $COTERIE_OUT/$n | cksum").strip()
+        second = client.run("scatter", "--detach", "--from", first, "--files", "*", "--leaf", "cksum < $1").strip()
+        inner = cluster.client()
+        until("the second job has a part of its input", lambda: inner.json("gather", "show", second)["bytesIn"])
+        inner.attempt("delete", "pod", f"gather-{second}-root")
+        assert client.run("gather", "result", second) == inner.run("gather", "result", first)
+        gate("bytes on the client's link for each byte between the jobs", (traffic() - before) / size, 0.01)
+
+
+def one_changed(programs):
+    with Cluster(programs, 1) as cluster:
+        client = cluster.client()
+
+        def stages(values):
+            sheet = "sample,value\n" + "".join(f"s{number},{value}\n" for number, value in enumerate(values))
+            common = ["scatter", "--detach", "--strict", "--cache"]
+            first = client.run(*common, "--rows", "-", "--leaf", 'seq $value > "$COTERIE_OUT/$sample"', stdin=sheet).strip()
+            second = client.run(*common, "--from", first, "--files", "*", "--leaf", 'wc -l < "$1"').strip()
+            assert sorted(map(int, client.run("gather", "result", second).split())) == sorted(values)
+            return ran(client, first), ran(client, second)
+
+        assert stages(list(range(100))) == (100, 100)
+        counts = stages([*range(50), 500, *range(51, 100)])
+        note(f"shards that ran after one of 100 samples has changed: {counts}")
+        assert counts == (1, 1)
+
+
+def shuffled(programs):
+    with Cluster(programs, 1) as cluster:
+        client, node, lines = cluster.client(), cluster.nodes[0], list(range(1_500))
+
+        def read():
+            return int(Path(f"/proc/{node.process.pid}/io").read_text().split()[1])
+
+        def run():
+            output = client.run("scatter", "--cache", "--stream-leaf", "--lines", "1", "--leaf",
+                                "python3 -uc 'import sys\nfor l in sys.stdin: print(l.strip(), \"x\" * 20000)'", stdin="".join(f"{n}\n" for n in lines))
+            assert output == "".join(f"{n} {'x' * 20_000}\n" for n in lines)
+            return len(output)
+
+        run()
+        random.Random(1).shuffle(lines)
+        before = read(), stored(node)
+        size = run()
+        gate("bytes read for each byte of output", (read() - before[0]) / size, 4)
+        gate("bytes newly stored for each byte of output", (stored(node) - before[1]) / size, 0.05)
+
+
+def copies(programs):
+    """Reused results get the copies of the new job, so they outlast one node and the damage of another."""
+    with Cluster(programs) as cluster:
+        client, words = cluster.client(), ["scatter", "--cache", "--grid", "n=1000,50000,3000000", "--leaf", "head -c $n /dev/urandom | base64"]
+        output = client.run(*words, "--name", "one", "--copies", "1")
+        assert client.run(*words, "--name", "three", "--copies", "3") == output
+        client.run("gather", "delete", "one")
+        until("each node has all of it", lambda: all(len(list(node.data.glob("content/*"))) == 1 and stored(node) > len(output) for node in cluster.nodes))
+        cluster.kill(["n2"], with_pods=True)
+        for path in cluster["n1"].data.glob("content/*/*"):
+            path.write_bytes(bytes(path.stat().st_size))
+        assert cluster.client(["n1"]).run("gather", "result", "three") == output
+
+
+def budget(programs):
+    """Collected results stay for a job that waits, while others are removed. A source that can never fit is named."""
+    with Cluster(programs, 1, "--job-storage", "32MiB") as cluster:
+        client = cluster.client()
+
+        def make(name, size):
+            return client.run("scatter", "--name", name, "--index", "1", "--leaf", f"head -c {size} /dev/urandom | base64")
+
+        client.run("scatter", "--detach", "--name", "held", "--index", "1", "--on", "none=such", "--leaf", "echo > $COTERIE_OUT/x")
+        output = make("source", 3_000_000)
+        client.run("scatter", "--detach", "--name", "user", "--from", "source", "--file-from", "held", "--leaf", "cat", "--bytes", "1MiB")
+        make("other", 9_000_000)
+        until("results are removed", lambda: client.json("gather", "show", "other").get("resultsRemoved"))
+        refused = client.attempt("scatter", "--from", "other", "--leaf", "cat")
+        assert refused.returncode == 1 and "no longer has its results" in refused.stderr, refused
+        client.run("gather", "cancel", "held")
+        client.run("gather", "retry", "held", "--on", "kubernetes.io/os=linux")
+        assert client.run("gather", "retry", "user") == output
+        client.run("scatter", "--detach", "--name", "large", "--index", "1", "--leaf", "head -c 12000000 /dev/urandom > $COTERIE_OUT/x")
+        refused = client.attempt("scatter", "--file-from", "large", "--index", "1", "--leaf", "true")
+        assert refused.returncode == 1 and "sources take" in refused.stderr, refused
+
+
+def new_row(programs):
+    with Cluster(programs) as cluster:
+        client, rows = cluster.client(), [f"{number}\n" for number in range(1_000)]
+
+        def run():
+            rows.append(f"{len(rows)}\n")
+            assert client.run("scatter", "--cache", "--rows", "-", "--leaf", "echo $n", stdin="n\n" + "".join(rows)) == "".join(rows)
+
+        run()
+        run()
+        early = cpu_of(cluster, run)
+        while len(rows) < 1_200:
+            run()
+        late = cpu_of(cluster, run)
+        gate(f"agents' CPU for one new row after 200 jobs ({late:.3f} s) by that after 2 ({early:.3f} s)", late / early, 1.5)
+
+
+def kept_jobs(programs):
+    with Cluster(programs, 1, http=True) as cluster:
+        client, costs = cluster.client(), []
+        headers = {"Authorization": "Bearer " + client.json("credential", "create", "--role", "operator")["key"]}
+        (cluster.directory / "note").write_text("shipped\n")
+
+        def post(path, body):
+            connection.request("POST", "/v1/gathers" + path, json.dumps(body), headers)
+            response = connection.getresponse()
+            answer = response.read()
+            assert response.status < 300, answer
+
+        for numbers in (range(100), range(100, 4_000)):
+            # A job that waits for its source has no pods, which makes this quick.
+            client.run("scatter", "--detach", "--name", source := f"source{numbers[0]}", "--index", "1", "--on", "none=such", "--leaf", "true")
+            connection = http.client.HTTPConnection("127.0.0.1", cluster.nodes[0].http_port, timeout=TIMEOUT)
+            for number in numbers:
+                post("", {"name": f"j{number}", "leaf": "true", "index": 1, "open": True, "fileFrom": [source]})
+                post(f"/j{number}/cancel", {})
+            client.run("gather", "cancel", source)
+            costs.append(cpu_of(cluster, lambda: client.run("scatter", "--index", "1", "--file", "note", "--leaf", "cat note"), 9))
+            before = cpu(cluster)
+            time.sleep(5)
+            note(f"beside {numbers[-1] + 1} jobs: {costs[-1]:.3f} s for a job, and {(cpu(cluster) - before) / 5:.2%} of a core when idle")
+        gate("agent's CPU for a job beside 4,000 kept jobs by that beside 100", costs[1] / costs[0], 1.5)
+
+
+def group_by_key(programs):
+    with Cluster(programs, 1) as cluster:
+        client, figures = cluster.client(), []
+        for scale in (1, 10):
+            rng = random.Random(scale)
+            rows = [(f"k{rng.randrange(20 * scale)}", rng.randrange(100)) for _ in range(50_000 * scale)]
+            (cluster.directory / "in.csv").write_text("id,key,value\n" + "".join(f"{n},{key},{value}\n" for n, (key, value) in enumerate(rows)))
+            began, largest = time.monotonic(), 0
+            parts = client.run("scatter", "--detach", "--strict", "--csv", "--shards", "16", "--input", "in.csv", "--leaf", PARTITION).strip()
+            sums = client.start("sums", "scatter", "--strict", "--from", parts, "--files", "*/", "--leaf", "echo $1 $(awk '{s += $1} END {print s}' $1/*)")
+            while sums.poll() is None:
+                for process in [sums.pid, cluster.nodes[0].process.pid, *(one["pid"] for one in hosts.pod_processes(cluster.nodes[0].data))]:
+                    largest = max(largest, peak_memory(process))
+                time.sleep(0.1)
+            figures.append((time.monotonic() - began, largest))
+            totals = {}
+            for key, value in rows:
+                totals[key] = totals.get(key, 0) + value
+            assert (cluster.directory / "sums.out").read_text() == "".join(f"{key} {total}\n" for key, total in sorted(totals.items()))
+        gate("time at 10 times the rows and keys", figures[1][0] / figures[0][0], 12)
+        gate("largest process at 10 times the rows and keys", figures[1][1] / figures[0][1], 2)
+
+
+def peak_memory(process):
+    """Of a process and its descendants."""
+    try:
+        status = Path(f"/proc/{process}/status").read_text()
+        children = [int(word) for path in Path(f"/proc/{process}/task").glob("*/children") for word in path.read_text().split()]
+    except OSError:
+        return 0
+    return max([int(line.split()[1]) for line in status.splitlines() if line.startswith("VmHWM")] + [peak_memory(child) for child in children] + [0])
+
+
+def upgrade(programs):
+    """Needs the programs of release 0.3.0 in $COTERIE_EARLIER. Its results are reused, and its client reads those that are referred to."""
+    earlier = Path(os.environ["COTERIE_EARLIER"])
+    with Cluster(earlier) as cluster:
+        def run(by, node, *sizes):
+            done = Client(by, cluster.directory, node.socket).attempt(
+                "scatter", "--cache", "--args", "--leaf", "head -c $1 /dev/urandom | base64 -w0; echo", stdin="".join(f"{size}\n" for size in sizes))
+            assert done.returncode == 0, done.stderr
+            return sorted(done.stdout.split())
+
+        expected = run(earlier, cluster.nodes[0], 10, 5_000, 3_000_000)
+        cluster.client().run("upgrade", "hold")
+        for node in cluster.nodes:
+            cluster.kill([node.name], with_pods=True)
+            node.programs = programs
+            cluster.start([node.name])
+            cluster.await_agreement()
+            assert run(programs, node, 3_000_000, 10, 5_000) == expected
+        cluster.client().run("upgrade", "finish")
+        assert cluster.await_level() == 4
+        for by in (earlier, programs):
+            before = sum(map(stored, cluster.nodes))
+            assert run(by, cluster.nodes[0], 5_000, 3_000_000, 10) == expected
+            gate("bytes newly stored", sum(map(stored, cluster.nodes)) - before, 10_000)
+
+
+CASES = (pipeline, link, one_changed, shuffled, copies, budget, new_row, kept_jobs, group_by_key, upgrade)
+
+if __name__ == "__main__":
+    sys.exit(run_script(lambda: {case.__name__: case for case in CASES}[sys.argv[2]](Path(sys.argv[1]).resolve())))
