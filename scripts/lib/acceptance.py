@@ -25,7 +25,7 @@ TARBALL_PACKAGES = "xz-utils libslirp0 nftables uidmap"
 SOURCE_BUILD_PACKAGES = "libuv1 libssl3 libyaml-0-2 libmicrohttpd12 libslirp0 libstdc++6 nftables uidmap"
 # A failing check may wait for a timeout, so a fault that all share would take hours to report.
 FAILURE_LIMIT = 6
-STATIC_LIBRARIES = ["bzip2", "glibc", "libarchive", "libmicrohttpd", "libuv1", "libyaml", "libzstd", "openssl", "xz-utils", "zlib"]
+STATIC_LIBRARIES = ["acl", "bzip2", "glibc", "libarchive", "libmicrohttpd", "libseccomp", "libuv1", "libyaml", "libzstd", "openssl", "xz-utils", "zlib"]
 
 
 def make_images(directory: Path, server_layers: list[str]) -> None:

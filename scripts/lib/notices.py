@@ -16,8 +16,8 @@ Coterie's programs contain the libraries below. Updating a library on the host d
 fix in one of them needs a rebuild of Coterie.
 
 The source of each Debian package is available with `apt-get source NAME=VERSION`. To use a modified library, as the
-LGPL permits for glibc and libmicrohttpd, install it and run scripts/build-release in Coterie's source tree, which
-relinks the programs.
+LGPL permits for glibc, libacl, libmicrohttpd and libseccomp, install it and run scripts/build-release in Coterie's
+source tree, which relinks the programs.
 """
 
 
