@@ -78,6 +78,8 @@ public struct NodeProcess: Equatable, Sendable {
     public var directory: String
     public var pid: Int32
 
+    public init(directory: String, pid: Int32) { (self.directory, self.pid) = (directory, pid) }
+
     /// The id of the process that uses a data directory; nil if the directory is not in use.
     public static func running(in directory: String) -> Int32? {
         guard let text = try? readFile(directory + "/lock", limit: 64),

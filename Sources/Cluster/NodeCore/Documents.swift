@@ -239,6 +239,10 @@ extension NodeCore {
             "version": .string(options.version), "commit": .null,
             "protocol": ["min": JSONValue(Hello.minimumProtocol), "max": JSONValue(Hello.maximumProtocol)],
             "usableFeatureLevel": JSONValue(usableLevel), "scatterSlots": JSONValue(clusterSlots),
+            "unenforced": [
+                "cpu": .bool(unenforcedResources.contains(.cpu)),
+                "memory": .bool(unenforcedResources.contains(.memory)),
+            ],
         ]
     }
 

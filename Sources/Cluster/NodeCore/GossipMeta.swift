@@ -33,6 +33,7 @@ public struct GossipMeta: Hashable, Sendable {
     /// The host has no `nft`, so its pods cannot use Services. It still gets pods.
     public var lacksNftables: Bool = false
     public var role: Role = .member
+    public var unenforced: UnenforcedResources = []
     /// A live node to which this one cannot connect. See ``PortWatch``.
     public var closedNode: NodeID?
 
@@ -72,7 +73,7 @@ public struct GossipMeta: Hashable, Sendable {
         writer.u16(queuePort)
         writer.bool(cordoned)
         writer.u64(lineage.rawValue)
-        let hasRole: Bool = role != .member || closedNode != nil
+        let hasRole: Bool = role != .member || !unenforced.isEmpty || closedNode != nil
         let hasCapacity = capacity != ResourceAmounts() || ailment != nil || lacksNftables || hasRole
         let isLater = level > 0 || keepsPods || hasCapacity
         if !architecture.isEmpty || queueMemory > 0 || connectionRun > 0 || isLater { writer.string(architecture) }
@@ -92,6 +93,7 @@ public struct GossipMeta: Hashable, Sendable {
             writer.u8(capacity.gpuVendor?.rawValue ?? 0)
         }
         if hasRole { writer.u8(role.rawValue) }
+        if !unenforced.isEmpty || closedNode != nil { writer.u8(unenforced.rawValue) }
         if let closedNode { writer.nodeID(closedNode) }
         return writer.bytes
     }
@@ -119,6 +121,7 @@ public struct GossipMeta: Hashable, Sendable {
         capacity.gpus = (try? reader.varint()) ?? 0
         capacity.gpuVendor = (try? reader.u8()).flatMap(GPUVendor.init(rawValue:))
         role = (try? reader.u8()).flatMap(Role.init(rawValue:)) ?? .member
+        unenforced = UnenforcedResources(rawValue: (try? reader.u8()) ?? 0)
         closedNode = try? reader.nodeID()
     }
 }

@@ -88,6 +88,7 @@ extension NodeCore {
         current.lineage = lineage
         current.ailment = ownAilment
         current.lacksNftables = health.lacksNftables
+        current.unenforced = health.unenforced
         current.capacity = health.capacity
         if health.ports.hasFailed { health.ports.follow(watchedMember?.id) }
         current.closedNode = health.ports.closedNode

@@ -38,7 +38,10 @@ public struct ContentView: Sendable {
 
 extension ScatterNode {
     init(_ view: NodeView, member: Member?) {
-        let machine = member.map { $0.address.isLoopback ? "" : $0.address.hostText } ?? ""
+        // A batch system gives each of its workers on a host other cores.
+        let hasOwnCores: Bool = member.flatMap { GossipMeta(decoding: $0.meta) }?.role == .worker
+        let machine =
+            member.map { $0.address.isLoopback ? "" : hasOwnCores ? $0.address.description : $0.address.hostText } ?? ""
         self.init(view, isPresent: member?.state.isPresent ?? false, machine: machine)
     }
 }

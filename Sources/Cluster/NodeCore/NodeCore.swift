@@ -160,6 +160,7 @@ public struct NodeCore: Sendable {
         case .addressLost(let isLost): isAddressLost = isLost
         case .ailment(let ailment): health.observed = ailment
         case .lacksNftables(let isMissing): health.lacksNftables = isMissing
+        case .cannotEnforce(let resources): health.unenforced = resources
         case .gpus(let count, let vendor): (health.capacity.gpus, health.capacity.gpuVendor) = (UInt64(count), vendor)
         case .dialled(let id, let isOpen): health.ports.dialled(id, isOpen: isOpen)
         case .handedOver: health.hasHandedOver = true

@@ -39,6 +39,8 @@ public enum NodeInput: Sendable {
     case ailment(Ailment?)
     /// Whether the host lacks the program that Services need.
     case lacksNftables(Bool)
+    /// The agent is not root, and cannot enforce these limits.
+    case cannotEnforce(UnenforcedResources)
     /// The node has found other GPUs than at its start.
     case gpus(count: Int, vendor: GPUVendor?)
     /// The outcome of an attempt to connect to ``NodeCore/watchedMember``.

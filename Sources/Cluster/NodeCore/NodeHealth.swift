@@ -33,6 +33,7 @@ struct NodeHealth: Sendable {
     /// What the driver has found.
     var observed: Ailment?
     var lacksNftables: Bool = false
+    var unenforced: UnenforcedResources = []
     var capacity: ResourceAmounts = ResourceAmounts()
     var hasHandedOver: Bool = false
     var ports: PortWatch = PortWatch()

@@ -15,12 +15,45 @@ public struct HostConfiguration: Sendable {
     public let bind: SocketAddress?
     /// The interface whose address the agent follows.
     public let interface: String?
+    private let name: String?
 
     /// The file that `init` and `join` write for this user.
     public static var usualPath: String {
         if let named = environmentVariable("COTERIE_CONFIG") { return named }
         if geteuid() == 0 { return systemPath }
-        return (environmentVariable("XDG_CONFIG_HOME") ?? DefaultPaths.home + "/.config") + "/coterie/agent.yaml"
+        return userPath(suffix: hostSuffix)
+    }
+
+    /// The data directory that `init` and `join` choose for this user.
+    public static var usualData: String { DefaultPaths.dataDirectory + (geteuid() == 0 ? "" : hostSuffix) }
+
+    private static func userPath(suffix: String) -> String {
+        (environmentVariable("XDG_CONFIG_HOME") ?? DefaultPaths.home + "/.config") + "/coterie/agent\(suffix).yaml"
+    }
+
+    /// In a shared home, the first host has the plain names, and the others add their own to them.
+    private static var hostSuffix: String {
+        let own: String = "-" + hostName()
+        return access(userPath(suffix: own), F_OK) == 0 || otherHost(of: userPath(suffix: "")) != nil ? own : ""
+    }
+
+    /// The host that an ordinary user's file belongs to, unless that is this one. A host that was renamed is known by its address.
+    public static func otherHost(of path: String) -> String? {
+        guard let holder = HostClaim.holder(of: path), holder != hostName() else { return nil }
+        return HostConfiguration(path: path)?.bindsOwnAddress == true ? nil : holder
+    }
+
+    /// The name of the node, if the file is from a release without claims and probably another host's.
+    public static func unclaimedForeignNode(in path: String) -> String? {
+        guard HostClaim.holder(of: path) == nil, let file = HostConfiguration(path: path), let bind = file.bind,
+            !bind.isLoopback, !bind.isUnspecified, !file.bindsOwnAddress, file.name != hostName()
+        else { return nil }
+        return file.name
+    }
+
+    private var bindsOwnAddress: Bool {
+        guard let bind, !bind.isLoopback, !bind.isUnspecified else { return false }
+        return HostClaim.hasAddress(bind)
     }
 
     /// This user's configuration, or else the service's. Nil on a host that has neither.
@@ -31,7 +64,9 @@ public struct HostConfiguration: Sendable {
     /// A file with errors still marks the host as a member. The agent reports the errors.
     private init?(path: String) {
         guard access(path, F_OK) == 0 else { return nil }
-        let known: [String: ValueKind] = ["data": .string, "bind": .string, "interface": .string, "nodes": .integer]
+        let known: [String: ValueKind] = [
+            "data": .string, "bind": .string, "interface": .string, "nodes": .integer, "name": .string,
+        ]
         let values: [String: ConfigValue]? = try? ConfigurationFile.parse(
             file: path, text: readFile(path, limit: 1 << 20), known: known, skipsUnknown: true)
         // COTERIE_CONFIG may name a file for `coterie up`.
@@ -42,6 +77,7 @@ public struct HostConfiguration: Sendable {
         data = environmentVariable("COTERIE_DATA") ?? text("data") ?? usual
         bind = text("bind").flatMap { SocketAddress(text: $0) ?? SocketAddress(text: $0 + ":7630") }
         interface = text("interface")
+        name = text("name")
     }
 
     /// Whether this user may enter the data directory, and so use the agent's socket.

@@ -73,6 +73,17 @@ package struct ScatterSupport {
     package var isPool: Bool
     /// How many shards the cluster can run at a time; 0 if its release does not say.
     package var slots: Int
+    /// Whether limits of CPU and of memory are only reserved.
+    var unenforced: (cpu: Bool, memory: Bool)
+
+    /// A strict job needs no warning, because the nodes refuse it.
+    func limitWarning(cpuMilli: UInt64, memoryBytes: UInt64, isStrict: Bool) -> String? {
+        let flags: [String] =
+            (unenforced.cpu && cpuMilli > 0 ? ["--cpus"] : [])
+            + (unenforced.memory && memoryBytes > 0 ? ["--memory"] : [])
+        guard !flags.isEmpty, !isStrict else { return nil }
+        return "no node can enforce \(flags.joined(separator: " and ")), so shards reserve that much, and may use more"
+    }
 
     /// False below feature level 2, as during an upgrade.
     package var isDurable: Bool { level >= 2 }
@@ -86,7 +97,8 @@ extension ClusterAPI {
         let version = try await client.query(.version)
         return ScatterSupport(
             level: Int(clamping: version["usableFeatureLevel"]?.intValue ?? 0), isPool: version["pool"] != nil,
-            slots: Int(clamping: version["scatterSlots"]?.intValue ?? 0))
+            slots: Int(clamping: version["scatterSlots"]?.intValue ?? 0),
+            unenforced: (version["unenforced"]?["cpu"] == true, version["unenforced"]?["memory"] == true))
     }
 
     func handle(_ id: String) -> JobHandle {
@@ -129,6 +141,9 @@ extension ClusterAPI {
         }
         if let file { request.template = try await leafTemplate(file, onWarning: onWarning) }
         request.template?.constrain(&request.spec)
+        let limits: ResourceAmounts = request.spec.resources
+        support.limitWarning(cpuMilli: limits.cpuMilli, memoryBytes: limits.memoryBytes, isStrict: spec.strict)
+            .map(onWarning)
         if seesSubmittersFiles { await request.identifyDirectory(on: loop, onWarning: onWarning) }
         return request
     }
@@ -236,6 +251,12 @@ extension ClusterAPI {
         if let why = request.changes.violation { throw CoterieError(.badInput, why) }
         if handle.job.spec.strict, let doubt = request.doubts.first { throw CoterieError(doubt: doubt) }
         try await requireLevel(for: request.changes)
+        if request.changes.cpuMilli != nil || request.changes.memoryBytes != nil {
+            try await scatterSupport().limitWarning(
+                cpuMilli: request.changes.cpuMilli ?? 0, memoryBytes: request.changes.memoryBytes ?? 0,
+                isStrict: handle.job.spec.strict
+            ).map(onWarning)
+        }
         if handle.job.state == .succeeded, request.merge == nil {
             try await handle.checkOutputIsStored()
         } else if handle.job.state.isTerminal {

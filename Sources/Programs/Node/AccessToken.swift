@@ -15,6 +15,8 @@ public struct AccessToken: Sendable {
         fileprivate var prefix: String { "coterie-\(rawValue)-v1." }
     }
 
+    /// How long the credential of a login is valid.
+    public static let loginSeconds: UInt64 = 30 * 86_400
     static let addressLimit = 5
     /// The sizes of the three hexadecimal parts of a credential's key.
     private static let keyParts = [4, 8, 32]

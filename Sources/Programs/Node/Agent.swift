@@ -249,6 +249,7 @@ public final class Agent {
         pods.cronJob = { [weak self] in self?.core.cronJob(of: $0) }
         pods.leads = { [weak self] in self?.core.leads($0) ?? false }
         pods.startTurn = { [weak self] in self?.startTurn(of: $0) }
+        pods.waivedLimits = { [weak self] in self?.waivedLimits(of: $0) ?? [] }
         wirePodNeeds()
         pods.onRead = { [weak self] in
             guard let self else { return }
@@ -311,6 +312,7 @@ public final class Agent {
         socket.start()
         beginJoining()
         disk.measure()
+        input(.cannotEnforce(pods.unenforced))
         pods.start()
         // Check the streams to the voters regularly, because streams break and voters return.
         streamTimer.start(every: .milliseconds(500)) { [weak self] in

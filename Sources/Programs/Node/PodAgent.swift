@@ -2,6 +2,7 @@
 // the pods to the cluster.
 import Client
 import EventLoop
+import Glibc
 import Model
 import NodeCore
 import Pods
@@ -49,6 +50,15 @@ final class PodAgent {
     /// The name of the CronJob to which a pod belongs, if any.
     var cronJob: ((PodRecord) -> String?)?
     var startTurn: ((PodRecord) -> StartTurn?)?
+    /// The limits of a pod that count only as reservations.
+    var waivedLimits: ((PodRecord) -> UnenforcedResources)?
+
+    /// What this agent cannot enforce because it is not root.
+    var unenforced: UnenforcedResources {
+        guard geteuid() != 0, let runtime else { return [] }
+        let cpu: UnenforcedResources = runtime.enforcesCPU ? [] : .cpu
+        return cpu.union(runtime.enforcesMemory ? [] : .memory)
+    }
     /// Whether a pod holds its election.
     var leads: ((PodSpec) -> Bool)?
     /// All Services of the cluster.
@@ -450,6 +460,15 @@ final class PodAgent {
     ) throws(CoterieError) -> PodSpec {
         var spec = volumes.resolving(pinned)
         spec.address = options.sandbox == .none ? nil : record.address
+        let waived: UnenforcedResources = waivedLimits?(record) ?? []
+        func waive(_ containers: inout [ContainerSpec]) {
+            for i in containers.indices {
+                if waived.contains(.cpu) { containers[i].resources.cpuMilli = nil }
+                if waived.contains(.memory) { containers[i].resources.memoryBytes = nil }
+            }
+        }
+        waive(&spec.initContainers)
+        waive(&spec.containers)
         if !spec.claims.isEmpty {
             let first = spec.initContainers.count
             for i in spec.initContainers.indices { number(&spec.initContainers[i], i, record, &holders) }

@@ -1,6 +1,6 @@
 // Issues and redeems join and login tokens.
 //
-// A token is backed by a credential whose only permission is `token:join` or `token:login:ROLE`. These are no claims, so
+// A token is backed by a credential whose only permission is `token:join` or `token:login:ROLE`, and perhaps an account. These are no claims, so
 // they allow no request, also on nodes of earlier releases. Expiry, listing and revocation are those of credentials.
 //
 //     join token  ──redeem──▶ the cluster key
@@ -22,8 +22,6 @@ struct TokenDesk {
     static let joinGrant = "token:join"
     static let loginGrant = "token:login:"
     static let longestSeconds: UInt64 = 7 * 86_400
-    /// How long the credential of a login is valid.
-    static let loginSeconds: UInt64 = 30 * 86_400
 
     /// Numbered apart from the commands of the queue protocol.
     private var last: UInt64 = 1 << 60
@@ -103,7 +101,8 @@ extension Agent {
         }
         let grant = kind == .join ? TokenDesk.joinGrant : TokenDesk.loginGrant + (role?.rawValue ?? "")
         let (addresses, clusterKey) = (contacts, keys.keyring.newest)
-        create(name: "\(kind.rawValue)-token", allow: [grant], lifetime: lifetime) { created in
+        let binding: [String] = order["account"]?.stringValue.map { [Credential.accountPrefix + $0] } ?? []
+        create(name: "\(kind.rawValue)-token", allow: [grant] + binding, lifetime: lifetime) { created in
             answer(
                 created.flatMap { record, key in
                     guard let proof = kind == .join ? try? TokenDesk.proof(of: record.id, key: clusterKey) : [] else {
@@ -149,7 +148,9 @@ extension Agent {
         let root = (try? CertificateAuthority(keys.keyring).certificate()).map { String(decoding: $0, as: UTF8.self) }
         let members = (try? core.document(.members).get()) ?? .null
         let consoles = SavedLogin.consoles(in: members).map { JSONValue.string($0) }
-        create(name: name, allow: role.claims.map(\.description), lifetime: TokenDesk.loginSeconds) { created in
+        let binding: [String] = core.credential(id)?.account.map { [Credential.accountPrefix + $0] } ?? []
+        create(name: name, allow: role.claims.map(\.description) + binding, lifetime: AccessToken.loginSeconds) {
+            created in
             answer(
                 created.map { record, key in
                     let own: [JSONValue.Member] = [

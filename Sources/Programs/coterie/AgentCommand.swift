@@ -123,7 +123,10 @@ struct AgentCommand: ParsableCommand {
 
     @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
 
-    func run() throws {
+    func run() throws { try run(leavesAtEnd: false) }
+
+    /// With `leavesAtEnd`, a signal first takes the node out of its cluster.
+    func run(leavesAtEnd: Bool) throws {
         raiseDescriptorLimit()
         var log = AgentLog(node: hostName(), format: .text, level: .error)
         var isJSON = false
@@ -135,7 +138,7 @@ struct AgentCommand: ParsableCommand {
             let followed: FollowedInterface? = try readAddresses(settings, &options)
             log = AgentLog(node: options.name, format: options.logFormat, level: .error)
             isJSON = options.logFormat == .json
-            try AgentRun.run(options, following: followed)
+            try AgentRun.run(options, following: followed, leavesAtEnd: leavesAtEnd)
         } catch let error as CoterieError where isJSON || AgentLog.isJournal {
             log.write(.error, "\(error)")
             throw Invocation.Exit(code: error.exitCode.rawValue)

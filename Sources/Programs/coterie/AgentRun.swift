@@ -13,10 +13,12 @@ import Wire
 enum AgentRun {
     /// EX_TEMPFAIL. It asks the service manager for a restart.
     private static let restartCode: Int32 = 75
+    /// Batch systems allow about 30 seconds after their signal.
+    private static let leavePatience: TimeSpan = .seconds(10)
 
     /// `signals`: what to do on signals other than SIGTERM and SIGINT.
     static func run(
-        _ given: AgentOptions, following interface: FollowedInterface? = nil,
+        _ given: AgentOptions, following interface: FollowedInterface? = nil, leavesAtEnd: Bool = false,
         signals handlers: [Int32: @Sendable (Agent) -> Void] = [:]
     ) throws {
         try Invocation.runLoop { loop in
@@ -37,6 +39,8 @@ enum AgentRun {
                 watchers.append(
                     try SignalWatcher(loop: loop, signal: number) {
                         signals.append(number)
+                        // Batch systems repeat their signal, and end with SIGKILL.
+                        if signals.count > 1, leavesAtEnd, number == SIGTERM { return }
                         if signals.count > 1 { _exit(128 + number) }
                         onSignal?(number)
                     })
@@ -69,6 +73,7 @@ enum AgentRun {
                     waiting = nil
                 }
                 onSignal = { number in
+                    guard !leavesAtEnd else { return leave(agent, options, loop: loop) }
                     guard number == SIGTERM, options.podsOnExit == .keep, manager != nil else {
                         return agent.stop(keepingPods: number == SIGTERM) {}
                     }
@@ -82,6 +87,20 @@ enum AgentRun {
             guard hasMoved, signals.isEmpty else { return }
             guard manager == nil else { throw Invocation.Exit(code: restartCode) }
             try replaceProcess()
+        }
+    }
+
+    /// Takes the node out of its cluster, and stops it.
+    private static func leave(_ agent: Agent, _ options: AgentOptions, loop: EventLoop) {
+        loop.spawn {
+            let socket = SocketAddress(host: .unix(path: options.dataDirectory + "/agent.sock"), port: 0)
+            let client = ClusterClient(
+                loop: loop, endpoints: [socket], key: nil, origin: "this node", timeout: leavePatience)
+            do { _ = try await client.admin(["verb": "leave", "force": true], deadline: leavePatience) } catch {
+                agent.log(.warning, "cannot leave the cluster: \(error) (later run: coterie remove \(options.name))")
+            }
+            client.close()
+            agent.stop(keepingPods: false) {}
         }
     }
 

@@ -1,6 +1,5 @@
 // The systemd service that runs this host's agent, as `coterie init`, `join` and `leave` use it.
 import EventLoop
-import Glibc
 import Model
 
 struct AgentService {
@@ -37,31 +36,7 @@ struct AgentService {
 
     /// The text is standard output after a success, and standard error otherwise.
     private func systemctl(_ arguments: [String], within limit: TimeSpan) async -> (isSuccess: Bool, text: String) {
-        var options = ChildProcess.Options(program: "systemctl", arguments: arguments)
-        (options.output, options.error) = (.pipe, .pipe)
-        var status: ChildProcess.ExitStatus?
-        guard let process = try? ChildProcess(loop: loop, options: options, onExit: { status = $0 }) else {
-            return (false, "it cannot be started")
-        }
-        let pipes = [process.output, process.error].compactMap { $0 }
-        var texts = [[UInt8]](repeating: [], count: pipes.count)
-        var open = Set(pipes.indices)
-        for (index, pipe) in pipes.enumerated() {
-            pipe.onBytes = { if texts[index].count < 65_536 { texts[index] += Array($0) } }
-            pipe.onEnd = { open.remove(index) }
-            pipe.onClose = { _ in open.remove(index) }
-            pipe.resumeReading()
-        }
-        defer { for pipe in pipes { pipe.close() } }
-        let deadline = loop.now + limit
-        while status == nil || !open.isEmpty {
-            guard loop.now < deadline else {
-                process.kill(signal: SIGKILL)
-                return (false, "no answer within \(limit)")
-            }
-            await loop.sleep(.milliseconds(10))
-        }
-        let isSuccess = status == .exited(0)
-        return (isSuccess, String(decoding: (isSuccess ? texts.first : texts.last) ?? [], as: UTF8.self))
+        let run: ProgramRun = await ProgramRun("systemctl", arguments, within: limit, loop: loop)
+        return run.status == .exited(0) ? (true, run.output) : (false, run.error)
     }
 }

@@ -83,7 +83,11 @@ struct DownCommand: ParsableCommand {
             Without a name the one that commands reach: started last, and still running. Nodes hand over and stop their pods; after 40 \
             seconds they are killed. A directory that `up` made itself is removed.
 
+            A cluster of `up --hosts` is stopped through ssh, and keeps its data unless --delete-data is given. Hosts that cannot be \
+            reached are named, and the exit code is 1.
+
             coterie down
+            coterie down --delete-data
             coterie down shop
             coterie down --all
             coterie down --data ./cluster
@@ -92,6 +96,8 @@ struct DownCommand: ParsableCommand {
     @Argument(help: "The cluster's name; see `coterie clusters`.") var name: String?
     @Flag(help: "Stop all of them.") var all = false
     @Option(help: "The data directory of the cluster.") var data: String?
+    @Flag(help: "For a cluster of `up --hosts`: also delete the directories that `up` made, and the login.")
+    var deleteData: Bool = false
     @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
 
     func run() throws {
@@ -99,14 +105,17 @@ struct DownCommand: ParsableCommand {
             throw CoterieError(.badInput, "down: only one of NAME, --all and --data")
         }
         let records = ClusterRegistry.read()
-        if all {
-            let stopped = try records.map { try DownCommand.stop($0) }
-            let pids = stopped.flatMap { $0.list("pids") }
-            Invocation.show([
-                "stopped": JSONValue(pids.count), "pids": .array(pids), "clusters": .array(stopped),
-            ]) { _ in stopped.isEmpty ? "nothing was running\n" : stopped.map(DownCommand.text).joined() }
-            return
+        if let record = try clusterOnHosts(beside: records) {
+            return try Invocation.runLoop { [deleteData] loop in
+                try await HostsDown(record, loop: loop).stopAndShow(deleting: deleteData)
+            }
         }
+        guard !deleteData else {
+            throw CoterieError(
+                .badInput, "down: --delete-data is for one cluster of up --hosts",
+                hint: "name it; see: coterie clusters")
+        }
+        if all { return try DownCommand.stopAll(records) }
         let record = try chosen(among: records)
         Invocation.show(try DownCommand.stop(record), human: DownCommand.text)
         let others = records.filter { $0 != record && $0.isAlive }.map(\.name)
@@ -114,6 +123,31 @@ struct DownCommand: ParsableCommand {
             writeError(
                 "coterie: still running: \(others.joined(separator: ", ")) (stop them with: coterie down --all)")
         }
+    }
+
+    private static func stopAll(_ records: [ClusterRecord]) throws {
+        let local: [JSONValue] = try records.map { try DownCommand.stop($0) }
+        try Invocation.runLoop { loop in
+            var remote: [JSONValue] = []
+            for record in try HostsRecord.names.compactMap(HostsRecord.named) {
+                remote.append(try await HostsDown(record, loop: loop).stop(deleting: false))
+            }
+            let stopped: [JSONValue] = local + remote
+            Invocation.show([
+                "stopped": JSONValue(stopped.reduce(0) { $0 + $1.int("stopped") }),
+                "pids": .array(local.flatMap { $0.list("pids") }), "clusters": .array(stopped),
+            ]) { _ in
+                stopped.isEmpty ? "nothing was running\n" : (local.map(text) + remote.map(HostsDown.text)).joined()
+            }
+            try HostsDown.requireAllReached(remote)
+        }
+    }
+
+    private func clusterOnHosts(beside records: [ClusterRecord]) throws(CoterieError) -> HostsRecord? {
+        guard !all, data == nil else { return nil }
+        if let name { return records.contains { $0.name == name && $0.isAlive } ? nil : try HostsRecord.named(name) }
+        guard !Invocation.options.hasAddressFlag, let login = try ClusterPlace.chosenLogin() else { return nil }
+        return try HostsRecord.named(login.name)
     }
 
     private func chosen(among records: [ClusterRecord]) throws(CoterieError) -> ClusterRecord {

@@ -51,7 +51,7 @@ extension ClusterRegistry {
     /// Returns `wanted` if no local cluster and no login has that name, else `wanted` with the first free number.
     static func freeName(_ wanted: String, among records: [ClusterRecord]) -> String {
         var (name, number) = (wanted, 1)
-        let taken = Set(records.map(\.name) + SavedLogin.names)
+        let taken = Set(records.map(\.name) + SavedLogin.names + HostsRecord.names)
         while taken.contains(name) {
             number += 1
             name = "\(wanted)-\(number)"

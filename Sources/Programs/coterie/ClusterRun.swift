@@ -229,17 +229,17 @@ final class ClusterRun {
             await loop.sleep(.milliseconds(50))
         }
     }
+}
 
-    private func lastLogLine(_ path: String) -> String {
-        let descriptor = open(path, O_RDONLY | O_CLOEXEC)
-        guard descriptor >= 0 else { return "" }
-        defer { close(descriptor) }
-        let size = lseek(descriptor, 0, SEEK_END)
-        let start = max(0, size - 4_096)
-        var bytes = [UInt8](repeating: 0, count: 4_096)
-        let n = bytes.withUnsafeMutableBytes { pread(descriptor, $0.baseAddress, 4_096, start) }
-        guard n > 0 else { return "" }
-        let line = String(decoding: bytes[..<n], as: UTF8.self).split(separator: "\n").last.map(String.init) ?? ""
-        return line.hasPrefix("coterie: ") ? String(line.dropFirst(9)) : line
-    }
+func lastLogLine(_ path: String) -> String {
+    let descriptor = open(path, O_RDONLY | O_CLOEXEC)
+    guard descriptor >= 0 else { return "" }
+    defer { close(descriptor) }
+    let size = lseek(descriptor, 0, SEEK_END)
+    let start = max(0, size - 4_096)
+    var bytes = [UInt8](repeating: 0, count: 4_096)
+    let n = bytes.withUnsafeMutableBytes { pread(descriptor, $0.baseAddress, 4_096, start) }
+    guard n > 0 else { return "" }
+    let line = String(decoding: bytes[..<n], as: UTF8.self).split(separator: "\n").last.map(String.init) ?? ""
+    return line.hasPrefix("coterie: ") ? String(line.dropFirst(9)) : line
 }

@@ -15,6 +15,7 @@ struct Coterie: ParsableCommand {
             6 deadline passed or outcome unknown, 7 partial result, 130 interrupted.
             """,
         version: versionText,
+        subcommands: [HostSessionCommand.self],
         groupedSubcommands: [
             CommandGroup(
                 name: "First steps:",

@@ -120,6 +120,11 @@ struct CredentialCreate: ParsableCommand {
     /// The entry that binds the credential to its account, if it has one.
     private func binding(beside claims: [Claim]) throws(CoterieError) -> [String] {
         guard let account else { return [] }
+        try CredentialCreate.check(account: account, beside: claims)
+        return [Credential.accountPrefix + account]
+    }
+
+    static func check(account: String, beside claims: [Claim]) throws(CoterieError) {
         let isName: Bool = account.allSatisfy { $0.isASCII && ($0.isLetter || $0.isNumber || "._-@\\".contains($0)) }
         guard isName, (1...64).contains(account.count), !account.hasPrefix("-"), account != "root" else {
             throw CoterieError(
@@ -131,7 +136,6 @@ struct CredentialCreate: ParsableCommand {
                 .badInput, "--account needs fewer than \(Claim.limit) permissions, one of which runs jobs",
                 hint: "use --role runner")
         }
-        return [Credential.accountPrefix + account]
     }
 
     func run() throws {

@@ -15,7 +15,7 @@ struct InitCommand: ParsableCommand {
         discussion: """
             Writes the agent's configuration and key, starts the systemd service, and prints the commands that add hosts and \
             clients. Without the service it says how to run the agent. On a host that is a member already, it applies \
-            --interface, --advertise and --http, and prints new tokens.
+            --interface, --advertise, --http and --sandbox, and prints new tokens.
 
             sudo coterie init
             sudo coterie init --interface eth1
@@ -27,7 +27,7 @@ struct InitCommand: ParsableCommand {
     @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
 
     func run() throws {
-        let setup = try HostSetup(host)
+        let setup = try HostSetup(claiming: host, toJoin: false)
         if let refusal = LeftFile.refusal(in: setup.data) { throw refusal }
         let isNew = !setup.hasNode
         var isChanged: Bool = isNew
@@ -54,7 +54,7 @@ struct InitCommand: ParsableCommand {
             defer { client.close() }
             let status = try await setup.untilMember(client, loop)
             let join = try await TokenRequest(kind: .join).send(client, loop)
-            let login = try await TokenRequest(kind: .login, role: .operator).send(client, loop)
+            let login = try await TokenRequest(kind: .login, role: .operator, account: ownAccount).send(client, loop)
             let document: JSONValue = [
                 "started": true, "config": .string(setup.config), "cluster": status["cluster"] ?? .null,
                 "node": status["node"] ?? .null, "join": join, "login": login,
@@ -65,9 +65,9 @@ struct InitCommand: ParsableCommand {
 
                 To add a host, run there:
 
-                    sudo coterie join \(join.string("token"))
+                    \(geteuid() == 0 ? "sudo " : "")coterie join \(join.string("token"))
 
-                To use the cluster from another machine as an operator, run there:
+                To use the cluster from another machine as an operator\(ownAccount.map { " and as the user \($0)" } ?? ""), run there:
 
                     coterie login \(login.string("token"))
 
@@ -97,6 +97,7 @@ struct JoinCommand: ParsableCommand {
 
             sudo coterie join JOIN-TOKEN
             sudo coterie join - <token.txt
+            coterie join --batch - <token.txt
             """)
 
     @Argument(help: "A join token from `coterie init` or `coterie token join`; - reads standard input.") var token:
@@ -106,24 +107,21 @@ struct JoinCommand: ParsableCommand {
             "Join as a worker node, which runs pods and shards, but never votes or keeps copies. On a member: become one."
     )
     var worker: Bool = false
+    @Flag(help: "Run a temporary worker node in the foreground, for a batch system. On SIGTERM it leaves the cluster.")
+    var batch: Bool = false
     @OptionGroup var host: HostFlags
     @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
 
     func run() throws {
         let token = try AccessToken.read(token, kind: .join)
-        let setup = try HostSetup(host)
+        guard !batch else { return try BatchWorker(flags: host).run(token) }
+        let setup = try HostSetup(claiming: host, toJoin: true)
         let isWorker: Bool = worker || setup.isWorker
         if let refusal = LeftFile.refusal(in: setup.data) { throw refusal }
         try Invocation.runLoop { loop in
             let (grant, members) = try await token.redeem(loop: loop)
-            guard let key = Base64.decode(grant.string("key")).flatMap({ try? ClusterKey($0) }) else {
-                throw CoterieError(.failed, "the node's answer contains no key")
-            }
-            // Nodes of earlier releases do not say who is a worker.
-            if isWorker, members.contains(where: { $0["worker"] == nil }) {
-                throw CoterieError(
-                    .conflict, "a worker node needs feature level 4", hint: "upgrade the other nodes first")
-            }
+            let key: ClusterKey = try ClusterKey(granted: grant)
+            if isWorker { try JoinCommand.requireWorkers(among: members) }
             if setup.hasNode, (try? KeyFile.read(setup.keyFile)) != key { throw setup.occupied }
             let client = setup.client(loop)
             defer { client.close() }
@@ -146,6 +144,12 @@ struct JoinCommand: ParsableCommand {
             ]
             Invocation.show(document) { _ in membership(status) + "\n" }
         }
+    }
+
+    /// Nodes of earlier releases do not say who is a worker.
+    static func requireWorkers(among members: [JSONValue]) throws(CoterieError) {
+        guard members.contains(where: { $0["worker"] == nil }) else { return }
+        throw CoterieError(.conflict, "a worker node needs feature level 4", hint: "upgrade the other nodes first")
     }
 
     private static func prepare(
@@ -181,7 +185,7 @@ struct JoinCommand: ParsableCommand {
 
     /// The third and the fifth node raise the number of voters a few seconds after they have joined. Waits for that, so
     /// that the cluster survives a failure as soon as the command returns.
-    private static func settled(_ first: JSONValue, hosts: Int, _ client: ClusterClient, _ loop: EventLoop)
+    static func settled(_ first: JSONValue, hosts: Int, _ client: ClusterClient, _ loop: EventLoop)
         async throws -> JSONValue
     {
         let deadline = loop.now + .seconds(20)

@@ -8,7 +8,7 @@ import NodeCore
 extension HostConfiguration {
     /// The data directory of this host's agent, for commands that were given no `--data`.
     static var dataDirectory: String {
-        find().flatMap { $0.isAccessible ? $0.data : nil } ?? DefaultPaths.dataDirectory
+        find().flatMap { $0.isAccessible ? $0.data : nil } ?? usualData
     }
 
     /// Replaces the advice to start a local cluster, which is wrong on a member.

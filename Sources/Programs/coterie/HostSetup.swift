@@ -8,6 +8,7 @@ import Glibc
 import Manifests
 import Model
 import Node
+import Pods
 import Security
 import Transport
 import Wire
@@ -26,6 +27,7 @@ struct HostFlags: ParsableArguments, Sendable {
     @Option(help: "The data directory (default for root: /var/lib/coterie).", completion: .directory) var data: String?
     @Option(help: "The agent's configuration file (default for root: /etc/coterie/agent.yaml).", completion: .file())
     var config: String?
+    @Option(help: "How pods are isolated: auto, namespaces or none.") var sandbox: String?
 }
 
 struct HostSetup: Sendable {
@@ -47,7 +49,7 @@ struct HostSetup: Sendable {
         self.flags = flags
         config = absolutePath(flags.config ?? HostConfiguration.usualPath)
         file = try access(config, F_OK) == 0 ? Settings(config: config, known: AgentCommand.keys) : Settings()
-        data = absolutePath(file.text("data", flag: flags.data)?.value ?? DefaultPaths.dataDirectory)
+        data = absolutePath(file.text("data", flag: flags.data)?.value ?? HostConfiguration.usualData)
         let given = file.text("name", flag: flags.name)
         name = given?.value ?? hostName()
         try AgentCommand.checkName(name, what: given?.origin ?? "the host's name")
@@ -62,12 +64,47 @@ struct HostSetup: Sendable {
             return address
         }
         if let http = flags.http, http != "off" { _ = try resolveAddress(http, for: "--http") }
+        if flags.sandbox != nil { let _: SandboxMode? = try Settings().choice("sandbox", flag: flags.sandbox) }
+    }
+
+    /// For `init` and `join`. An ordinary user's files may be in a home that other hosts share, so they are marked as this host's.
+    init(claiming flags: HostFlags, toJoin: Bool) throws {
+        guard geteuid() != 0 else {
+            try self.init(flags)
+            return
+        }
+        let path: String = absolutePath(flags.config ?? HostConfiguration.usualPath)
+        if flags.config == nil, let node = HostConfiguration.unclaimedForeignNode(in: path) {
+            // It may be this host's own file after a change of address, which `init` mends.
+            guard toJoin else {
+                try self.init(flags)
+                return
+            }
+            throw CoterieError(
+                .conflict, "\(path) describes the node \(node), at an address that this host does not have",
+                hint:
+                    "if that is another host, run coterie init there first; if it is this one, add --config \(shellQuoted(path))"
+            )
+        }
+        // If another host claims the usual file first, the usual file becomes another one.
+        try HostClaim.make(on: path)
+        try self.init(flags)
+        try HostClaim.make(on: config)
+        let remedy: String = "give each host a --config and a --data of its own, or leave both out"
+        if let other = HostConfiguration.otherHost(of: config) {
+            throw CoterieError(.conflict, "\(config) belongs to the host \(other)", hint: remedy)
+        }
+        guard stored("data") != data else { return }
+        try HostClaim.make(on: data)
+        if let other = HostClaim.holder(of: data), other != hostName() {
+            throw CoterieError(.conflict, "\(data) belongs to the host \(other)", hint: remedy)
+        }
     }
 
     private func stored(_ key: String) -> String? { file.text(key, flag: nil, variable: nil)?.value }
 
     /// The addresses in the existing file; nil unless it binds an IP address.
-    private var storedAddresses: NodeAddresses? {
+    var storedAddresses: NodeAddresses? {
         func address(_ key: String) -> SocketAddress? {
             stored(key).flatMap { SocketAddress(text: NodeAddresses.withPort($0)) }
         }
@@ -75,6 +112,8 @@ struct HostSetup: Sendable {
             NodeAddresses(bind: $0, advertise: address("advertise"), interface: stored("interface"))
         }
     }
+
+    var storedSeeds: [String] { file.texts("join", flags: [], variable: nil).values }
 
     /// Where the console listens by default. Off loopback it speaks HTTPS and needs a credential.
     private static func console(beside bind: SocketAddress) -> SocketAddress? {
@@ -99,7 +138,7 @@ struct HostSetup: Sendable {
     /// Throws if the data directory of an earlier `init` or `join` may be on a disk that is not mounted.
     func refuseMissingDisk() throws(CoterieError) {
         guard flags.data == nil, stored("data") == data, stored("cluster") != nil, stored("key") == nil,
-            data != DefaultPaths.dataDirectory, ContentStore.names(in: data).isEmpty,
+            data != HostConfiguration.usualData, ContentStore.names(in: data).isEmpty,
             access(data, F_OK) == 0 || ContentStore.names(in: parent(of: data)).isEmpty
         else { return }
         throw CoterieError(
@@ -165,12 +204,15 @@ struct HostSetup: Sendable {
             ] + (isWorker ? [.init("worker", true)] : [])
         let join: [JSONValue.Member] = seeds.isEmpty ? [] : [.init("join", .array(seeds.map { .string($0) }))]
         let kept: [JSONValue.Member] = storedMembers.filter { !HostSetup.nodeKeys.contains($0.key) }
-        try write(moving(own + join + kept, to: addresses, addsConsole: true))
+        // An ordinary user's pods run as that user anyway.
+        let shares: Bool = geteuid() != 0 && stored("shared-dir") == nil
+        let shared: [JSONValue.Member] = shares ? [.init("shared-dir", ["/"])] : []
+        try write(moving(own + join + shared + withSandbox(kept), to: addresses, addsConsole: true))
     }
 
-    /// Applies the address options to the configuration of an existing node. Returns whether that has changed anything.
+    /// Applies the address options and `--sandbox` to the configuration of an existing node. Returns whether that has changed anything.
     func changeAddresses() throws(CoterieError) -> Bool {
-        var members: [JSONValue.Member] = storedMembers
+        var members: [JSONValue.Member] = withSandbox(storedMembers)
         if advertise != nil || flags.interface != nil {
             members = moving(members, to: try addresses(route: NodeAddresses.ofHost), addsConsole: false)
         } else if let http = flags.http {
@@ -179,6 +221,11 @@ struct HostSetup: Sendable {
         guard members.sorted(by: { $0.key < $1.key }) != storedMembers else { return false }
         try write(members)
         return true
+    }
+
+    private func withSandbox(_ members: [JSONValue.Member]) -> [JSONValue.Member] {
+        guard let mode = flags.sandbox else { return members }
+        return members.filter { $0.key != "sandbox" } + [.init("sandbox", .string(mode))]
     }
 
     var isWorker: Bool { stored("worker") == "true" }
@@ -291,7 +338,12 @@ struct HostSetup: Sendable {
     }
 
     /// Waits until the node is a member with a leader, and returns its status. Tells each obstacle as it appears.
-    func untilMember(_ client: ClusterClient, _ loop: EventLoop) async throws(CoterieError) -> JSONValue {
+    /// - Parameter isOnTrial: the caller stops the agent after a failure.
+    func untilMember(
+        _ client: ClusterClient, _ loop: EventLoop, logHint: String = AgentService.logHint, isOnTrial: Bool = false
+    )
+        async throws(CoterieError) -> JSONValue
+    {
         let deadline = loop.now + Invocation.options.timeout
         var obstacle: CoterieError?
         while true {
@@ -306,12 +358,13 @@ struct HostSetup: Sendable {
                     obstacle = found
                 }
             } else if !isRunning {
-                throw CoterieError(.failed, "the agent of \(data) has ended", hint: AgentService.logHint)
+                throw CoterieError(.failed, "the agent of \(data) has ended", hint: logHint)
             }
             guard loop.now < deadline else {
                 let why = obstacle?.message ?? "there is no leader"
                 throw CoterieError(
-                    .noCluster, "\(name) is not a member yet, and its agent keeps trying: \(why)",
+                    .noCluster,
+                    "\(isOnTrial ? "it cannot join" : "\(name) is not a member yet, and its agent keeps trying"): \(why)",
                     hint: obstacle?.hint ?? "see: coterie status")
             }
             await loop.sleep(.milliseconds(100))

@@ -148,7 +148,10 @@ enum Invocation {
             do { try await body(client, loop) } catch {
                 await trace?.report()
                 if let login = place.login, var failure = error as? CoterieError, failure.code == .noCluster {
-                    failure.hint = "check the network and the nodes of \(login.name), or switch with: coterie use NAME"
+                    failure.hint =
+                        HostsRecord.names.contains(login.name)
+                        ? "start its nodes with: coterie up --detach --name \(shellQuoted(login.name))"
+                        : "check the network and the nodes of \(login.name), or switch with: coterie use NAME"
                     throw failure
                 }
                 throw error

@@ -1,6 +1,7 @@
 // `coterie login`, `logout` and `use`: remote clusters that this user has saved, and which cluster commands reach.
 import ArgumentParser
 import Client
+import EventLoop
 import Glibc
 import Model
 import Node
@@ -39,31 +40,39 @@ struct LoginCommand: ParsableCommand {
         }
         let wanted = name ?? known.first
         try Invocation.runLoop { loop in
-            let holder = "\(environment("USER") ?? "uid\(geteuid())")@\(hostName())"
-            let grant = try await token.redeem(name: holder, loop: loop).grant
-            let cluster = grant["cluster"]?.string("name") ?? ""
-            try AgentCommand.checkName(cluster, what: "the cluster's name")
-            guard let key = CredentialKey(text: grant.string("key")) else {
-                throw CoterieError(.failed, "the node's answer contains no key")
-            }
-            var login = SavedLogin(
-                name: wanted ?? ClusterRegistry.freeName(cluster, among: ClusterRegistry.read()), cluster: cluster,
-                id: id, role: grant.string("role"), expires: grant.string("expires"),
-                given: AccessToken.givenAddresses?.parts ?? [],
-                addresses: grant.list("addresses").compactMap(\.stringValue))
-            try makeDirectory(SavedLogin.directory, mode: 0o700)
-            try KeyFile.write(key, to: login.keyFile)
-            if let authority = grant["authority"]?.stringValue {
-                try writeFileDurably(login.authorityFile, Array(authority.utf8), mode: 0o600)
-            }
-            login.consoles = grant.list("consoles").compactMap(\.stringValue)
-            try login.write()
-            try ChosenCluster.choose(login.name)
+            let login: SavedLogin = try await token.logIn(as: wanted, loop: loop)
             Invocation.show(login.document(isCurrent: true)) { _ in
                 "logged in to \(login.name) as \(login.role) until \(login.expires)\n"
             }
             warnOfOverride(of: login.name)
         }
+    }
+}
+
+extension AccessToken {
+    /// Redeems a login token, saves the login under this name or a free one, and chooses it.
+    func logIn(as wanted: String?, loop: EventLoop) async throws(CoterieError) -> SavedLogin {
+        let holder = "\(environment("USER") ?? "uid\(geteuid())")@\(hostName())"
+        let grant = try await redeem(name: holder, loop: loop).grant
+        let cluster: String = grant["cluster"]?.string("name") ?? ""
+        try AgentCommand.checkName(cluster, what: "the cluster's name")
+        guard let key = CredentialKey(text: grant.string("key")) else {
+            throw CoterieError(.failed, "the node's answer contains no key")
+        }
+        var login = SavedLogin(
+            name: wanted ?? ClusterRegistry.freeName(cluster, among: ClusterRegistry.read()), cluster: cluster,
+            id: hexadecimal(self.cluster), role: grant.string("role"), expires: grant.string("expires"),
+            given: AccessToken.givenAddresses?.parts ?? [],
+            addresses: grant.list("addresses").compactMap(\.stringValue))
+        try makeDirectory(SavedLogin.directory, mode: 0o700)
+        try KeyFile.write(key, to: login.keyFile)
+        if let authority = grant["authority"]?.stringValue {
+            try writeFileDurably(login.authorityFile, Array(authority.utf8), mode: 0o600)
+        }
+        login.consoles = grant.list("consoles").compactMap(\.stringValue)
+        try login.write()
+        try ChosenCluster.choose(login.name)
+        return login
     }
 }
 
@@ -76,7 +85,7 @@ extension SavedLogin {
     }
 }
 
-private func warnOfOverride(of name: String) {
+func warnOfOverride(of name: String) {
     for variable in ["COTERIE_ADDRESS", "COTERIE_CLUSTER", "COTERIE_KEY_FILE"] {
         guard let value = environment(variable), value != name else { continue }
         writeError("coterie: \(variable) overrides this choice; unset it to use \(name)")

@@ -129,16 +129,18 @@ struct DoctorCommand: ParsableCommand {
     func run() throws {
         let findings = Findings()
         let programs = AgentOptions.Programs.found
-        for (name, path) in [
-            ("coterie-init", programs.initProcess), ("coterie-unpack", programs.unpacker),
-            ("coterie-console", programs.console),
-        ] {
-            let isThere = access(path, X_OK) == 0
-            findings.add(name, isThere, isThere ? path : "not found beside \(programs.coterie) nor in PATH")
+        try Invocation.runLoop { loop in
+            for program in programs.helpers {
+                let obstacle: String? = await program.obstacle(loop: loop)
+                findings.add(program.name, obstacle == nil, obstacle ?? program.path)
+            }
+            var obstacle: String? = SuppliedProgram.missingStaticProgram
+            if let path = programs.staticCoterie {
+                let program = HelperProgram(name: "coterie-static", path: path, arguments: ["version"], exitCode: 0)
+                obstacle = await program.obstacle(loop: loop)
+            }
+            findings.add("coterie-static", obstacle == nil, obstacle ?? programs.staticCoterie ?? "", isNeeded: false)
         }
-        findings.add(
-            "coterie-static", programs.staticCoterie != nil,
-            programs.staticCoterie ?? SuppliedProgram.missingStaticProgram, isNeeded: false)
         let data = HostConfiguration.dataDirectory
         // The first start creates missing directories, so check the nearest existing one.
         var existing = data
@@ -166,7 +168,7 @@ struct DoctorCommand: ParsableCommand {
         var limit = rlimit()
         _ = getrlimit(__rlimit_resource_t(RLIMIT_NOFILE.rawValue), &limit)
         findings.add("open files", limit.rlim_max >= 4_096, "up to \(limit.rlim_max)")
-        if access(programs.initProcess, X_OK) == 0 {
+        if findings.items.contains(where: { $0["check"] == "coterie-init" && $0["ok"] == true }) {
             try Invocation.runLoop { loop in
                 let report = await UserScope.withDelegatedLimits(try await HostTrial.pod(loop: loop), loop: loop)
                 let text =

@@ -1,8 +1,27 @@
 // Finds the other programs of Coterie: a node starts `coterie-console` and `coterie-init`, and `coterie up` starts
 // `coterie`.
+import EventLoop
 import Glibc
 import Model
 import Node
+import Transport
+
+/// One of the other programs, and a harmless way to run it.
+struct HelperProgram {
+    let name: String
+    let path: String
+    let arguments: [String]
+    let exitCode: Int32
+
+    /// Why it does not run on this host; nil if it does.
+    func obstacle(loop: EventLoop) async -> String? {
+        guard access(path, X_OK) == 0 else { return "not found beside \(AgentOptions.Programs.ownProgram) nor in PATH" }
+        let run: ProgramRun = await ProgramRun(path, arguments, within: .seconds(30), loop: loop)
+        guard run.status != .exited(exitCode) else { return nil }
+        let why: String = run.error.split(separator: "\n").first.map(String.init) ?? run.status?.description ?? ""
+        return "\(path) does not run: \(why)"
+    }
+}
 
 extension AgentOptions.Programs {
     /// Looks in the directory of the running program and then in PATH. For a missing program, returns the path where it
@@ -13,8 +32,29 @@ extension AgentOptions.Programs {
             coterie: own, console: beside(own, "coterie-console"), initProcess: beside(own, "coterie-init"),
             unpacker: beside(own, "coterie-unpack"))
         let path = beside(own, "coterie-static")
-        programs.staticCoterie = access(path, X_OK) == 0 ? path : nil
+        programs.staticCoterie = isStatic ? own : access(path, X_OK) == 0 ? path : nil
         return programs
+    }
+
+    /// Whether this process has no dynamic loader, whose address the kernel passes as AT_BASE.
+    private static var isStatic: Bool {
+        let (base, word): (UInt, Int) = (7, MemoryLayout<UInt>.size)
+        let vector: [UInt8] = (try? readFile("/proc/self/auxv", limit: 4_096)) ?? []
+        return vector.withUnsafeBytes { bytes in
+            stride(from: 0, through: bytes.count - 2 * word, by: 2 * word).contains {
+                bytes.loadUnaligned(fromByteOffset: $0, as: UInt.self) == base
+                    && bytes.loadUnaligned(fromByteOffset: $0 + word, as: UInt.self) == 0
+            }
+        }
+    }
+
+    /// The programs that every node needs. Without arguments, the first two only say that they are of no use by themselves.
+    var helpers: [HelperProgram] {
+        [
+            HelperProgram(name: "coterie-init", path: initProcess, arguments: [], exitCode: 2),
+            HelperProgram(name: "coterie-unpack", path: unpacker, arguments: [], exitCode: 2),
+            HelperProgram(name: "coterie-console", path: console, arguments: ["--help"], exitCode: 0),
+        ]
     }
 
     static var ownProgram: String {

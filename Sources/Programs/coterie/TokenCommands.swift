@@ -2,8 +2,10 @@
 import ArgumentParser
 import Client
 import EventLoop
+import Glibc
 import Model
 import Node
+import Security
 import Transport
 import Wire
 
@@ -22,12 +24,24 @@ private let expiresHelp = ArgumentHelp("How long it is valid (default 1h, at mos
 struct TokenJoin: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "join", abstract: "Print a token for `coterie join`.",
-        discussion: "Needs the cluster's key or a node's socket.\n\nsudo coterie token join --expires 10m")
+        discussion: """
+            Needs the cluster's key or a node's socket. For a cluster of `up --hosts`, it asks a host through ssh.
+
+            sudo coterie token join --expires 10m
+            """)
 
     @Option(help: expiresHelp, transform: parsePositiveDuration) var expires: TimeSpan?
     @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
 
-    func run() throws { try TokenRequest(kind: .join, lifetime: expires).print() }
+    func run() throws {
+        let options: GlobalOptions = Invocation.options
+        guard options.given == nil, options.keyFile == nil, let login = try ClusterPlace.chosenLogin(),
+            let record = try HostsRecord.named(login.name)
+        else { return try TokenRequest(kind: .join, lifetime: expires).print() }
+        try Invocation.runLoop { [expires] loop in
+            TokenRequest.show(try await record.joinToken(lifetime: expires ?? TokenRequest.usualLifetime, loop: loop))
+        }
+    }
 }
 
 struct TokenLogin: ParsableCommand {
@@ -36,6 +50,8 @@ struct TokenLogin: ParsableCommand {
         discussion: "Each login gets a credential of its own, for 30 days.\n\nsudo coterie token login --role reader")
 
     @Option(help: "reader, submitter, runner, operator or admin.") var role = "operator"
+    @Option(help: ArgumentHelp("The Unix account under which the logins' jobs with --here run.", valueName: "user"))
+    var account: String?
     @Option(help: expiresHelp, transform: parsePositiveDuration) var expires: TimeSpan?
     @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
 
@@ -44,31 +60,54 @@ struct TokenLogin: ParsableCommand {
             throw CoterieError(
                 .badInput, "there is no role \(role)", hint: Role.allCases.map(\.rawValue).joined(separator: ", "))
         }
-        try TokenRequest(kind: .login, role: known, lifetime: expires).print()
+        if let account { try CredentialCreate.check(account: account, beside: known.claims) }
+        try TokenRequest(kind: .login, role: known, lifetime: expires, account: account).print()
+    }
+}
+
+/// The name of this user's account; nil for root. A static program knows no directory server, so the variables stand in.
+var ownAccount: String? {
+    guard geteuid() != 0 else { return nil }
+    return getpwuid(geteuid()).map { String(cString: $0.pointee.pw_name) } ?? environment("LOGNAME")
+        ?? environment("USER")
+}
+
+extension ClusterKey {
+    /// The key for which a join token was redeemed.
+    init(granted grant: JSONValue) throws(CoterieError) {
+        guard let key = Base64.decode(grant.string("key")).flatMap({ try? ClusterKey($0) }) else {
+            throw CoterieError(.failed, "the node's answer contains no key")
+        }
+        self = key
     }
 }
 
 struct TokenRequest: Sendable {
+    static let usualLifetime: TimeSpan = .seconds(3_600)
+
     var kind: AccessToken.Kind
     var role: Role?
     var lifetime: TimeSpan?
+    var account: String?
 
     /// Returns `{"token","id","expires"}`.
     func send(_ client: ClusterClient, _ loop: EventLoop) async throws(CoterieError) -> JSONValue {
         let order: JSONValue = [
             "verb": .string(kind.rawValue + "-token"), "role": JSONValue(role?.rawValue),
-            "seconds": JSONValue(Int64((lifetime ?? .seconds(3_600)).seconds.rounded(.up))),
+            "seconds": JSONValue(Int64((lifetime ?? TokenRequest.usualLifetime).seconds.rounded(.up))),
+            "account": JSONValue(account),
         ]
         return try await tokenOrder(order, client, loop)
     }
 
     fileprivate func print() throws {
-        try Invocation.withClientAndLoop { client, loop in
-            let token = try await send(client, loop)
-            Invocation.show(token) { $0.string("token") + "\n" }
-            if !Invocation.options.json {
-                writeError("token \(token.string("id")) is valid until \(token.string("expires"))")
-            }
+        try Invocation.withClientAndLoop { client, loop in TokenRequest.show(try await send(client, loop)) }
+    }
+
+    fileprivate static func show(_ token: JSONValue) {
+        Invocation.show(token) { $0.string("token") + "\n" }
+        if !Invocation.options.json {
+            writeError("token \(token.string("id")) is valid until \(token.string("expires"))")
         }
     }
 }

@@ -1,4 +1,4 @@
-// `coterie up`: a cluster of agents on this machine.
+// `coterie up`: a cluster of agents on this machine, or on other hosts.
 import ArgumentParser
 import Client
 import Glibc
@@ -14,7 +14,7 @@ import Wire
 struct UpCommand: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "up",
-        abstract: "Start a cluster of agents on this machine.",
+        abstract: "Start a cluster of agents on this machine, or on your hosts.",
         discussion: """
             Ctrl-C stops every node and leaves nothing, unless --data names a directory to keep. With --detach the cluster runs on in \
             the background, until `coterie down`. Without --name a second cluster gets a name of its own, such as coterie-2.
@@ -25,18 +25,30 @@ struct UpCommand: ParsableCommand {
             On a terminal it tells what runs and what to try. For programs, and with --json, it prints each node's ready line, then \
             {"cluster":"ready","leader":…} once all agree.
 
+            With --hosts it starts a node on each host through your ssh, copies the programs there, and logs this machine in. Run \
+            again, it restarts dead nodes, adds new hosts and renews the login. Such a cluster keeps its data when it stops.
+
             coterie up
+            coterie up --detach --hosts lab1,lab2,lab3 --workers laptop
             coterie up --detach --name shop --nodes 5 --data ./shop
             coterie up --config cluster-configs/local.yaml
             """)
 
     @Option(help: "The cluster's name (default: coterie, or the next that is free).") var name: String?
     @Option(help: "How many nodes (default 3).") var nodes: Int?
-    @Option(help: "Where the nodes keep their data (default: a directory in /tmp that goes with the cluster).")
+    @Option(
+        help: ArgumentHelp("Hosts that get a node each, as ssh names them; separated by commas.", valueName: "hosts"))
+    var hosts: [String] = []
+    @Option(help: ArgumentHelp("Further hosts, which join as worker nodes.", valueName: "hosts"))
+    var workers: [String] = []
+    @Option(
+        help:
+            "Where the nodes keep their data (default: a directory in /tmp that goes with the cluster; on hosts, /var/tmp)."
+    )
     var data: String?
     @Option(
         help:
-            "A YAML file with the keys name, nodes, data, sandbox, cores, shared-dir, cdi-dir, gpu, tag, http, http-users, queue, queue-users, log-level, log-format."
+            "A YAML file with the keys name, nodes, hosts, workers, data, sandbox, cores, shared-dir, cdi-dir, gpu, tag, http, http-users, queue, queue-users, log-level, log-format."
     )
     var config: String?
     @Option(help: "How pods are isolated: auto, namespaces or none.") var sandbox: String?
@@ -48,6 +60,7 @@ struct UpCommand: ParsableCommand {
     private static let ownKeys: [String: ValueKind] = [
         "name": .string, "nodes": .integer, "data": .string, "cluster": .string, "cores": .integer,
         "sandbox": .choice(SandboxMode.allCases.map(\.rawValue)), "tag": .strings,
+        "hosts": .strings, "workers": .strings,
         "http": .choice(["on", "off"]), "http-users": .choice(["owner", "local"]), "queue": .choice(["on", "off"]),
         "queue-users": .choice(["owner", "any"]),
         "log-level": .choice(LogLevel.allCases.map(\.rawValue)),
@@ -84,6 +97,9 @@ struct UpCommand: ParsableCommand {
         for tag in settings.texts("tag", flags: [], variable: nil).values { wish.flags += ["--tag", tag] }
         wish.hasHTTP = settings.text("http", flag: nil, variable: nil)?.value != "off"
         wish.hasQueue = settings.text("queue", flag: nil, variable: nil)?.value != "off"
+        if let remote = try hostsWish(wish, settings) {
+            return try Invocation.runLoop { loop in try await HostsUp(remote, loop: loop).go() }
+        }
         let plan = try UpPlan.make(wish)
         // The commands that follow are meant for this cluster, not for a remote one.
         if let chosen = ChosenCluster.name {
@@ -94,6 +110,34 @@ struct UpCommand: ParsableCommand {
             writeError("coterie: COTERIE_ADDRESS decides which cluster commands reach; unset it to use \(plan.name)")
         }
         try Invocation.runLoop { loop in try await ClusterRun(loop: loop, plan: plan).go() }
+    }
+
+    /// Nil unless hosts are named, or a cluster that has some.
+    private func hostsWish(_ wish: UpPlan.Wish, _ settings: Settings) throws -> HostsUp.Wish? {
+        func list(_ key: String, _ flags: [String]) throws -> [SSHHost] {
+            try settings.texts(key, flags: flags, variable: nil).values
+                .flatMap { $0.split(separator: ",", omittingEmptySubsequences: false) }.map { try SSHHost(String($0)) }
+        }
+        let (members, workers): ([SSHHost], [SSHHost]) = (try list("hosts", hosts), try list("workers", self.workers))
+        let all: [SSHHost] = members + workers
+        guard !all.isEmpty || HostsRecord.names.contains(wish.name ?? "") else { return nil }
+        if let twice = all.first(where: { host in all.count { $0.nodeName == host.nodeName } > 1 }) {
+            throw CoterieError(.badInput, "the host \(twice.nodeName) is listed twice")
+        }
+        let localKeys: [String] = ["http", "http-users", "queue", "queue-users"]
+        let local: String? =
+            wish.nodes != nil ? "nodes" : localKeys.first { settings.text($0, flag: nil, variable: nil) != nil }
+        if let local { throw CoterieError(.badInput, "the setting \(local) is only for a cluster on this machine") }
+        let name: String = wish.name ?? "coterie"
+        guard SSHHost.isPlain(name[...]) else {
+            throw CoterieError(.badInput, "--name \(name): on hosts, a name has only letters, digits, dots and hyphens")
+        }
+        guard wish.data?.contains(where: \.isNewline) != true else {
+            throw CoterieError(.badInput, "--data: the path contains a line break")
+        }
+        return HostsUp.Wish(
+            name: name, hosts: members, workers: workers, data: wish.data, flags: wish.flags.isEmpty ? nil : wish.flags,
+            detach: detach)
     }
 }
 

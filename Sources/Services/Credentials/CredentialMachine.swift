@@ -7,6 +7,8 @@ import Wire
 
 public struct CredentialMachine: Sendable {
     public static let version: UInt8 = 2
+    /// From this feature level on, creating a credential again renews it.
+    private static let renewalLevel: Int = 4
 
     private var credentials: [CredentialID: Credential] = [:]
     public private(set) var keys = KeyRegister()
@@ -35,10 +37,12 @@ public struct CredentialMachine: Sendable {
                 let oldest = credentials.values.min { ($0.expires, $0.id) < ($1.expires, $1.id) }
                 if let oldest, oldest.isExpired(at: now) { credentials[oldest.id] = nil }
             }
-            guard credentials[credential.id] == nil else {
+            let isRenewal: Bool =
+                level >= CredentialMachine.renewalLevel && credentials[credential.id].map(credential.renews) ?? false
+            guard credentials[credential.id] == nil || isRenewal else {
                 return .refused(.conflict, "there is a credential \(credential.id) already")
             }
-            guard credentials.count < CredentialLimits.count else {
+            guard credentials.count < CredentialLimits.count || isRenewal else {
                 return .refused(
                     .busy, "there are \(CredentialLimits.count) credentials, which is the most there may be")
             }

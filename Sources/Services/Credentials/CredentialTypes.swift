@@ -50,6 +50,11 @@ public struct Credential: Hashable, Sendable {
     }
 
     public func isExpired(at seconds: UInt64) -> Bool { seconds >= expires }
+
+    /// Whether this is the other one with a later end, and so has the same key and rights.
+    func renews(_ other: Credential) -> Bool {
+        expires > other.expires && name == other.name && allow == other.allow && issuer == other.issuer
+    }
 }
 
 public enum CredentialCommand: Hashable, Sendable {

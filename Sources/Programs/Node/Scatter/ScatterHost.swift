@@ -111,6 +111,11 @@ extension Agent {
         }
     }
 
+    /// Where no node can enforce a limit, it only reserves, unless the job is strict.
+    func waivedLimits(of pod: PodRecord) -> UnenforcedResources {
+        core.scatterJob(ofPod: pod.name)?.spec.strict == false ? core.unenforcedResources : []
+    }
+
     /// The same request, in which a new job has its key and owner. A client cannot be trusted with either.
     func stampingScatterJob(_ request: ClientRequest, by authority: Authority) -> ClientRequest {
         guard case .command(var command) = request, case .scatter(var scatter) = command.command,

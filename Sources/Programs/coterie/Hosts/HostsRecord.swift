@@ -1,0 +1,104 @@
+// What this machine remembers of a cluster that `coterie up --hosts` has started. The hosts' own directories decide what exists.
+import Client
+import Content
+import Glibc
+import Model
+import Transport
+import Wire
+
+/// A host as the user names it to ssh.
+struct SSHHost: Hashable, Sendable {
+    let destination: String
+
+    /// Accepts nothing that ssh could take for an option, or a `ProxyCommand` for shell text.
+    init(_ text: String) throws(CoterieError) {
+        let parts: [Substring] = text.split(separator: "@", omittingEmptySubsequences: false)
+        guard parts.allSatisfy({ SSHHost.isPlain($0, allowing: ":") }), text.utf8.count <= Limits.nameBytes else {
+            throw CoterieError(
+                .badInput, "\(text.debugDescription) is not a host name",
+                hint: "use HOST or USER@HOST, and put ports and other options into ~/.ssh/config")
+        }
+        destination = text
+    }
+
+    /// The name of a new node there.
+    var nodeName: String { String(destination.split(separator: "@").last ?? "") }
+
+    static func isPlain(_ text: Substring, allowing more: String = "") -> Bool {
+        guard let first = text.first, first != "-", first != "." else { return false }
+        return text.allSatisfy { $0.isASCII && ($0.isLetter || $0.isNumber || ("._-" + more).contains($0)) }
+    }
+}
+
+struct HostsRecord: Sendable {
+    struct Entry: Sendable {
+        var host: SSHHost
+        /// The directory that `up` has made there.
+        var directory: String
+        var node: String
+        var isWorker: Bool
+    }
+
+    /// The name of the login, which commands use.
+    var name: String
+    /// The name that the nodes know.
+    var cluster: String
+    /// A random mark that all directories of this cluster have.
+    var mark: String
+    /// The last `--data`, which further hosts get too.
+    var data: String?
+    var entries: [Entry]
+
+    private static var directory: String { DefaultPaths.stateDirectory + "/hosts" }
+    private static func file(_ name: String) -> String { "\(directory)/\(name).json" }
+
+    static var names: [String] {
+        ContentStore.names(in: directory).filter { $0.hasSuffix(".json") }.map { String($0.dropLast(5)) }.sorted()
+    }
+
+    /// Nil if there is none. Throws if its file is damaged, because its hosts would be forgotten.
+    static func named(_ name: String) throws(CoterieError) -> HostsRecord? {
+        guard names.contains(name) else { return nil }
+        guard let document = try? JSONValue(parsing: try readFile(file(name), limit: 1 << 20)),
+            !document.string("cluster").isEmpty
+        else {
+            throw CoterieError(
+                .failed, "\(file(name)) is damaged", hint: "remove it, and run coterie up --hosts with all hosts")
+        }
+        let entries: [Entry] = try document.list("hosts").map { item throws(CoterieError) in
+            Entry(
+                host: try SSHHost(item.string("host")), directory: item.string("directory"), node: item.string("node"),
+                isWorker: item["worker"] == true)
+        }
+        return HostsRecord(
+            name: name, cluster: document.string("cluster"), mark: document.string("mark"),
+            data: document["data"]?.stringValue, entries: entries)
+    }
+
+    /// The record with this name, or else that of the cluster whose nodes have it.
+    static func find(_ name: String) throws(CoterieError) -> HostsRecord? {
+        if let record = try named(name) { return record }
+        return try names.map(named).compactMap { $0 }.first { $0.cluster == name }
+    }
+
+    func write() throws(CoterieError) {
+        let hosts: [JSONValue] = entries.map {
+            [
+                "host": .string($0.host.destination), "directory": .string($0.directory), "node": .string($0.node),
+                "worker": .bool($0.isWorker),
+            ]
+        }
+        let document: JSONValue = [
+            "cluster": .string(cluster), "mark": .string(mark), "data": JSONValue(data), "hosts": .array(hosts),
+        ]
+        try makeDirectory(HostsRecord.directory, mode: 0o700)
+        try writeFileDurably(HostsRecord.file(name), Array((document.text() + "\n").utf8), mode: 0o600)
+    }
+
+    /// Removes the record and its login.
+    func remove() throws(CoterieError) {
+        if let login = try SavedLogin.named(name) { try login.remove() }
+        if ChosenCluster.name == name { try ChosenCluster.choose(nil) }
+        try removeFileDurably(HostsRecord.file(name))
+    }
+}
