@@ -162,15 +162,15 @@ def cached_layer(name, recipe, make):
     return path
 
 
-def debian():
-    """Debian 12 as debootstrap's smallest variant makes it, with Debian's updates among its sources."""
-    sources = "".join(f"deb {address} {suite} main\n" for address, suite in [
-        (MIRROR, SUITE), (MIRROR, f"{SUITE}-updates"), (MIRROR + "-security", f"{SUITE}-security")])
+def debian(suite=SUITE):
+    """Debian as debootstrap's smallest variant makes it. Debian 12 has its updates among its sources."""
+    updates = [(MIRROR, f"{SUITE}-updates"), (MIRROR + "-security", f"{SUITE}-security")] if suite == SUITE else []
+    sources = "".join(f"deb {address} {name} main\n" for address, name in [(MIRROR, suite), *updates])
     settings = apt_settings()
 
     def make(directory):
-        note("== Making a fresh Debian 12 (debootstrap, minbase; kept for later runs)")
-        done = subprocess.run(["debootstrap", "--variant=minbase", SUITE, directory, MIRROR], capture_output=True, text=True)
+        note(f"== Making a fresh Debian {suite} (debootstrap, minbase; kept for later runs)")
+        done = subprocess.run(["debootstrap", "--variant=minbase", suite, directory, MIRROR], capture_output=True, text=True)
         if done.returncode != 0:
             raise Failure("debootstrap failed: " + "\n".join(done.stdout.splitlines()[-5:]) + done.stderr)
         for path, text in {"etc/apt/sources.list": sources, "etc/apt/apt.conf.d/90machine": settings,
@@ -179,7 +179,7 @@ def debian():
             with open(os.path.join(directory, path), "w") as file:
                 file.write(text)
         forget_packages(directory)
-    return [cached_layer("debian", SUITE + sources + settings, make)]
+    return [cached_layer("debian", suite + sources + settings, make)]
 
 
 def forget_packages(directory):

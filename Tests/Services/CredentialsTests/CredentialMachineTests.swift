@@ -32,6 +32,18 @@ import Wire
         }
     }
 
+    @Test func fromLevel4OnlyTheEndOfACredentialCanBeMovedAndOnlyOnward() {
+        var machine = CredentialMachine()
+        #expect(machine.apply(.create(credential(1, days: 2)), now: 0) == .done)
+        let refused = [
+            (credential(1, days: 3), 3), (credential(1, days: 1), 4), (credential(1, days: 3, allow: ["admin"]), 4),
+        ]
+        for (other, level) in refused { #expect(machine.apply(.create(other), now: 0, level: level) != .done) }
+        #expect(machine[CredentialID(1)] == credential(1, days: 2))
+        #expect(machine.apply(.create(credential(1, days: 3)), now: 0, level: 4) == .done)
+        #expect(machine[CredentialID(1)] == credential(1, days: 3))
+    }
+
     @Test func whatCanNotBeIsRefusedAndChangesNothing() {
         var machine = CredentialMachine()
         let wrong = [credential(1, allow: []), credential(1, days: 0), credential(1, created: 1 << 62)]

@@ -21,6 +21,7 @@ FIRST_SEED = random.randrange(10**6, 10**9)
 STEPS = {
     "package": ("scripts/package", 60),
     "installations": ("scripts/fresh installations", 30),
+    "ssh-hosts": ("scripts/check ssh-hosts", 40),
     "upgrade": ("scripts/check upgrade --binaries .build/release", 90),
     "swift-driver": ("swift build --product differential-driver", 30),
     "differential": (
