@@ -62,6 +62,16 @@ def limit_link(cluster, name, rate):
         hosts.run(cluster.inside(place, "tc", "qdisc", "add", "dev", device, "root", "tbf", "rate", rate, "burst", "32kb", "latency", "100ms"))
 
 
+def shared_board(cluster):
+    """A directory that the leaves of the template leaf.json have as /var/board. Also returns their container and volumes."""
+    (board := cluster.directory / "board").mkdir()
+    board.chmod(0o777)
+    mounted = {"name": "leaf", "image": "localhost/host", "volumeMounts": [{"name": "v", "mountPath": "/var/board"}]}
+    volumes = [{"name": "v", "hostPath": {"path": str(board)}}]
+    (cluster.directory / "leaf.json").write_text(json.dumps({"spec": {"containers": [mounted], "volumes": volumes}}))
+    return board, mounted, volumes
+
+
 def noise(size):
     return random.Random(size).randbytes(size // 2).hex("\n", 40) + "\n"
 
@@ -220,12 +230,21 @@ def late_firewall(programs):
 def unfit(programs):
     """A node without the program, or with a failing setup, is left out. A job that fails everywhere fails."""
     with Cluster(programs, 3, "--cores", "6") as cluster:
-        client, slowly = cluster.client(), "sleep 0.1; " + SQUARES[3]
-        missing, setup = f"[ $COTERIE_NODE != n1 ] || no-such-program || exit; {slowly}", "[ $COTERIE_NODE != n1 ] || { echo no compiler >&2; exit 1; }"
-        for flags in ([], ["--parallel", "3"]):
-            done = client.attempt(*SQUARES[:3], missing, *flags, stdin=NUMBERS)
+        client = cluster.client()
+        board, _, _ = shared_board(cluster)
+
+        def with_unfit_node(*flags, check="true"):
+            """The other nodes' shards wait until n1 has had its turn, however slow it is."""
+            (board / "tried").unlink(missing_ok=True)
+            leaf = f"{check}; until [ -e /var/board/tried ]; do sleep 0.05; done; sleep 0.2; {SQUARES[3]}"
+            return client.attempt(*SQUARES[:3], leaf, "--template", "leaf.json", *flags, stdin=NUMBERS)
+
+        on_n1 = "[ $COTERIE_NODE != n1 ] || {{ touch /var/board/tried; {}; }}".format
+        for flags in ([], ["--parallel", "6"]):
+            done = with_unfit_node(*flags, check=on_n1("exec no-such-program"))
             expect((ends(done, 0, "node n1 was left out", "exit code 127"), done.stderr.count("warning")), (SQUARED, 1))
-            expect(ends(client.attempt(*SQUARES[:3], slowly, "--setup", setup, *flags, stdin=NUMBERS), 0, "node n1 was left out", "no compiler"), SQUARED)
+            done = with_unfit_node("--setup", on_n1("echo no compiler >&2; exit 1"), *flags)
+            expect(ends(done, 0, "node n1 was left out", "no compiler"), SQUARED)
         for name in cluster.names:
             expect(client.run("scatter", "--index", "1", "--leaf", f"[ $COTERIE_NODE = {name} ] || exit 127; echo $COTERIE_NODE"), f"{name}\n")
             merge = f"[ $COTERIE_NODE = {name} ] || exit 127; cat"
@@ -244,11 +263,7 @@ def finish(programs):
     """After a cordon no shard begins on the node, and `drain --finish` interrupts neither shards nor queue jobs."""
     with Cluster(programs, 2, "--cores", "4") as cluster:
         client = cluster.client(["n0"])
-        (board := cluster.directory / "board").mkdir()
-        board.chmod(0o777)
-        mounted = {"name": "leaf", "image": "localhost/host", "volumeMounts": [{"name": "v", "mountPath": "/var/board"}]}
-        volumes = [{"name": "v", "hostPath": {"path": str(board)}}]
-        (cluster.directory / "leaf.json").write_text(json.dumps({"spec": {"containers": [mounted], "volumes": volumes}}))
+        board, mounted, volumes = shared_board(cluster)
         work = "cd /var/board; touch $NAME-$COTERIE_NODE-$$; until [ -e go ]; do sleep 0.05; done; echo $COTERIE_NODE"
         for name, flags in (("shared", []), ("fixed", ["--parallel", "2"]), ("tied", ["--parallel", "1", "--on", "kubernetes.io/hostname=n1"])):
             leaf = f"NAME={name}-$COTERIE_SHARD; {work}"
