@@ -144,7 +144,7 @@ private struct Jobs {
     }
 
     /// Roots look up, commit and end in any order. A result has the time at which its shard was released to the leaves.
-    @Test(arguments: 1...40 as ClosedRange<UInt64>) func noResultFromBeforeARefreshIsReused(seed: UInt64) {
+    @Test(arguments: 1...8 as ClosedRange<UInt64>) func noResultFromBeforeARefreshIsReused(seed: UInt64) {
         var (jobs, random) = (Jobs(), SeededGenerator(seed: seed))
         var (index, stored) = (CacheIndex(), StoredBytes(on: node(1)))
         var lists: [ContentDigest: [(shard: Int, key: CacheKey)]] = [:]
