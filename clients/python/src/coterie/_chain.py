@@ -13,7 +13,7 @@ def _id(job: Job | str) -> str:
 
 
 def take_fields(options: dict[str, Any], query: dict[str, str]) -> dict[str, object]:
-    """Returns the fields for the sources. The cluster then cuts the input, so what describes that moves from `options` and `query` to them."""
+    """The fields for a job's sources. The cluster cuts a source's data, so they take over those options from `options` and `query`."""
     files = options["file_from"]
     options["file_from"] = [_id(job) for job in ([files] if isinstance(files, Job | str) else files or ())] or None
     if options["from_job"] is None:

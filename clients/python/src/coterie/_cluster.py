@@ -127,11 +127,8 @@ class Cluster(Submitter, Maps):
             options["lines" if options["stream_leaf"] and has_input else sharder] = count
         query = _input_parameters(options)
         sources = _chain.take_fields(options, query)
-        fields = job_fields(options) | sources | {
-            "leaf": command,
-            "template": _template(options["template"]),
-            "rows": options["rows"] is not None or None,
-        }
+        fields = job_fields(options) | sources
+        fields |= {"leaf": command, "template": _template(options["template"]), "rows": options["rows"] is not None or None}
         fields |= {"args": options["args"] is not None or None, "shardFiles": options["shard_files"] is not None or None}
         fields |= _here.fields(options["here"])
         with strictly(bool(options["strict"])):
