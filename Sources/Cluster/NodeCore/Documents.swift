@@ -188,7 +188,10 @@ extension NodeCore {
             "workers": names(configuration?.learners.filter(roster.isWorker)),
             "toleratedFailures": JSONValue(toleratedFailures), "joining": joiningDocument,
             "unhealthy": unhealthyDocument,
-            "cordoned": names(membership.members.map(\.id).filter { state.scheduling.isCordoned($0) }.sorted()),
+            "cordoned": names(
+                membership.members.map(\.id).filter {
+                    state.scheduling.isCordoned($0) && !state.scheduling.isRetired($0)
+                }.sorted()),
             "members": [
                 "alive": JSONValue(counts[.alive] ?? 0), "suspect": JSONValue(counts[.suspect] ?? 0),
                 "dead": JSONValue(counts[.dead] ?? 0), "left": JSONValue(counts[.left] ?? 0),

@@ -170,7 +170,9 @@ extension NodeCore {
         var plan = VoterPlan(raft, membership, now: now)
         plan.noteLearners(raft, roster)
         guard !left.isEmpty else {
-            return plan.keepingUp.isEmpty ? CoterieError(.conflict, "\(displayName(node)) is the only voter") : nil
+            guard plan.keepingUp.isEmpty else { return nil }
+            return CoterieError(
+                .conflict, "\(displayName(node)) is the only voter", hint: "first join another host, without --worker")
         }
         guard plan.canDecide(left) else {
             let there = left.count { plan.inContact.contains($0) && !plan.absent.contains($0) }

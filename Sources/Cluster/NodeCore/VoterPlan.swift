@@ -111,8 +111,11 @@ struct VoterPlan: Sendable {
     /// A planned change. If it leaves two full members, one of them votes: two voters would stop if either failed.
     private func step(_ kind: Step.Kind, without node: NodeID, staysLearner: Bool) -> Step? {
         var voters: [NodeID] = configuration.voters.filter { $0 != node }
-        if configuration.isVoter(node), voters.count < target { voters += heirs(1, to: voters) }
-        if voters.isEmpty { voters = Array(keepingUp.filter { !retired.contains($0) }.prefix(1)) }
+        if configuration.isVoter(node), voters.count < target {
+            // A learner that has only just joined is better than a vote less.
+            let proven: [NodeID] = heirs(1, to: voters)
+            voters += proven.isEmpty ? Array(keepingUp.filter { !retired.contains($0) }.prefix(1)) : proven
+        }
         let reachable: [NodeID] = voters.filter { inContact.contains($0) && !absent.contains($0) }
         if voters.count == 2, reachable.count == 2, Set(fullMembers) == Set(voters),
             !workers.contains(node) || staysLearner

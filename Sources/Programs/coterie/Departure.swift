@@ -19,6 +19,8 @@ final class Departure {
     private let before: JSONValue
     private let line: ProgressLine = ProgressLine()
     private var nextReport: MonotonicTime
+    /// An answer has shown the mark that this command has set.
+    private var hasSeenMark: Bool = false
 
     var name: String { before.string("name") }
 
@@ -93,12 +95,13 @@ final class Departure {
                     .unavailable, "\(name) is down, so nothing can be moved off it",
                     hint: "start its agent, or remove it now that it is down")
             }
+            // It may take a moment for the node to learn of its mark.
+            guard state["emptying"] == true || !hasSeenMark && loop.now < nextReport else {
+                throw CoterieError(.conflict, "\(name) was uncordoned meanwhile")
+            }
+            hasSeenMark = state["emptying"] == true && (hasSeenMark || state["logBytes"] != nil)
             if try isDone(state) { return state }
             if loop.now >= nextReport {
-                // It may take a moment for the node to learn of its mark, but not this long.
-                guard state["emptying"] == true else {
-                    throw CoterieError(.conflict, "\(name) was uncordoned meanwhile")
-                }
                 if line.isShown { line.show(text(state)) } else { writeError("coterie: \(text(state))") }
                 if !line.isShown { nextReport = loop.now + Departure.reportInterval }
             }

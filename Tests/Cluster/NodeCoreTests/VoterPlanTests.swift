@@ -40,6 +40,12 @@ import Testing
         #expect(plan.next == .init(kind: .remove(node(1)), voters: nodes(2), learners: []))
     }
 
+    @Test func aLearnerThatHasJustJoinedTakesARemovedVotersPlace() {
+        var plan = VoterPlanTests.plan([1, 2, 3], learners: [4])
+        (plan.retired, plan.keepingUp, plan.caughtUp) = (nodes(3), nodes(4), [])
+        #expect(plan.next?.voters == nodes(1, 2, 4))
+    }
+
     @Test func anAbsentWorkerIsForgottenButNotTheSecondFullMember() {
         var plan = VoterPlanTests.plan([1], learners: [2, 3])
         (plan.inContact, plan.goneLearners, plan.workers) = ([node(1)], Set(nodes(2, 3)), [node(3)])

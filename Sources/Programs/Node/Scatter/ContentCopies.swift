@@ -196,8 +196,10 @@ final class ContentCopies {
             .unavailable,
             "the job's data needs \(copies) copies, and \(usable) \(usable == 1 ? "node" : "nodes") can take one"
                 + (placed.failed.first.map { " (\($0.error.message))" } ?? ""),
-            hint: "start another node, or submit the job with --copies \(max(1, usable)); "
-                + "a host that is often off should be a worker node: coterie join --worker")
+            hint: usable == 0
+                ? "start a node without --worker, because worker nodes keep no data"
+                : "start another node, or submit the job with --copies \(usable); "
+                    + "a host that is often off should be a worker node: coterie join --worker")
     }
 
     /// Tells the full nodes of a write that waits. Throws if waiting cannot help, because too few members could ever take it.
