@@ -210,7 +210,11 @@ import Testing
 
     /// Scatter jobs lose, repeat and change no result while their roots are replaced and their data is lost and repaired.
     @Test func scatterJobsKeepEveryCommittedResult() {
-        let total = figures(of: .scatter, 0..<16)
+        var total = figures(of: .scatter, 0..<16)
+        // Only every fourth world may damage a disk, and most of those find no moment for it.
+        for seed in stride(from: 17 as UInt64, to: 80, by: 4) where total.damages == 0 {
+            total += figures(of: .scatter, seed..<seed + 1)
+        }
         #expect(total.committedShards > 500 && total.retriedGathers > 2 && total.reclaims > 10, "\(total)")
         #expect(total.replacedRoots > 10 && total.adoptedShards > 2, "\(total)")
         #expect(total.recalls > 10 && total.returnedShards > 10 && total.silentLeaves > 0, "\(total)")

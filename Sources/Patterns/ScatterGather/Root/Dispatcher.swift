@@ -55,6 +55,7 @@ final class Dispatcher {
     /// The first failed setup, while other nodes try theirs.
     private var failedSetup: (why: String, node: String, standardError: String, output: String)?
     private var unfitCount: Int = 0
+    private var hasToldStart: Bool = false
     private var isCancelled = false
     private var mayOpen = false
     private var isOpen = false
@@ -114,7 +115,9 @@ final class Dispatcher {
             // The leader adds leaves on other nodes once a job has a retry.
             (status.waiting, status.retried) = (reason, max(status.retried, 1))
         }
-        status.runningShards = machine.oldestAttempts(startedBy: loop.now - SilentLeaves.youngShard).compactMap {
+        // With `here`, a successor must be able to say which attempts were stopped.
+        let age: TimeSpan = machine.options.isExclusive ? .zero : SilentLeaves.youngShard
+        status.runningShards = machine.oldestAttempts(startedBy: loop.now - age).compactMap {
             guard let leaf = leaves[$0.leaf] else { return silent[$0.leaf] }
             return leaf.mayRun($0.id) ? RunningShard(shard: $0.shard, pod: leaf.pod, node: leaf.node) : nil
         }
@@ -398,6 +401,10 @@ final class Dispatcher {
         guard !isClosed else { return }
         recorder.tellSoon()
         if machine.needsPlaces { pollDocument() }
+        if machine.options.isExclusive, !hasToldStart, !status.runningShards.isEmpty {
+            hasToldStart = true
+            writer.tellStatusSoon()
+        }
         if case let count = machine.unfitNodes.count, count != unfitCount {
             unfitCount = count
             writer.tellStatusSoon()
