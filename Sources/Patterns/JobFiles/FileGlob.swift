@@ -5,6 +5,8 @@ import Model
 /// Patterns are those of bash with `globstar`: `*`, `?`, `[…]`, `{a,b}`, a leading `~/`, and `**` for any number of directories.
 /// Wildcards do not match a leading dot, and `**` follows no links. A directory that is named without wildcards stands for all files
 /// below it. A pattern gives folders if it ends with a slash, or matches nothing else.
+///
+/// The names of a job's returned files are data. There wildcards match every name, and are never taken for a name themselves.
 package struct FileGlob {
     private static let alternativeLimit = 1_024
 
@@ -115,9 +117,11 @@ package struct FileGlob {
         }
     }
 
+    private var hasWildcards: Bool { pattern.utf8.contains { "*?".utf8.contains($0) } }
+
     private mutating func search() throws(CoterieError) {
         // A name that the shell has already expanded may contain brackets or stars.
-        if let kind = kind(of: pattern, followingLinks: true) {
+        if tree == nil || !hasWildcards, let kind = kind(of: pattern, followingLinks: true) {
             (fixedNames, isLiteral) = (pattern.pathComponents().count, true)
             guard kind == S_IFDIR else { return try walk([], from: pattern) }
             return try walk(["**", "*"], from: pattern.utf8.last == 47 ? pattern : pattern + "/")
@@ -127,10 +131,12 @@ package struct FileGlob {
 
     /// What a name would match as a pattern. A name that does not match itself, such as `a[1]`, was hardly meant as one.
     private func otherMatches() -> [[UInt8]] {
-        guard pattern.utf8.contains(where: { "*?".utf8.contains($0) }) else { return [] }
         var glob = FileGlob(pattern: pattern, limit: limit, tree: tree)
-        guard (try? glob.searchAsPattern()) != nil, glob.found[Array(pattern.utf8)] != nil else { return [] }
-        return glob.found.keys.sorted { $0.lexicographicallyPrecedes($1) }
+        guard hasWildcards, (try? glob.searchAsPattern()) != nil else { return [] }
+        let wantsFolders: Bool = pattern.utf8.last == 47
+        var matches: [[UInt8]: Int] = wantsFolders ? glob.folders : glob.found
+        guard matches.removeValue(forKey: Array(pattern.utf8.dropLast(wantsFolders ? 1 : 0))) != nil else { return [] }
+        return matches.keys.sorted { $0.lexicographicallyPrecedes($1) }
     }
 
     private mutating func searchAsPattern() throws(CoterieError) {
@@ -169,7 +175,7 @@ package struct FileGlob {
         guard let entries = try entries(in: prefix + ".") else { return }
         if part == "**" { try walk(rest, from: prefix) }
         guard part != "**" || rest.first != "**" else { return }
-        for entry in entries where fnmatch(part, entry.name, FNM_PERIOD) == 0 {
+        for entry in entries where fnmatch(part, entry.name, tree == nil ? FNM_PERIOD : 0) == 0 {
             let path: String = prefix + entry.name
             // A misnamed file matters only if it matches, and a misnamed directory if it would be searched.
             guard entry.isUTF8 else {

@@ -108,6 +108,11 @@ struct DownCommand: ParsableCommand {
         if let record = try clusterOnHosts(beside: records) {
             return try Invocation.runLoop { [deleteData] loop in
                 try await HostsDown(record, loop: loop).stopAndShow(deleting: deleteData)
+                let others: [String] = HostsRecord.names.filter { $0 != record.name }
+                guard !others.isEmpty else { return }
+                writeError(
+                    "coterie: other clusters may still run: \(others.joined(separator: ", ")) (reach one with: coterie use NAME)"
+                )
             }
         }
         guard !deleteData else {
@@ -146,8 +151,14 @@ struct DownCommand: ParsableCommand {
     private func clusterOnHosts(beside records: [ClusterRecord]) throws(CoterieError) -> HostsRecord? {
         guard !all, data == nil else { return nil }
         if let name { return records.contains { $0.name == name && $0.isAlive } ? nil : try HostsRecord.named(name) }
-        guard !Invocation.options.hasAddressFlag, let login = try ClusterPlace.chosenLogin() else { return nil }
-        return try HostsRecord.named(login.name)
+        guard !Invocation.options.hasAddressFlag else { return nil }
+        if let login = try ClusterPlace.chosenLogin() { return try HostsRecord.named(login.name) }
+        guard case let names = HostsRecord.names, !names.isEmpty, !records.contains(where: \.isAlive) else {
+            return nil
+        }
+        throw CoterieError(
+            .noCluster, "down: no cluster is chosen, but these may run on hosts: \(names.joined(separator: ", "))",
+            hint: "name one: coterie down NAME")
     }
 
     private func chosen(among records: [ClusterRecord]) throws(CoterieError) -> ClusterRecord {
