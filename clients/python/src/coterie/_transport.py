@@ -16,8 +16,9 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from urllib.parse import quote, urlencode
 
 from ._discovery import Endpoint, host_of, is_safe_url
-from ._errors import CoterieError
+from ._errors import CoterieError, log
 from ._upload import Body
+from ._waits import WaitLog
 
 # A worker imports this package if the user's modules do, and has no httpx.
 if TYPE_CHECKING:
@@ -30,6 +31,8 @@ _SILENCE_SECONDS = 10.0
 _CONNECT_SECONDS = 3.0
 _STORED_BYTES_PER_SECOND = 5e6
 _MEMBERS_SECONDS = 60.0
+#: All requests of a connection together say at most this often why they wait.
+_REMINDER_SECONDS = 30.0
 _RETRIED_CODES = {"noCluster", "noLeader", "unavailable", "busy", "deadline", "outcomeUnknown"}
 
 
@@ -110,7 +113,7 @@ class Transport:
         self.timeout = timeout
         self.url = self.first_url = endpoint.urls[0]
         self._endpoint, self._urls, self._tls = endpoint, list(endpoint.urls), _tls(endpoint)
-        self._members_due = 0.0
+        self._members_due = self._reminder_due = 0.0
         self._last_session = _Session(self._tls, None)
         self._is_closed = False
 
@@ -198,7 +201,8 @@ class Transport:
         silence = min(_SILENCE_SECONDS, timeout or _SILENCE_SECONDS)
         limits = httpx.Timeout(silence + wait + size / _STORED_BYTES_PER_SECOND, connect=min(silence, _CONNECT_SECONDS))
         failures: dict[str, CoterieError] = {}
-        deadline, pause = 0.0, 0.02
+        failing_since = deadline = 0.0
+        pause = 0.02
         while True:
             if self._is_closed:
                 raise RuntimeError("the connection to the cluster has been closed")
@@ -228,8 +232,12 @@ class Transport:
                     raise
                 failure = error
             if not failures:
-                deadline = time.monotonic() + (self.timeout if timeout is None else timeout)
+                failing_since = time.monotonic()
+                deadline = failing_since + (self.timeout if timeout is None else timeout)
             failures[url] = failure
+            if max(failing_since + WaitLog.SECONDS, self._reminder_due) <= (now := time.monotonic()) < deadline:
+                self._reminder_due = now + _REMINDER_SECONDS
+                log.warning("coterie: waiting up to %.0f s more for the cluster: %s", deadline - now, self._outage(list(failures.values())))
             urls = self._urls
             if self.url == url:
                 self.url = urls[(urls.index(url) + 1) % len(urls)] if url in urls else urls[0]
