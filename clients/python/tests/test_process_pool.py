@@ -450,3 +450,110 @@ def test_edited_package_data(local: LocalCluster, tmp_path: Path) -> None:
                 yield pool.submit(read).result()
     """
     assert compare(local, tmp_path, script) == ["[('a', '1')]", "[('a', '2'), ('b', '3')]", "[('a', '2')]"]
+
+
+def test_classes_are_registered_once(local: LocalCluster, tmp_path: Path) -> None:
+    script = """
+        import copyreg
+
+        NAMES, MADE = [], []
+
+        class Shape:
+            ids, count = {}, 0
+
+            def __init_subclass__(kind):
+                Shape.ids[kind.__name__] = len(Shape.ids)
+                Shape.count += 1
+                NAMES.append(kind.__name__)
+                copyreg.pickle(kind, lambda shape: (kind, ()))
+
+        class Counted(type):
+            def __init__(kind, name, *rest):
+                MADE.append(name)
+
+        class Keyed:
+            keys = []
+
+            def __init_subclass__(kind, key):
+                Keyed.keys.append(key)
+
+        class Circle(Shape): pass
+        class Square(Shape): pass
+        class Plain(metaclass=Counted): pass
+        class First(Keyed, key="first"): pass
+
+        def look(item):
+            return Shape.ids, Shape.count, NAMES, MADE, Keyed.keys, type(item) in copyreg.dispatch_table
+
+        def run(Pool):
+            with Pool(1) as pool:
+                for kind in Square, Circle, Plain, First, Square:
+                    yield pool.submit(look, kind()).result()
+    """
+    assert compare(local, tmp_path, script)[0] == "({'Circle': 0, 'Square': 1}, 2, ['Circle', 'Square'], ['Plain'], ['first'], True)"
+
+
+def test_a_registry_that_the_initializer_uses_is_named(local: LocalCluster, tmp_path: Path) -> None:
+    script = """
+        import coterie, warnings
+        warnings.showwarning = lambda message, *_: print(message)
+        NAMES = []
+
+        class Shape:
+            def __init_subclass__(kind):
+                NAMES.append(kind.__name__)
+
+        class Circle(Shape): pass
+
+        with coterie.Executor(1, initializer=lambda: len(NAMES)) as pool:
+            pool.submit(lambda shape: NAMES, Circle()).result()
+    """
+    (warning,) = local.script(tmp_path, script).splitlines()
+    assert "changed NAMES" in warning and "spawn" in warning
+
+
+def test_a_worker_has_the_identity_in_its_name(local: LocalCluster, tmp_path: Path) -> None:
+    script = """
+        def identify():
+            process = multiprocessing.current_process()
+            return len(process._identity), process.name.endswith(f"-{process._identity[0]}")
+
+        def run(Pool):
+            with Pool(1) as pool:
+                yield pool.submit(identify).result()
+    """
+    assert compare(local, tmp_path, script) == ["(1, True)"]
+
+
+def test_a_registry_in_a_module_is_named(local: LocalCluster, tmp_path: Path) -> None:
+    shop = """
+        NAMES, IMPORTED, SAME = [], [], {}
+
+        class Base:
+            ids = {}
+
+            def __init_subclass__(kind):
+                Base.ids[kind.__name__] = len(Base.ids)
+    """
+    write(tmp_path, {"shop.py": textwrap.dedent(shop)})
+    script = """
+        import coterie, shop, warnings
+        from shop import IMPORTED
+        warnings.showwarning = lambda message, *_: print(message)
+
+        class Shape:
+            def __init_subclass__(kind):
+                shop.NAMES.append(kind.__name__)
+                shop.SAME[kind.__name__] = True
+                IMPORTED.append(kind.__name__)
+
+        class Item(shop.Base): pass
+        class Circle(Shape): pass
+        class Square(Shape): pass
+
+        with coterie.Executor(1) as pool:
+            for kind in Item, Square, Circle:
+                pool.submit(bool, kind()).result()
+    """
+    warnings = [line.partition(": pass a spawn context")[0] for line in local.script(tmp_path, script).splitlines()]
+    assert sorted(line.split()[-1] for line in warnings) == ["shop.Base.ids", "shop.IMPORTED", "shop.NAMES"]

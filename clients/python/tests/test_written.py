@@ -77,3 +77,41 @@ def test_files_left_in_tmp_are_named_once(cluster: coterie.Cluster) -> None:
         pool.submit(Path("/tmp/more.csv").write_text, "x").result(TIMEOUT)
     with pytest.warns(coterie.JobWarning, match="/tmp/a/b "):
         cluster.map(os.system, ["mkdir /tmp/a; touch /tmp/a/b"]).values(TIMEOUT)
+
+
+def test_files_that_stay_open_are_whole_or_named(local: LocalCluster, tmp_path: Path) -> None:
+    script = """
+        import atexit, coterie, gzip, multiprocessing, os, pathlib, warnings, zipfile
+
+        def start(folder):
+            global ROWS, RAW, PACKED, ARCHIVE, READ
+            os.chdir(folder)
+            pathlib.Path("read").write_text("x")
+            ROWS, RAW, READ = open("rows.txt", "w"), open("rows.bin", "wb"), open("read", "rb")
+            PACKED, ARCHIVE = gzip.open("rows.gz", "wt"), zipfile.ZipFile("rows.zip", "w")
+            for file in ROWS, RAW, PACKED, ARCHIVE:
+                atexit.register(file.close)
+
+        def save(number):
+            global ROWS
+            if number == 50:
+                ROWS.close()
+                ROWS = open("rows.txt", "a")
+            print(number, file=ROWS)
+            print(number, file=PACKED)
+            RAW.write(bytes([number]))
+
+        if __name__ == "__main__":
+            warnings.showwarning = lambda message, *_: print(*str(message).split()[:4])
+            context = multiprocessing.get_context("spawn")
+            os.mkdir("theirs")
+            for pool in context.Pool(1, start, ["theirs"]), coterie.Pool(1, start, ["."], context=context, out="ours"):
+                pool.map(save, range(50))
+                pool.map(save, range(50, 100))
+                pool.close()
+                pool.join()
+    """
+    printed = local.script(tmp_path, script).splitlines()
+    for name in ("rows.txt", "rows.bin"):
+        assert (tmp_path / "ours" / name).read_bytes() == (tmp_path / "theirs" / name).read_bytes() != b""
+    assert printed == [f"a worker keeps rows.{ending}" for ending in ("bin", "gz", "zip")]

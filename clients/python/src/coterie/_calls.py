@@ -94,6 +94,7 @@ def _apply(setting: Setting) -> None:
     except Exception as error:
         note_failed_import(error)
         return  # A call that needs the module fails in the same way.
+    name = ".".join((setting.module, *setting.path))
     try:
         value, holder = pickle.loads(setting.value), functools.reduce(getattr, setting.path[:-1], module)
         own: Any = getattr(holder, setting.path[-1], None)
@@ -102,8 +103,8 @@ def _apply(setting: Setting) -> None:
             own.extend(value) if isinstance(own, list) else own.update(value)
         else:
             setattr(holder, setting.path[-1], value)
+        _definitions.settings[name] = holder, setting.path[-1]
     except Exception as error:
-        name = ".".join((setting.module, *setting.path))
         _definitions.notes.append(f"workers cannot take over {name} ({error!r}): set it in an initializer=")
 
 
@@ -129,8 +130,9 @@ class CallRunner:
         self._calls_left = start.calls_per_process or sys.maxsize
         _definitions.shared.start()
         _main_module.replace()
-        # Programs tell workers from the main process, and from each other, by this name.
+        # Programs tell workers from the main process, and from each other, by this name and number.
         multiprocessing.current_process().name = f"Worker-{os.getpid()}"
+        vars(multiprocessing.current_process())["_identity"] = (os.getpid(),)
         self._looks = Looks(start)
         if start.project:
             self._looks.install()

@@ -20,6 +20,7 @@ from dataclasses import dataclass
 from types import FunctionType, ModuleType, SimpleNamespace
 from typing import Any
 
+from . import _class_hooks
 from ._attributes import Place
 from ._pickling import CACHED, Pickler, classes, load_parts, reduce_function, tokens
 from ._shared import SharedObjects
@@ -27,10 +28,14 @@ from ._stable import UNTRACKED
 
 _MISSING = object()
 _SINGLETONS = (type, FunctionType, ModuleType, logging.Logger, random.Random)
+#: A larger value is not checked for changes by the hooks of classes.
+_REGISTRY_BYTES = 1 << 20
 _Key = tuple[int, str]
 _Holder = dict[str, Any] | type
 #: Warnings that the client has not been sent yet.
 notes: list[str] = []
+#: The attributes of modules and their objects that have got the client's values, with their holders, by their full names.
+settings: dict[str, tuple[object, str]] = {}
 
 
 def fingerprint(value: object, limit: int) -> bytes | None:
@@ -126,6 +131,13 @@ class _Variable:
         value = self.value
         return self.is_initialized or value is not self.received or value is not _MISSING and _inspect(value)[0] != self.fingerprint
 
+    def is_anchor(self) -> bool:
+        return any(self.value is each for each in _state.anchors)
+
+    def contents(self) -> bytes | None:
+        """A fingerprint that also covers anchors."""
+        return _inspect(self.value, _REGISTRY_BYTES, has_anchors=False)[0]
+
     def has_cached_results(self) -> bool:
         value = self.value
         return isinstance(value, CACHED) and value.cache_info().currsize > 0
@@ -151,6 +163,9 @@ class _State:
         #: During an installation: the variables so far, and the worker's own values of those that it has changed.
         self.arrived: dict[_Key, _Variable] = {}
         self.changed: dict[_Key, object] = {}
+        #: During an installation that runs hooks of classes: the contents, before the first, of the values that the worker may keep.
+        self.before_hooks: dict[_Key, bytes | None] | None = None
+        self.modules_before_hooks: dict[str, bytes | None] = {}
 
     def variable(self, holder: _Holder, name: str) -> _Variable:
         return self.variables.setdefault((id(holder), name), _Variable(holder, name))
@@ -222,7 +237,11 @@ def make_class(token: int, make: Callable[..., type], args: tuple[object, ...]) 
             # The results of all workers that have this definition are then of one class.
             tracker = hashlib.sha256(b"%d" % token + _state.installing).hexdigest()
             args = (*args[:4], *(tracker if arg == UNTRACKED else arg for arg in args[4:]))
-        kind = make(*args)
+        if _state.before_hooks is None and any(each in tokens or shared.is_users(each.__module__) for each in _class_hooks.owners(args)):
+            _state.modules_before_hooks = _delivered_to_modules()
+            own = {key: variable for key, variable in _state.variables.items() if key not in _state.arrived or variable.is_anchor()}
+            _state.before_hooks = {key: variable.contents() for key, variable in own.items()}
+        kind = _class_hooks.rebuild(make, args)
         classes[token] = _state.classes[id(kind)] = kind
         tokens[kind] = token
     return classes[token]
@@ -243,15 +262,40 @@ def install(definitions: bytes) -> list[object]:
     bindings = None
     try:
         *_, (bindings, anchors, contents) = load_parts(definitions, 5)
+        if _state.before_hooks is not None:
+            # Hooks have registered classes in values that already had them. The classes exist now, so fresh values stay as they are.
+            *_, (bindings, anchors, contents) = load_parts(definitions, 5)
         for place, values in contents:
             if shared.merge(place, values):
+                _state.modules_before_hooks.pop(".".join(place), None)
                 for variable in _state.variables.values():
                     variable.outdated_by = place[1]
     finally:
         arrived, changed, _state.arrived, _state.changed = _state.arrived, _state.changed, {}, {}
+        before_hooks, _state.before_hooks = _state.before_hooks, None
         _settle(arrived, changed, bindings)
+    if before_hooks is not None:
+        _report_hooks(before_hooks)
     _state.installed = definitions
     return list(anchors)
+
+
+def _delivered_to_modules() -> dict[str, bytes | None]:
+    """Fingerprints of the client's values in modules, by their full names."""
+    values = {name: getattr(holder, attribute, None) for name, (holder, attribute) in settings.items()}
+    values |= {".".join(place): value for place, value in shared.delivered().items()}
+    return {name: _inspect(value, _REGISTRY_BYTES, has_anchors=False)[0] for name, value in values.items()}
+
+
+def _report_hooks(before: dict[_Key, bytes | None]) -> None:
+    """Warns of what hooks have changed in the values that the worker keeps."""
+    changed = [_state.variables[key] for key, contents in before.items() if _state.variables[key].contents() != contents]
+    names = [variable.name for variable in changed if variable.is_anchor() or variable.has_changed()]
+    now = _delivered_to_modules()
+    names += [name for name, contents in _state.modules_before_hooks.items() if now.get(name) != contents]
+    for name in names:
+        problem = f"__init_subclass__ or a metaclass has run again in a worker, and changed {name}"
+        notes.append(f"{problem}: pass a spawn context")
 
 
 def _settle(arrived: dict[_Key, _Variable], changed: dict[_Key, object], bindings: dict[_Key, int] | None) -> None:

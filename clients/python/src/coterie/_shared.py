@@ -181,6 +181,10 @@ class SharedObjects:
             _replace(holder, {key: holder[key] for key in values})
         return not is_first
 
+    def delivered(self) -> dict[Place, object]:
+        """The contents of the objects that have been merged with the client's."""
+        return {place: contents(self._objects[place]) for place in self._arrived if can_merge(self._objects.get(place))}
+
     def _is_local_path(self, holder: Any, key: object) -> bool:
         """What the module has derived from its `__file__` is right only here."""
         value = None if key is _WHOLE else holder.get(key)

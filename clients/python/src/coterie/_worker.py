@@ -24,6 +24,7 @@ from . import _pids, _variables
 from ._calls import CallRunner
 from ._imports import Imports
 from ._logs import Forwarder
+from ._open_files import OpenFiles
 from ._printing import Relay
 from ._protocol import (
     FRAME,
@@ -166,7 +167,10 @@ class _Child:
                 for outcome in runner.run(pickle.loads(request)):
                     self._outcomes.file.write(outcome)
                     self._outcomes.file.flush()
-                _write_frame(answers, encode(news := runner.news()))
+                news = runner.news()
+                if self._worker.open_files:
+                    news = news._replace(notes=[*news.notes, *self._worker.open_files.flush()])
+                _write_frame(answers, encode(news))
                 if news.is_spent:
                     break
         except BaseException:
@@ -244,6 +248,7 @@ class _Worker:
         self._name = f"{os.environ.get('COTERIE_NODE', 'node')}-{secrets.token_hex(3)}"
         self.outcomes, self.stdout, self.stderr, self._records, self.missing = (_Spool() for _ in range(5))
         self._watch = Watch(start.out) if start.returns_files else None
+        self.open_files = OpenFiles(self._watch.name_of) if self._watch else None
         self._strays = Strays(start.folders, start.out)
         self._temporary = TemporaryFiles([*start.folders, *start.out], may_be_shared=start.here is not None)
         self._child: _Child | None = None

@@ -21,6 +21,9 @@ _MIRRORED_FOLDERS = 1000
 #: The clock of file times advances at least this often.
 _TICK_SECONDS = 0.01
 _NAMED_FILES = 3
+#: Folders with these names, or with this file, are not returned.
+_SKIPPED = (DIRECTORY, "__pycache__")
+_CACHE_TAG = "CACHEDIR.TAG"
 #: In the folder that receives files.
 _REPLACED = ".coterie-replaced"
 
@@ -34,11 +37,20 @@ class Watch:
 
     def _scan(self) -> Iterator[tuple[str, tuple[int, ...]]]:
         for directory, children, names in itertools.chain.from_iterable(map(os.walk, self._roots)):
-            children[:] = [] if "CACHEDIR.TAG" in names else [child for child in children if child not in (DIRECTORY, "__pycache__")]
-            for name in () if "CACHEDIR.TAG" in names else names:
+            children[:] = [] if _CACHE_TAG in names else [child for child in children if child not in _SKIPPED]
+            for name in () if _CACHE_TAG in names else names:
                 with contextlib.suppress(OSError):
                     if stat.S_ISREG((status := os.stat(path := os.path.join(directory, name))).st_mode):
                         yield path, (status.st_size, status.st_mode, status.st_ino, status.st_mtime_ns, status.st_ctime_ns)
+
+    def name_of(self, path: str) -> str | None:
+        """The name under which a file is returned, if it is."""
+        for root in self._roots:
+            if path.startswith(os.path.join(root, "")):
+                name = Path(path).relative_to(root)
+                is_skipped = any(each.name in _SKIPPED or os.path.exists(Path(root, each, _CACHE_TAG)) for each in name.parents)
+                return None if is_skipped else str(name)
+        return None
 
     def take(self, room: int) -> list[File] | None:
         """What has been written since the last time. None if that is too much."""
@@ -107,7 +119,7 @@ class TemporaryFiles:
             return
         if path.is_file():
             yield str(path)
-        elif path.is_dir() and not (path / "CACHEDIR.TAG").exists():
+        elif path.is_dir() and not (path / _CACHE_TAG).exists():
             for child in sorted(path.iterdir()):
                 yield from self._files(child)
 
