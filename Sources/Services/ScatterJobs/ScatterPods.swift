@@ -185,7 +185,8 @@ public struct ScatterPods: Sendable {
                 let gone = PodReport(
                     name: pod.name, uid: pod.uid, generation: pod.generation, node: node, status: pod.status, gone: true
                 )
-                if let ended = nodes.first(where: { $0.view.id == node && $0.hasEnded }) {
+                // With `here`, the next root must learn which attempts were running, to report that they were stopped.
+                if job.spec.here == nil, let ended = nodes.first(where: { $0.view.id == node && $0.hasEnded }) {
                     steps.append(.job(ScatterJobCommand(job.id, key: job.key, .nodeEnded(ended.view.name))))
                 }
                 steps.append(.pods(.report([gone])))

@@ -170,7 +170,7 @@ import Testing
         plan.inContact.remove(node(3))
         #expect(plan.next == nil, "one of the two that would be left is out of reach")
         plan.retired = nodes(3)
-        #expect(plan.next?.voters == nodes(1, 2))
+        #expect(plan.next?.voters == nodes(1) && plan.next?.learners == nodes(2))
         plan.inContact.insert(node(3))
         plan.absent = [node(3)]
         plan.retired = nodes(2)
