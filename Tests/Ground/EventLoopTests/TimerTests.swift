@@ -64,25 +64,22 @@ extension EventLoopTests {
             try withLoop { loop in
                 let timer = LoopTimer(loop: loop)
                 let count = Cell(0)
+                let (a, b) = try socketPair()
                 // A timer of length zero that restarts itself forever. With libuv alone, the loop would never look for
                 // other events.
                 func again() {
                     count.value += 1
                     #expect(!timer.isActive)
                     timer.start(after: .zero, again)
-                }
-                timer.start(after: .zero, again)
-                let (a, b) = try socketPair()
-                let stream = try ByteStream.adopt(loop: loop, descriptor: a)
-                stream.onBytes = { _ in
-                    if count.value >= 3 { loop.stop() }
-                }
-                stream.resumeReading()
-                LoopTimer(loop: loop).start(after: .milliseconds(20)) {
+                    guard count.value == 3 else { return }
                     var byte: UInt8 = 1
                     write(b, &byte, 1)
                     close(b)
                 }
+                timer.start(after: .zero, again)
+                let stream = try ByteStream.adopt(loop: loop, descriptor: a)
+                stream.onBytes = { _ in loop.stop() }
+                stream.resumeReading()
             }
         }
 
