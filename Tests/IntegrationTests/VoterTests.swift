@@ -124,7 +124,7 @@ extension Integration {
                 let refused = try await cluster.coterie(["remove", others[1].name])
                 #expect(refused.code == 1 && refused.stderr.contains("could be reached"), "\(refused)")
                 try await cluster.ok(["remove", others[0].name])
-                #expect(try await Voters.voters(cluster, via: leader).count == 2)
+                #expect(try await Voters.voters(cluster, via: leader).count == 1, "two full members have one voter")
                 try await cluster.ok(["queue", "put", "t"], input: "x")
             }
         }

@@ -102,7 +102,8 @@ extension NodeCore {
 
     /// Another member reports that this node was removed by an operator.
     mutating func wasRemoved(by member: NodeID) {
-        guard raft != nil, now >= orders.leavingUntil else { return }
+        guard raft != nil else { return }
+        guard now >= orders.leavingUntil else { return endLeaving() }
         fence(
             CoterieError(
                 .notAllowed, "this node was removed from the cluster, as \(displayName(member)) says",

@@ -28,6 +28,8 @@ struct Orders: Sendable {
     private var forwarded: [UInt64: (request: RequestID, deadline: MonotonicTime)] = [:]
     /// Orders to remove a node, answered when the node has left the committed configuration.
     fileprivate var removals: [Removal] = []
+    /// The numbers of the forwarded orders for this node to leave.
+    fileprivate var forwardedLeaves: [UInt64] = []
     /// Set when this node was ordered to leave: until this time, the message that it was removed is expected and
     /// ignored.
     private(set) var leavingUntil = MonotonicTime.zero
@@ -195,6 +197,14 @@ extension NodeCore {
             hint: "move it with: coterie drain --finish \(shellQuoted(displayName(node))), or give it up with --force")
     }
 
+    /// This node has heard that it is removed. The leader that took its order may have left meanwhile, without an answer.
+    mutating func endLeaving() {
+        for id in orders.forwardedLeaves {
+            if let request = orders.takeForwarded(id) { reply(.request(request), .done) }
+        }
+        orders.forwardedLeaves = []
+    }
+
     /// Answers the orders that are carried out, or that take too long.
     mutating func endOrders() {
         for request in orders.takeOverdue(now: now) {
@@ -225,6 +235,7 @@ extension NodeCore {
         else { return reply(origin, .failure(.noLeader)) }
         let id = router.takeID()
         orders.forwards(id, for: request, now: now)
+        if order["self"] == true { orders.forwardedLeaves.append(id) }
         var writer = ByteWriter()
         writer.u64(id)
         writer.slice(order.utf8)

@@ -21,6 +21,8 @@ final class Departure {
     private var nextReport: MonotonicTime
     /// An answer has shown the mark that this command has set.
     private var hasSeenMark: Bool = false
+    /// The node has never answered, and gossip has noticed only now.
+    private var wasDownAllAlong: Bool = false
 
     var name: String { before.string("name") }
 
@@ -43,8 +45,11 @@ final class Departure {
         }
         try await client.schedule(.mark(id, .emptying, true))
         do throws(CoterieError) {
-            try await moveData(remedy: "or give the data up with --force")
+            do throws(CoterieError) { try await moveData(remedy: "or give the data up with --force") } catch {
+                guard wasDownAllAlong else { throw error }
+            }
             try await order()
+            if wasDownAllAlong { warnOfLoss() }
         } catch {
             let undo: SchedulingCommand =
                 before["cordoned"] == true ? .mark(id, .emptying, before["emptying"] == true) : .cordon(id, false)
@@ -91,6 +96,7 @@ final class Departure {
         while true {
             let state: JSONValue = try await client.admin(["verb": "handover", "node": .string(id.description)])
             guard state["running"] == true else {
+                wasDownAllAlong = !hasSeenMark
                 throw CoterieError(
                     .unavailable, "\(name) is down, so nothing can be moved off it",
                     hint: "start its agent, or remove it now that it is down")
