@@ -177,7 +177,9 @@ struct TransferCommand: ParsableCommand {
 /// Finds the id of a member by its name or id.
 private func memberID(_ name: String, _ client: ClusterClient) async throws(CoterieError) -> NodeID {
     let members = try await client.query(.members)
-    let member = members.list("members").first { $0["name"]?.stringValue == name || $0["id"]?.stringValue == name }
+    // A host that was reset has the name of its former node.
+    let named: [JSONValue] = members.list("members").filter { $0.string("name") == name || $0.string("id") == name }
+    let member: JSONValue? = named.first { $0["state"] == "alive" || $0["state"] == "suspect" } ?? named.first
     guard let id = member?["id"]?.stringValue.flatMap({ NodeID(text: $0) }) else {
         throw CoterieError(.notFound, "there is no member \(name)", hint: "see: coterie members")
     }
