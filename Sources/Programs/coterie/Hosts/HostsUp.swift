@@ -106,7 +106,7 @@ final class HostsUp {
         let first: [Host]
         switch try plan() {
         case .found(let founder):
-            if !record.entries.isEmpty { writeWarning("no host has data of \(record.cluster), so it begins anew") }
+            if !record.entries.isEmpty { writeWarning("no host has data of \(record.cluster), so it starts empty") }
             isFounding = true
             record.mark = hexadecimal(UInt64.random(in: 0 ... .max))
             first = hosts.filter { $0.link.host == founder }
