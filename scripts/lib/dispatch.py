@@ -20,6 +20,7 @@ COMMANDS = {
         "killed": ("bench.killed", "how long the locks and jobs of killed processes stay taken"),
         "queues": ("bench.queues", "queues beside NATS JetStream, and workers beside xargs"),
         "jobs": ("bench.jobs", "scatter jobs beside xargs, GNU parallel and Ray"),
+        "latency": ("bench.latency", "small jobs, chains, Python calls and queue cycles with 1 ms links and 5 ms syncs"),
         "scale-out": ("bench.scale_out", "the efficiency of a scatter job on 1 to 12 hosts, beside xargs"),
         "python": ("bench.python", "the Python executor beside Dask, Ray and ProcessPoolExecutor"),
         "workloads": ("bench.workloads", "pods during agent restarts, singleton pods, and many pods"),

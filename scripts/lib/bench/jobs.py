@@ -27,6 +27,7 @@ from engine_gates.common import cpu_seconds
 SLOTS = 4
 BLOCK = 8 << 20
 LINE = 100
+DEFAULT_COPIES = 2
 COMMAND_TIMEOUT = 900
 #: The end of a job's pods counts as its CPU time. Asking whether they are gone would add to it.
 POD_EXIT_SECONDS = 0.1
@@ -108,7 +109,8 @@ class Bench:
         self.cpu_seconds = 0.0
         self.figures: dict[str, list[float]] = {}
         self.job = f"bench-{os.getpid()}"
-        self.scatter = f"coterie scatter --name {self.job} --parallel {SLOTS}"
+        self.default_scatter = f"coterie scatter --name {self.job}"
+        self.scatter = f"{self.default_scatter} --parallel {SLOTS}"
 
     def note(self, name: str, value: float) -> None:
         self.figures.setdefault(name, []).append(value)
@@ -123,7 +125,7 @@ class Bench:
         if done.returncode != 0 or done.stdout != expected:
             raise Failure(f"{command} exited with {done.returncode} and printed {done.stdout[:100]!r}, "
                           f"expected {expected[:100]!r}: {done.stderr}")
-        if command.startswith(self.scatter):
+        if command.startswith(self.default_scatter):
             time.sleep(POD_EXIT_SECONDS)
             self.cpu_seconds = cpu_seconds() - used
             self.client.run("gather", "delete", self.job)
@@ -140,6 +142,7 @@ class Bench:
         ours, xargs = self.commands_seconds(self.size.commands)
         self.note("coterie shards/s", self.size.commands / ours)
         self.note("xargs commands/s", self.size.commands / xargs)
+        self.note("coterie default shards/s", self.size.commands / self.seconds(f"{self.default_scatter} --args --leaf true <arguments"))
 
     def one_shot(self) -> None:
         for _ in range(self.size.rounds):
@@ -153,7 +156,11 @@ class Bench:
         if not (self.directory / "bulk").exists():
             # Random, because equal blocks would be stored only once.
             self.seconds(f"head -c {size} <(base64 -w {LINE - 1} /dev/urandom) >bulk && sync bulk")
-        self.note("disk MB/s", self.size.megabytes / self.seconds(f"dd if=bulk of=synced bs={BLOCK} oflag=dsync status=none"))
+        disk = self.size.megabytes / self.seconds(f"dd if=bulk of=synced bs={BLOCK} oflag=dsync status=none")
+        self.note("disk MB/s", disk)
+        # The nodes share one disk. It takes every copy of the input, and with `cat` also of the output.
+        self.note("disk's limit wc -l MB/s", disk / DEFAULT_COPIES)
+        self.note("disk's limit cat MB/s", disk / (2 * DEFAULT_COPIES))
         (self.directory / "synced").unlink()
         for leaf, total, expected in (("wc -l", "awk '{n += $1} END {print n}'", size // LINE), ("cat", "wc -c", size)):
             for name, command in (
@@ -243,13 +250,15 @@ class Line:
 def table_lines(medians: dict[str, float], size: Size) -> list[Line]:
     lines = [
         Line("sh -c true per second / xargs", "coterie shards/s", "xargs commands/s"),
+        Line("the same, default scheduling / xargs", "coterie default shards/s", "xargs commands/s"),
         Line("64 shards, ms / xargs", "coterie one-shot ms", "xargs one-shot ms"),
         Line("64 shards, CPU ms", "coterie one-shot CPU ms"),
         Line("synced writes, MB/s", "disk MB/s"),
     ]
     for leaf in ("wc -l", "cat"):
         lines += [Line(f"{leaf}, --copies 1, MB/s / parallel", f"coterie 1 copy {leaf} MB/s", f"parallel {leaf} MB/s"),
-                  Line(f"{leaf}, default copies, MB/s / parallel", f"coterie default {leaf} MB/s", f"parallel {leaf} MB/s")]
+                  Line(f"{leaf}, default copies, MB/s / parallel", f"coterie default {leaf} MB/s", f"parallel {leaf} MB/s"),
+                  Line(f"{leaf}, default copies, MB/s / disk's limit", f"coterie default {leaf} MB/s", f"disk's limit {leaf} MB/s")]
     lines += [
         Line("stream shards per second", "coterie stream shards/s"),
         Line("stream shards / Ray tasks", "coterie stream shards/s", "ray tasks/s", least=20),

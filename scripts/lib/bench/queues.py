@@ -1,13 +1,14 @@
 """Measures Coterie's queues beside their peers, in one run on loopback.
 
-Three Coterie nodes, which sync every write, meet three NATS JetStream servers with a stream of three replicas, which do
-not. Workers meet xargs, and `queue import` meets pipelined puts. Each figure is the median of the rounds. Prints a table
-on stderr and one JSON object on stdout.
+Three Coterie nodes, which sync every write, meet three NATS JetStream servers with a stream of three replicas. These run with their
+default, which does not sync, and from NATS 2.10 on also with a sync for every write. Workers meet xargs, and `queue import` meets
+pipelined puts. Each figure is the median of the rounds. Prints a table on stderr and one JSON object on stdout.
 """
 
 import contextlib
 import json
 import os
+import re
 import shutil
 import signal
 import socket
@@ -23,6 +24,9 @@ from typing import Any
 from cluster import REPOSITORY, TIMEOUT, Client, Cluster, Failure, install_packages, isolate, new_parser, stop, until, workspace
 
 PIPELINED = ("-c", "16", "-d", "64")
+FIRST_NATS_THAT_SYNCS = (2, 10)
+#: With a sync for each message, a whole backlog would take minutes.
+SYNCED_BACKLOG = 10_000
 
 
 @dataclass(frozen=True)
@@ -115,21 +119,21 @@ class Bench:
             raise Failure(f"only {report['put']} of {jobs} jobs were put within {TIMEOUT} s")
         return float(report["put_per_s"])
 
-    def throughput(self, system: str, ports: Sequence[int], tube: str, *flags: str) -> None:
+    def throughput(self, system: str, ports: Sequence[int], tube: str, backlog: int, *flags: str) -> None:
         """Each step leaves the tube empty, except for the puts, whose jobs are then drained."""
         for connections in (1, 16, 256):
             report = self.load(ports, tube, *flags, "-m", "cycle", "-c", str(connections), "-t", str(self.size.seconds))
             self.note(f"{system} cycle {connections}", report["deleted_per_s"])
-        self.note(f"{system} put", self.fill(ports, tube, self.size.backlog, *flags))
-        report = self.load(ports, tube, *flags, "-m", "drain", *PIPELINED, "-n", str(self.size.backlog),
-                           "-t", str(4 * self.size.seconds))
+        self.note(f"{system} put", self.fill(ports, tube, backlog, *flags))
+        report = self.load(ports, tube, *flags, "-m", "drain", *PIPELINED, "-n", str(backlog), "-t", str(4 * self.size.seconds))
         self.note(f"{system} drain", report["deleted_per_s"])
 
-    def nats(self) -> None:
+    def nats(self, *, syncs: bool) -> None:
+        (self.directory / "nats.conf").write_text("jetstream { sync_interval: always }\n" if syncs else "jetstream {}\n")
         ports = free_ports(6)
         routes = ",".join(f"nats://127.0.0.1:{port}" for port in ports[3:])
         with self.servers([
-            [self.nats_server, "-js", "-sd", f"data/nats{i}", "-n", f"nats{i}", "-a", "127.0.0.1", "-p", str(ports[i]),
+            [self.nats_server, "-c", "nats.conf", "-sd", f"data/nats{i}", "-n", f"nats{i}", "-a", "127.0.0.1", "-p", str(ports[i]),
              "--cluster_name", "bench", "--cluster", f"nats://127.0.0.1:{ports[3 + i]}", "--routes", routes]
             for i in range(3)
         ]):
@@ -141,13 +145,13 @@ class Bench:
                 ports[0], f"CONSUMER.DURABLE.CREATE.{tube}.{tube}", {"stream_name": tube, "config": consumer}))
             until("the consumer's leader", lambda: jetstream(
                 ports[0], f"CONSUMER.INFO.{tube}.{tube}", None)["cluster"].get("leader"))
-            self.throughput("nats", ports[:3], tube, "-j")
+            self.throughput("synced nats" if syncs else "nats", ports[:3], tube, SYNCED_BACKLOG if syncs else self.size.backlog, "-j")
 
     def coterie(self) -> None:
         with Cluster(self.programs) as cluster:
             ports = [node.queue_port for node in cluster.nodes]
             client = Client(self.programs, cluster.directory, ",".join(node.address for node in cluster.nodes))
-            self.throughput("coterie", ports, self.tube())
+            self.throughput("coterie", ports, self.tube(), self.size.backlog)
             self.work(client, ports[0])
             self.imports(client)
             self.lateness(cluster)
@@ -200,6 +204,11 @@ ROWS = (
     ("cycle, 1 connection / NATS", "coterie cycle 1", "nats cycle 1", None),
     ("cycle, 16 connections / NATS", "coterie cycle 16", "nats cycle 16", None),
     ("cycle, 256 connections / NATS", "coterie cycle 256", "nats cycle 256", None),
+    ("pipelined puts / synced NATS", "coterie put", "synced nats put", None),
+    ("pipelined drain / synced NATS", "coterie drain", "synced nats drain", None),
+    ("cycle, 1 connection / synced NATS", "coterie cycle 1", "synced nats cycle 1", None),
+    ("cycle, 16 / synced NATS", "coterie cycle 16", "synced nats cycle 16", None),
+    ("cycle, 256 / synced NATS", "coterie cycle 256", "synced nats cycle 256", None),
     ("work --concurrency 16 / xargs -P16", "work", "xargs", 0.85),
     ("queue import / pipelined puts", "import", "coterie put", 0.1),
 )
@@ -215,6 +224,10 @@ def main() -> None:
     nats = shutil.which(options.nats) or shutil.which(options.nats, path="/usr/sbin")
     if not nats:
         raise Failure(f"there is no program {options.nats}")
+    version = subprocess.run([nats, "--version"], capture_output=True, text=True, timeout=TIMEOUT, check=True).stdout.strip()
+    can_sync = tuple(map(int, re.findall(r"\d+", version)[:2])) >= FIRST_NATS_THAT_SYNCS
+    if not can_sync:
+        print(f"{version} cannot sync every write; name 2.10 or later with --nats for those rows", file=sys.stderr)
     isolate()
     size = Size(1, 3, options.backlog or 100_000, 3_000) if options.quick else Size(3, 8, options.backlog or 300_000, 10_000)
     load = os.getloadavg()[0]
@@ -222,12 +235,16 @@ def main() -> None:
         bench = Bench(options.binaries, os.path.abspath(nats), directory, size)
         for number in range(size.rounds):
             print(f"round {number + 1} of {size.rounds}", file=sys.stderr)
-            bench.nats()
+            bench.nats(syncs=False)
+            if can_sync:
+                bench.nats(syncs=True)
             bench.coterie()
     medians = {name: statistics.median(values) for name, values in bench.figures.items()}
     ratios = {}
     print(f"\n{'jobs per second':36}{'ours':>10}{'other':>10}{'ratio':>8}  goal", file=sys.stderr)
     for title, ours, other, goal in ROWS:
+        if other not in medians:
+            continue
         if not medians[other]:
             raise Failure(f"{other}: no job was done")
         ratio = ratios[title] = round(medians[ours] / medians[other], 3)
@@ -235,5 +252,4 @@ def main() -> None:
         print(f"{title:36}{medians[ours]:10,.0f}{medians[other]:10,.0f}{ratio:8.2f}{verdict}", file=sys.stderr)
     late = max(bench.figures["lateness"])
     print(f"a delayed job across a leader's death was {late:.2f} s late; goal 1, {'met' if late <= 1 else 'missed'}", file=sys.stderr)
-    version = subprocess.run([nats, "--version"], capture_output=True, text=True, timeout=TIMEOUT, check=True).stdout.strip()
     print(json.dumps({"nats": version, "loadBefore": load, "ratios": ratios, "medians": medians, "rounds": bench.figures}))
