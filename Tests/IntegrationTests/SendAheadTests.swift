@@ -12,7 +12,6 @@ extension Integration {
             name = os.urandom(8).hex()
             for seen, line in enumerate(sys.stdin, 1):
                 if line.startswith("slow"): time.sleep(0.2)
-                if line.startswith("endless"): time.sleep(1000)
                 print(line.strip(), name, seen, flush=True)
             """#
 
@@ -42,16 +41,52 @@ extension Integration {
             }
         }
 
+        /// The answers just before the endless line are held too, and their number depends on the machine's speed. So the
+        /// programs record what they have answered.
         @Test func onlyLinesThatHaveReachedTheProgramWaitBehindOneThatDoesNotEnd() async throws {
             try await withCluster(1) { cluster in
+                let template = try cluster.file(
+                    "leaf.yaml",
+                    """
+                    spec:
+                      containers: [{name: leaf, image: localhost/host, volumeMounts: [{name: seen, mountPath: /var/seen}]}]
+                      volumes: [{name: seen, hostPath: {path: \(cluster.directory)/seen, type: DirectoryOrCreate}}]
+
+                    """)
+                let leaf = """
+                    while read line; do
+                        [ $line != 4000 ] || sleep 1000
+                        echo $line >>/var/seen/lines; echo $line
+                    done
+                    """
                 let flags = ["--name", "j", "--stream-leaf", "--lines", "1", "--parallel", "2", "--detach"]
                 try await cluster.ok(
-                    ["scatter"] + flags + ["--leaf", "/usr/bin/python3 -c '\(counter)'"],
-                    input: (0..<6_000).map { $0 == 4_000 ? "endless\n" : "quick\n" }.joined())
-                try await cluster.untilDone(6_000 - 32, of: "j")
+                    ["scatter", "--template", template] + flags + ["--leaf", leaf],
+                    input: (0..<6_000).map { "\($0)\n" }.joined())
+                try await eventually("at most 32 lines are unanswered", within: 60) {
+                    let answered = try await cluster.shell("sort -u seen/lines | wc -l").lines.first.flatMap { Int($0) }
+                    return answered ?? 0 >= 6_000 - 32
+                }
                 try await eventually("one shard runs") {
                     try await cluster.json(["gather", "show", "j"])["shards"]?["running"] == 1
                 }
+            }
+        }
+
+        @Test func framedAnswersDoNotWaitForARequestThatDoesNotEnd() async throws {
+            try await withCluster(1) { cluster in
+                let echo = """
+                    import sys, time
+                    while length := sys.stdin.buffer.read(4):
+                        body = sys.stdin.buffer.read(int.from_bytes(length, "big"))
+                        if body.startswith(b"endless"): time.sleep(1000)
+                        sys.stdout.buffer.write(length + body); sys.stdout.flush()
+                    """
+                let flags = ["--name", "j", "--stream-leaf", "--frames", "--lines", "1", "--parallel", "2", "--detach"]
+                try await cluster.ok(
+                    ["scatter"] + flags + ["--leaf", "/usr/bin/python3 -c '\(echo)'"],
+                    input: (0..<6_000).map { $0 == 4_000 ? "endless\n" : "quick\n" }.joined())
+                try await cluster.untilDone(6_000 - 32, of: "j")
             }
         }
 
