@@ -119,23 +119,10 @@ package final class RootConnection {
     }
 
     private func connect() async throws(CoterieError) {
-        var outcome: Result<RawStream, CoterieError>?
-        client.dial(ScatterPods.rootName(handle.id) + "/leaf", timeout: .seconds(1)) { [changed] in
-            outcome = $0
-            changed.signal()
-        }
-        while outcome == nil { await changed.wait() }
-        if case .failure(let error) = outcome, error.code == .notAllowed { throw error }
-        guard case .success(let stream) = outcome else { return }
-        self.stream = stream
-        var decoder = FrameDecoder(limit: 4 * GatherLimits.messageBytes)
-        stream.start(
-            onBytes: { [weak self] bytes in
-                decoder.feed(bytes)
-                do throws(WireError) {
-                    while let frame = try decoder.next() { self?.received(try GatherMessage(frame)) }
-                } catch { self?.close() }
-            }, onEnd: { [weak self] in self?.close() }, onClose: { [weak self] _ in self?.close() })
+        stream = try await client.dialRoot(of: handle.id, timeout: .seconds(1))
+        stream?.readGatherMessages(
+            limit: 4 * GatherLimits.messageBytes, onMessage: { [weak self] in self?.received($0) },
+            onEnd: { [weak self] in self?.close() })
     }
 
     private func received(_ message: GatherMessage) {

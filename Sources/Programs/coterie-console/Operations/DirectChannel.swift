@@ -102,25 +102,13 @@ final class DirectChannel {
 
     /// Without a root, the channel stays closed.
     fileprivate func connect(through client: ClusterClient) async throws(CoterieError) {
-        var outcome: Result<RawStream, CoterieError>?
-        client.dial(ScatterPods.rootName(job) + "/leaf", timeout: DirectChannel.patience) { [drained] in
-            outcome = $0
-            drained.signal()
-        }
-        while outcome == nil { await drained.wait() }
-        if case .failure(let error) = outcome, error.code == .notAllowed { throw error }
-        guard case .success(let stream) = outcome else { return }
+        guard let stream = try await client.dialRoot(of: job, timeout: DirectChannel.patience) else { return }
         self.stream = stream
         heardAt = handle.loop.now
-        var decoder: FrameDecoder = FrameDecoder(limit: GatherLimits.messageBytes)
         stream.onDrain = { [drained] in drained.signal() }
-        stream.start(
-            onBytes: { [weak self] bytes in
-                decoder.feed(bytes)
-                do throws(WireError) {
-                    while let frame = try decoder.next() { self?.received(try GatherMessage(frame)) }
-                } catch { self?.close() }
-            }, onEnd: { [weak self] in self?.close() }, onClose: { [weak self] _ in self?.close() })
+        stream.readGatherMessages(
+            limit: GatherLimits.messageBytes, onMessage: { [weak self] in self?.received($0) },
+            onEnd: { [weak self] in self?.close() })
         stream.write(GatherMessage.direct(.open(key: handle.job.key)).encoded)
         timer.start(every: DirectChannel.heartbeat) { [weak self] in self?.beat() }
         // This also ends the channel when the credential is revoked.
