@@ -87,6 +87,26 @@ def life(desk, *hosts):
     expect(desk.json("coterie clusters")["logins"], [])
 
 
+def removed(desk, *hosts):
+    """A removed host is forgotten, whether it has its directory, has none, or is off. It returns only when it is named."""
+    def remove(name):
+        until("all are members", lambda: name in members(desk))
+        desk.run(f"coterie remove {name}")
+
+    desk.run("coterie up --detach --hosts lab1 --workers lab2,lab3")
+    remove("lab2")
+    remove("lab3")
+    nothing_runs(hosts[1:])
+    hosts[2].run(f"rm -r {USUAL}")
+    desk.run("coterie up --detach --name coterie", says=["lab2 is no longer a member", "lab3 is no longer a member"])
+    expect(states(desk.json("coterie up --detach --name coterie")), {"lab1": "running"})
+    expect(states(desk.json("coterie up --detach --hosts lab3")), {"lab1": "running", "lab3": "new"})
+    remove("lab3")
+    hosts[2].firewall("-A INPUT -p tcp --dport 22 -j REJECT")
+    desk.run("coterie down", says=["lab3 is no longer a member"])
+    nothing_runs(hosts)
+
+
 def two_users(desk, *hosts):
     """Neither can use or read the other's cluster, also not through a port."""
     up = "coterie up --detach --hosts lab1 --workers lab2"

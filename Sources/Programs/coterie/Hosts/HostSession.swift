@@ -32,7 +32,7 @@ struct HostSessionCommand: ParsableCommand {
 /// Confined to the event loop.
 final class HostSession {
     enum Verb: String {
-        case look, start, awaitMembership, probe, joinToken, loginToken, renewLogin, remove, keep, settle, stop
+        case look, start, awaitMembership, probe, joinToken, loginToken, renewLogin, remove, keep, status, settle, stop
     }
 
     private static let tokenLifetime: TimeSpan = .seconds(600)
@@ -102,6 +102,7 @@ final class HostSession {
         case .keep:
             (isOnTrial, isDisposable) = (false, false)
             return [:]
+        case .status: return try await client.query(.status)
         case .settle:
             let status: JSONValue = try await client.query(.status)
             return try await JoinCommand.settled(status, hosts: Int(clamping: order.int("members")), client, loop)
@@ -109,12 +110,14 @@ final class HostSession {
             let members: JSONValue? =
                 try node.setup().isRunning
                 ? try? await client.query(.members, deadline: HostSession.shortPatience) : nil
+            let status: JSONValue? =
+                members == nil ? nil : try? await client.query(.status, deadline: HostSession.shortPatience)
             let wasRunning: Bool = try node.stop()
             if order["delete"] == true {
                 try await node.delete(loop: loop)
                 isDisposable = false
             }
-            return ["stopped": .bool(wasRunning), "members": members?["members"] ?? .null]
+            return ["stopped": .bool(wasRunning), "members": members?["members"] ?? .null, "status": status ?? .null]
         }
     }
 

@@ -13,13 +13,18 @@ struct HostsDown {
     func stop(deleting: Bool) async throws(CoterieError) -> JSONValue {
         let answers: [Result<JSONValue, CoterieError>] = try await record.ask(
             record.entries, .stop, ["delete": .bool(deleting)], loop: loop)
+        let given: [JSONValue] = answers.compactMap { try? $0.get() }
+        let newest: JSONValue? = given.compactMap { $0["status"] }.max { $0.int("commitIndex") < $1.int("commitIndex") }
+        let removed: [SSHHost] = record.removedHosts(by: newest ?? .null)
         var unreached: HostsRecord = record
         unreached.entries = []
         for case (let entry, .failure(let error)) in zip(record.entries, answers) {
-            writeError("coterie: \(entry.host.destination): \(error)")
+            if !removed.contains(entry.host) { writeError("coterie: \(entry.host.destination): \(error)") }
             unreached.entries.append(entry)
         }
-        let given: [JSONValue] = answers.compactMap { try? $0.get() }
+        var remaining: HostsRecord = record
+        try remaining.forget(unreached.entries.map(\.host).filter(removed.contains))
+        unreached.entries.removeAll { removed.contains($0.host) }
         let alive: [String] = given.flatMap { $0.list("members") }.filter { $0["state"] == "alive" }.map {
             $0.string("name")
         }

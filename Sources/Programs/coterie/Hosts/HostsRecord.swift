@@ -95,6 +95,26 @@ struct HostsRecord: Sendable {
         try writeFileDurably(HostsRecord.file(name), Array((document.text() + "\n").utf8), mode: 0o600)
     }
 
+    /// The hosts whose nodes are no members, by the cluster's status.
+    func removedHosts(by status: JSONValue) -> [SSHHost] {
+        let members: [String] = status.texts("voters") + status.texts("learners")
+        // A member that gossip has forgotten is listed by its id, and could be any of them.
+        guard !members.isEmpty, members.allSatisfy({ NodeID(text: $0) == nil }) else { return [] }
+        return entries.filter { !members.contains($0.node) }.map(\.host)
+    }
+
+    /// Says what stays behind, because `down --delete-data` will no longer look there.
+    mutating func forget(_ removed: [SSHHost]) throws(CoterieError) {
+        guard !removed.isEmpty else { return }
+        for entry in entries where removed.contains(entry.host) {
+            writeError(
+                "coterie: \(entry.host.destination) is no longer a member, and is left out from now on; "
+                    + "its directory \(entry.directory) can be deleted")
+        }
+        entries.removeAll { removed.contains($0.host) }
+        try write()
+    }
+
     /// Removes the record and its login.
     func remove() throws(CoterieError) {
         if let login = try SavedLogin.named(name) { try login.remove() }

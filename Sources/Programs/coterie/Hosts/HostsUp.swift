@@ -20,6 +20,8 @@ final class HostsUp {
     final class Host {
         let link: HostLink
         /// Whether this command names it, rather than an earlier one.
+        let isNamed: Bool
+        /// It is named, or the command names none and so means all.
         let isListed: Bool
         var isWorker: Bool
         /// Its answer to `look`, and the `node` of its status.
@@ -27,8 +29,11 @@ final class HostsUp {
         var node: JSONValue = .null
         var failure: CoterieError?
 
-        init(_ link: HostLink, isListed: Bool, isWorker: Bool) {
-            (self.link, self.isListed, self.isWorker) = (link, isListed, isWorker)
+        init(_ link: HostLink, named: [SSHHost], isWorker: Bool) {
+            self.link = link
+            self.isWorker = isWorker
+            isNamed = named.contains(link.host)
+            isListed = isNamed || named.isEmpty
         }
 
         var name: String { link.host.destination }
@@ -55,8 +60,7 @@ final class HostsUp {
         let listed: [SSHHost] = wish.hosts + wish.workers
         for host in listed + record.entries.map(\.host).filter({ !listed.contains($0) }) {
             let isWorker: Bool = wish.workers.contains(host) || entry(of: host)?.isWorker == true
-            hosts.append(
-                Host(HostLink(host, loop: loop), isListed: listed.isEmpty || listed.contains(host), isWorker: isWorker))
+            hosts.append(Host(HostLink(host, loop: loop), named: listed, isWorker: isWorker))
         }
     }
 
@@ -123,6 +127,7 @@ final class HostsUp {
                 .noLeader, "the cluster \(record.cluster) has no leader",
                 hint: "run this command again when most of its voters can start")
         }
+        if !isFounding { try await forgetRemoved(try await contact.ask(.status)) }
         let added: [Host] = sound.filter { $0.node.isNull }
         if !added.isEmpty { await start(added, token: try await contact.ask(.joinToken).string("token")) }
         await checkReach()
@@ -135,7 +140,6 @@ final class HostsUp {
         try save(hosts.filter { !$0.node.isNull && ($0.failure == nil || !$0.isNew) })
         await each(sound) { host throws(CoterieError) in _ = try await host.link.ask(.keep) }
         let status: JSONValue = try await contact.ask(.settle, ["members": JSONValue(sound.count { !$0.isWorker })])
-        try forgetRemoved(status)
         return (status, login)
     }
 
@@ -218,14 +222,16 @@ final class HostsUp {
         try record.write()
     }
 
-    /// A host that was removed from the cluster and does not answer would delay every later command.
-    private func forgetRemoved(_ status: JSONValue) throws(CoterieError) {
-        let members: [String] = status.texts("voters") + status.texts("learners")
-        // A member that gossip has forgotten is listed by its id, and could be any of them.
-        guard members.allSatisfy({ name in record.entries.contains { $0.node == name } }) else { return }
-        let gone: [SSHHost] = hosts.filter { !$0.isListed && $0.facts.isNull }.map(\.link.host)
-        record.entries.removeAll { gone.contains($0.host) && !members.contains($0.node) }
-        try record.write()
+    /// A removed host returns only when a command names it. One that has rejoined by itself is a member again.
+    private func forgetRemoved(_ status: JSONValue) async throws(CoterieError) {
+        let removed: [SSHHost] = record.removedHosts(by: status)
+        let gone: [Host] = hosts.filter {
+            !$0.isNamed && removed.contains($0.link.host) && ($0.failure != nil || $0.isNew)
+        }
+        await each(gone.filter { !$0.node.isNull }) { host throws(CoterieError) in _ = try await host.link.ask(.stop) }
+        await each(gone) { await $0.link.close() }
+        hosts.removeAll { host in gone.contains { $0 === host } }
+        try record.forget(gone.map(\.link.host))
     }
 
     /// Ends the connections, and finds the nodes that end with them.
