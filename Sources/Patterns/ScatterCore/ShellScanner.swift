@@ -49,7 +49,7 @@ struct ShellScanner {
                 if !words.isEmpty { commands.append(words) }
                 words = []
                 guard byte == UInt8(ascii: "(") else { continue }
-                if isAt("("), bashOperator == nil { bashOperator = "((" }
+                if bashOperator == nil, opensArithmetic() { bashOperator = "((" }
                 scanCommands(until: UInt8(ascii: ")"), depth: depth + 1)
             } else {
                 if !scanQuotedOrExpanded(depth: depth) { word.unquoted.append(byte) }
@@ -59,6 +59,15 @@ struct ShellScanner {
         at = min(at + 1, bytes.count)
         if !word.text.isEmpty { words.append(word) }
         if !words.isEmpty { commands.append(words) }
+    }
+
+    /// After one `(`: whether a second follows, and both close together. Otherwise they are nested subshells.
+    private mutating func opensArithmetic() -> Bool {
+        guard isAt("(") else { return false }
+        let start: Int = at
+        defer { at = start }
+        skipBalanced(UInt8(ascii: "("), UInt8(ascii: ")"))
+        return isAt(")")
     }
 
     /// Moves past one byte, or past all that it opens. False for an ordinary byte.

@@ -31,7 +31,8 @@ private func warnings(_ leaf: String, _ sharder: ScatterGatherSpec.Sharder = .ar
     }
 
     @Test(arguments: [
-        #"find . -exec wc {} \;"#, "xargs -I{} echo {}", "/usr/bin/xargs -I {} sh -c 'echo {}'",
+        "((cat; date) | sort) | uniq", #"find . -exec wc {} \;"#, "xargs -I{} echo {}",
+        "/usr/bin/xargs -I {} sh -c 'echo {}'",
         "awk '{} END {print NR}'",
         "jq '. // {}'", "jq {}", "echo '{}'", #"echo '{"a": {}}'"#, #"curl -d "{}" x"#, #"echo {} >"$1.json""#,
         #"python3 -c 'print("{}".format(1))'"#, "tr -d '{}'", "bash -c '[[ $1 == 1 ]]' bash $1", "grep [[:alpha:]]",
