@@ -48,7 +48,8 @@ def ambiguity(job, fault, decompresses, reference):
     if job.has_absolute_paths and (names := {path.rpartition("/")[2] for path in job.value} & {path.rpartition("/")[2] for path in job.tree.named}):
         return Ambiguity("an input file and a shipped file have the same base name", "|".join(map(re.escape, names)), REFUSAL)
     doubt = REFUSAL if "strict" in options else WARNING
-    if job.has_stray_line:
+    # A strict job with undecoded input is refused before its leaf runs.
+    if job.has_stray_line and not (doubt == REFUSAL and is_cut_as_text(job, decompresses)):
         return Ambiguity("the stream leaf prints a surplus line", "answers no request", REFUSAL, may_print=False)
     if is_cut_as_text(job, decompresses):
         name = source.compression or source.encoding

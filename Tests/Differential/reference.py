@@ -55,6 +55,13 @@ def shipped_paths(tree, project, environment):
     return sorted(paths | contents(tree.named, project))
 
 
+def ships_dangling_link(tree, project, environment):
+    """Coterie rightly warns of a link whose target is ignored."""
+    links = [entry for entry in tree.entries if entry.target]
+    shipped = shipped_paths(tree, project, environment) if links else []
+    return any(link.path in shipped and link.target not in shipped for link in links)
+
+
 def contents(names, project):
     """These files, and the files in these folders."""
     paths = set()

@@ -30,6 +30,8 @@ from option_table import BY_NAME
 
 CLIENTS = {"command line": CommandLine, "manifest": Manifest, "http": HTTP, "python": Python, "swift": Swift}
 CASE_SECONDS = 400
+#: Then another client is picked, because not every client can express a job for every plan.
+DRAWS_FOR_A_CLIENT = 1_000
 
 
 @dataclass
@@ -121,8 +123,8 @@ class Trial:
     def draw(self, site, directory):
         """Returns the job, the project and the reference of each run. Draws until all runs suit the plan and the client."""
         folders = (directory / str(number) for number in itertools.count())
-        while True:
-            if self.oddity:
+        for draws in itertools.count(1):
+            if self.oddity or draws % DRAWS_FOR_A_CLIENT == 0:
                 self.client = self.pick_client()
             jobs = generator.jobs(self.rng, self.plan)
             for job in jobs:
@@ -144,6 +146,8 @@ class Trial:
         """Runs the reference. None if the job is ambiguous against the plan, or lacks the results that the plan is about."""
         scratch.mkdir()
         trees.write(job.tree, project := scratch / "project", site.environment)
+        if reference.ships_dangling_link(job.tree, project, site.environment):
+            return None
         decompresses = CLIENTS[self.client].decompresses(job)
         is_cut_as_text = judge.is_cut_as_text(job, decompresses) and has_plain_lines(job)
         expected = reference.run(replace(job, input=inputs.as_text(job.input)) if is_cut_as_text else job, project, scratch, site.environment)
