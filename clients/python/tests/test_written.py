@@ -79,6 +79,34 @@ def test_files_left_in_tmp_are_named_once(cluster: coterie.Cluster) -> None:
         cluster.map(os.system, ["mkdir /tmp/a; touch /tmp/a/b"]).values(TIMEOUT)
 
 
+def test_work_that_outlives_its_call_is_named(local: LocalCluster, tmp_path: Path) -> None:
+    script = """
+        import concurrent.futures, coterie, multiprocessing.util, os, threading, time, warnings
+
+        def tidy():
+            global THREADS
+            THREADS = concurrent.futures.ThreadPoolExecutor(2)
+            list(THREADS.map(abs, range(4)))
+            threading.Thread(target=time.sleep, args=[1000], daemon=True).start()
+
+        def leave_thread():
+            threading.Thread(target=time.sleep, args=[1000]).start()
+
+        def leave_handler():
+            multiprocessing.util.Finalize(None, os.getcwd, exitpriority=0)
+
+        warnings.showwarning = lambda message, *_: print(str(message).split(",")[0])
+        with coterie.Executor(1, out="results") as pool:
+            for function in tidy, tidy, leave_thread, leave_thread, leave_handler:
+                pool.submit(function).result()
+                print(function.__name__)
+    """
+    assert local.script(tmp_path, script).splitlines() == [
+        "tidy", "tidy", "a thread is still running after its call", "leave_thread", "leave_thread",
+        "a worker has registered a Finalize handler", "leave_handler",
+    ]
+
+
 def test_files_that_stay_open_are_whole_or_named(local: LocalCluster, tmp_path: Path) -> None:
     script = """
         import atexit, coterie, gzip, multiprocessing, os, pathlib, warnings, zipfile

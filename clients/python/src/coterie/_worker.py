@@ -47,6 +47,7 @@ from ._protocol import (
     encode,
     encode_stored,
 )
+from ._unfinished import Unfinished
 from ._written import Strays, TemporaryFiles, Watch
 
 _POLL_SECONDS = 0.05
@@ -162,6 +163,7 @@ class _Child:
         try:
             faulthandler.enable()
             runner = self._worker.prepare_child()
+            unfinished = Unfinished()
             _write_frame(answers, b"")
             while request := _read_frame(requests):
                 for outcome in runner.run(pickle.loads(request)):
@@ -169,7 +171,7 @@ class _Child:
                     self._outcomes.file.flush()
                 news = runner.news()
                 if self._worker.open_files:
-                    news = news._replace(notes=[*news.notes, *self._worker.open_files.flush()])
+                    news = news._replace(notes=[*news.notes, *self._worker.open_files.flush(), *unfinished.notes()])
                 _write_frame(answers, encode(news))
                 if news.is_spent:
                     break
