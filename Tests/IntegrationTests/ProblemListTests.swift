@@ -61,7 +61,8 @@ extension Integration {
                 func list() async throws -> [String: JSONValue] {
                     problems(try await cluster.json(["status"])["problems"])
                 }
-                #expect(try await cluster.json(["status"])["problems"] == ["total": 0, "items": []])
+                let empty: JSONValue = ["total": 0, "items": [], "notices": ["total": 0, "items": []]]
+                #expect(try await cluster.json(["status"])["problems"] == empty)
                 let (buried, idle) = ("x$(id);y", "exec sleep 600")
                 let shipper =
                     "{name: logs, image: localhost/host, restartPolicy: Always, command: [coterie, sidecar, logs, --to, 'tcp://127.0.0.1:5140']}"

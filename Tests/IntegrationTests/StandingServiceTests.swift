@@ -11,7 +11,7 @@ extension Integration {
             .appendingPathComponent("../../cluster-configs/search.yaml").standardized.path
 
         @Test func theSearchExampleEqualsOneIndexAndOutlivesANode() async throws {
-            try await withCluster(3) { cluster in
+            try await withCluster(3, http: Programs.hasConsole) { cluster in
                 let search = try String(contentsOfFile: example, encoding: .utf8)
                 let whole: String = search.replacing("name: search", with: "name: whole")
                     .replacing("index: 8", with: "index: 1").replacing("port: 80", with: "roots: 1")
@@ -27,6 +27,17 @@ extension Integration {
                 let url = "http://search/?q=patent+infringement&deadline=20s"
                 let fetched = try await cluster.ok(["exec", "whole-root-0", "--", "curl", "-sS", "--noproxy", "*", url])
                 #expect(fetched.lines == Array(expected.lines.prefix(5)))
+                // There are two roots, so the third node has only what the others tell it.
+                for node in cluster.nodes where Programs.hasConsole {
+                    let reader = try await HTTPCaller(cluster, role: "reader").at(node)
+                    try await eventually("\(node.name) has the traffic of both roots", within: 60, every: 0.5) {
+                        let traffic = try await reader.ok("GET /v1/traffic")
+                        let search: JSONValue? = traffic.json["items"]?.arrayValue?.first
+                        guard search?["name"] == "search", search?["reportingRoots"] == 2, search?["requests"] == 4
+                        else { throw TestFailure(traffic.text) }
+                        return true
+                    }
+                }
 
                 let name = try await cluster.nodes(running: "search-leaf-1").first
                 // Otherwise the leaf could move before a request has missed it.

@@ -40,6 +40,7 @@ COMMANDS = {
         "python": ("checks.python_pools", "CPython's tests of Pool, published programs and a conda environment, on the Python client"),
         "engine": ("engine_gates", "what jobs cost on large hosts, on slow links and beside other users"),
         "standing": ("checks.standing", "a standing service keeps answering during faults"),
+        "problems": ("checks.problems", "twelve planted problems are listed with their causes, and a healthy application is not"),
         "ssh-hosts": ("checks.ssh_hosts", "the wheel and `up --hosts` on Debian 11, 12 and 13, and a worker under Slurm"),
         "vm": ("vm.main", "the package on virtual machines"),
         "kubernetes": ("kubernetes", "Coterie and the patterns on a one-node Kubernetes"),

@@ -97,7 +97,7 @@ extension NodeCore {
             let keys = keyRegister.revision > 0 ? keyRegister : options.keys
             return .success(keys?.document ?? ["keys": []])
         case .problems, .metrics, .snapshot, .snapshotPiece, .tubeUse, .reservations, .attempts, .ownArchive, .ownPod,
-            .lostLogs, .shipping, .adapting, .storedLogs:
+            .notice, .ownTraffic, .traffic, .storedLogs:
             return .failure(CoterieError(.badInput, "\(query.path) is served by the driver"))
         case .podLog, .events: return .failure(CoterieError(.badInput, "\(query.path) can only be watched"))
         }

@@ -55,11 +55,10 @@ extension Query {
         case .scatterRecord(let id, let segments, let batches): join("scatter", id, "\(segments)", "\(batches)")
         case .ownArchive(let digest): join("own-archive", digest)
         case .ownPod: "own-pod"
-        case .lostLogs(let container): join("own-pod", "lost-logs", container)
-        case .shipping(let container, let failure):
-            join("own-pod", "shipping", container, failure.isEmpty ? nil : failure)
-        case .adapting(let container, let kind, let text):
-            join("own-pod", kind.rawValue, container, text.isEmpty ? nil : text)
+        case .notice(let container, let kind, let text):
+            join("own-pod", kind.pathSegment, container, text.isEmpty ? nil : text)
+        case .ownTraffic(let traffic): join("own-traffic", String(decoding: traffic.document.utf8, as: UTF8.self))
+        case .traffic(let isLocal): join("traffic", isLocal ? "here" : nil)
         case .storedLogs(let parameters): "stored-logs?" + parameters
         case .podLog(let log): join("logs", log.pod) + log.parameters
         case .events(let after, let follows): "events?after=\(after)&follow=\(follows ? 1 : 0)"
@@ -93,6 +92,7 @@ extension Query {
         let all: [Query] = [
             .status, .problems, .members, .leader, .version, .raft, .metrics, .keys, .credentials, .snapshot,
             .queueTotals, .tubeUse, .elections, .pods, .volumeClaims, .services, .images, .gathers, .ownPod,
+            .traffic(isLocal: false),
         ]
         return Dictionary(uniqueKeysWithValues: all.map { ($0.path, $0) } + [("reservations", .reservations(after: 0))])
     }()
@@ -128,12 +128,12 @@ extension Query {
                 UInt32(rest[2]).map { .scatterRecord(name, segments: Int(segments), batches: Int($0)) }
             }
         case ("own-archive", 1): .ownArchive(digest: name)
-        case ("own-pod", 2) where name == "lost-logs": .lostLogs(container: rest[1])
-        case ("own-pod", 2...3) where name == "shipping":
-            .shipping(container: rest[1], failure: rest.count == 3 ? rest[2] : "")
         case ("own-pod", 2...3):
-            [ContainerNotice.Kind.cannotConvert, .cannotVerify].first { $0.rawValue == name }
-                .map { .adapting(container: rest[1], $0, text: rest.count == 3 ? rest[2] : "") }
+            ContainerNotice.Kind.reported.first { $0.pathSegment == name }
+                .map { .notice(container: rest[1], $0, text: rest.count == 3 ? rest[2] : "") }
+        case ("own-traffic", 1):
+            (try? JSONValue(parsing: Array(name.utf8))).flatMap(ServiceTraffic.init(document:)).map { .ownTraffic($0) }
+        case ("traffic", 1) where name == "here": .traffic(isLocal: true)
         default: nil
         }
     }
@@ -168,6 +168,23 @@ extension Query {
             values[String(name)] = percentDecoded(String(pair.dropFirst(name.count + 1)))
         }
         return values
+    }
+}
+
+extension ContainerNotice.Kind {
+    /// The kinds that a container may report about itself. Its node finds the others.
+    public static let reported: [ContainerNotice.Kind] = [
+        .cannotShip, .lostLines, .cannotConvert, .cannotVerify, .failed, .noMaster, .cannotWork, .cannotCampaign,
+        .partialAnswers, .slowShard,
+    ]
+
+    /// Two kinds keep the names under which containers of 0.3.0 report them.
+    fileprivate var pathSegment: String {
+        switch self {
+        case .cannotShip: "shipping"
+        case .lostLines: "lost-logs"
+        default: rawValue
+        }
     }
 }
 

@@ -55,6 +55,8 @@ public enum Query: Hashable, Sendable {
     case configData(ConfigReference)
     case services
     case service(String)
+    /// The recent requests of all standing services. With `isLocal`, the reports of this node's roots instead.
+    case traffic(isLocal: Bool)
     case images
 
     case gathers
@@ -70,12 +72,10 @@ public enum Query: Hashable, Sendable {
 
     /// The containers of the calling pod.
     case ownPod
-    /// The same, from a log sidecar that has lost lines.
-    case lostLogs(container: String)
-    /// The same, from a log sidecar or standing service that keeps failing, or with an empty `failure` works again.
-    case shipping(container: String, failure: String)
-    /// The same, from an adapter, with the kind `cannotConvert` or `cannotVerify`.
-    case adapting(container: String, ContainerNotice.Kind, text: String)
+    /// The same, from a container whose work does not progress. An empty `text` withdraws the notice of this kind.
+    case notice(container: String, ContainerNotice.Kind, text: String)
+    /// The same, from the root of a standing service.
+    case ownTraffic(ServiceTraffic)
 
     /// The parameters are those of `CentralLogs.LogQuery`.
     case storedLogs(parameters: String)
@@ -118,12 +118,12 @@ extension Query {
     /// The switch has no default, so that a query without a permission does not compile.
     public var permission: Permission {
         switch self {
-        case .version, .leader, .ownPod, .lostLogs, .shipping, .adapting, .ownArchive: .anybody
+        case .version, .leader, .ownPod, .notice, .ownTraffic, .ownArchive: .anybody
         // Each problem is shown only to those who may read the object that has it.
         case .members, .problems: .claim(.members)
         case .status, .raft, .metrics, .roundTrip, .keys, .tubeUse, .reservations, .pods, .pod, .workloads, .workload,
             .workloadHistory, .volumeClaims, .volumeClaim, .configs, .config, .services, .service, .images, .gathers,
-            .storedLogs, .events:
+            .traffic, .storedLogs, .events:
             .claim(.read)
         case .podLog(let log): .logsOfPod(log.pod)
         case .queues, .localQueues, .queueTotals: .claim(.queue("*", .stats))

@@ -15,6 +15,20 @@ public struct ContainerNotice: Hashable, Sendable, CustomStringConvertible {
         case cannotConvert
         /// An adapter has taken an input for whole without knowing that its writer was done.
         case cannotVerify
+        /// The container would use more CPU than its limit allows.
+        case throttled
+        /// A log sidecar that still runs has lost lines.
+        case lostLines
+        /// A Redis ambassador reaches no master that it can use.
+        case noMaster
+        /// A worker cannot reserve jobs, or cannot start its command.
+        case cannotWork
+        /// An elector gets no answer from the keeper of its lease.
+        case cannotCampaign
+        /// The root of a standing service keeps answering without some shards.
+        case partialAnswers
+        /// The root of a scatter job has a shard that runs far longer than the others did.
+        case slowShard
 
         public var text: String {
             switch self {
@@ -28,11 +42,20 @@ public struct ContainerNotice: Hashable, Sendable, CustomStringConvertible {
             case .unsentLogs: "left lines unsent"
             case .cannotConvert: "cannot convert"
             case .cannotVerify: "cannot verify"
+            case .throttled: "is held at its CPU limit"
+            case .lostLines: "has lost lines"
+            case .noMaster: "has no master"
+            case .cannotWork: "cannot take jobs"
+            case .cannotCampaign: "cannot campaign"
+            case .partialAnswers: "gives partial answers"
+            case .slowShard: "has a slow shard"
             }
         }
     }
 
     public static let textBytes: Int = 300
+    /// How often a container repeats a notice. Its node forgets one that is not repeated.
+    public static let repeatInterval: TimeSpan = .seconds(10)
     private static let sinceMark: String = " (since "
 
     public let container: String

@@ -86,7 +86,10 @@ public enum LegacyWording {
         ("readiness probe failed", .readinessProbe), ("liveness probe failed", .livenessProbe),
         ("startup probe failed", .startupProbe), ("keeps exiting", .crashLoop), ("ran out of memory", .outOfMemory),
         ("failed", .failed), ("cannot ship", .cannotShip), ("left lines unsent", .unsentLogs),
-        ("cannot convert", .cannotConvert), ("cannot verify", .cannotVerify),
+        ("cannot convert", .cannotConvert), ("cannot verify", .cannotVerify), ("is held at its CPU limit", .throttled),
+        ("has lost lines", .lostLines), ("has no master", .noMaster), ("cannot take jobs", .cannotWork),
+        ("cannot campaign", .cannotCampaign), ("gives partial answers", .partialAnswers),
+        ("has a slow shard", .slowShard),
     ]
 
     /// Works on bytes, because a combining character in a text would merge with the separator before it.

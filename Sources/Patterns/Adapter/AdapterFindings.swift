@@ -14,12 +14,12 @@ final class AdapterFindings {
         self.report = report
     }
 
-    /// A fault comes before a doubt. Nil if there is neither.
-    var notice: (kind: ContainerNotice.Kind, text: String)? {
+    /// A fault comes before a doubt.
+    var hindrances: Hindrances {
         let found: [String: String] = faults.isEmpty ? doubts : faults
-        guard let first = found.min(by: { $0.key < $1.key }) else { return nil }
+        guard let first = found.min(by: { $0.key < $1.key }) else { return [:] }
         let more: String = found.count > 1 ? " (and \(found.count - 1) more)" : ""
-        return (faults.isEmpty ? .cannotVerify : .cannotConvert, first.value + more)
+        return [faults.isEmpty ? .cannotVerify : .cannotConvert: first.value + more]
     }
 
     /// Nil means that the input was converted without a fault.

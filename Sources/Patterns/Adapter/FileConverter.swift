@@ -54,9 +54,9 @@ final class FileConverter: AdapterEngine {
     private var warnings: [String: [String]] = [:]
     private var stopping: (since: MonotonicTime, done: (Bool) -> Void)?
     private var isComplete: Bool = true
+    /// The checkpoints of outputs that have a fault. They are not stored, so that the next adapter finds the fault too.
+    private var faulty: [FileIdentity: Checkpoint] = [:]
 
-    /// The `line` of a checkpoint whose output has a fault. The next adapter converts that file again, and so finds the fault too.
-    private static let faultMark: UInt64 = 1
     private static let runLimit: Int = 2
     private static let pollInterval: TimeSpan = .milliseconds(100)
 
@@ -76,9 +76,6 @@ final class FileConverter: AdapterEngine {
         let output: [String?] = [options.outName.map { "\($0)" }, options.outDelimiter.map { "\($0)" }]
         let all: String = (options.isReport ? settings : "") + output.compactMap { $0 }.joined()
         recipe = all.isEmpty ? 0 : CRC32C.checksum(all.utf8)
-        let faulty = Set(
-            checkpoints.checkpoints.filter { $0.key.device == .max && $0.value.line == FileConverter.faultMark }.keys)
-        checkpoints.remove(where: faulty.contains)
     }
 
     // MARK: - Checkpoints
@@ -106,9 +103,8 @@ final class FileConverter: AdapterEngine {
     }
 
     func isUnchanged(_ file: FoundFile) -> Bool {
-        var saved: Checkpoint? = checkpoints.checkpoints[FileConverter.key(file.name)]
-        saved?.line = 0
-        return saved == checkpoint(file)
+        let key: FileIdentity = FileConverter.key(file.name)
+        return (faulty[key] ?? checkpoints.checkpoints[key]) == checkpoint(file)
     }
 
     /// Only a scan finds that a converted file has changed.
@@ -132,6 +128,7 @@ final class FileConverter: AdapterEngine {
         candidates = next
         let present: Set<FileIdentity> = Set(found.lazy.map { FileConverter.key($0.name) })
         checkpoints.remove { !present.contains($0) }
+        faulty = faulty.filter { present.contains($0.key) }
         warnings = warnings.filter { present.contains(FileConverter.key($0.key)) }
         pump()
     }
@@ -275,8 +272,9 @@ final class FileConverter: AdapterEngine {
         }
         if candidates[input.name]?.input == input { candidates[input.name] = nil }
         findings.set(fault: run.fault, of: input.name)
-        var converted: Checkpoint = checkpoint(input)
-        if run.fault != nil { converted.line = FileConverter.faultMark }
+        let converted: Checkpoint = checkpoint(input)
+        faulty[converted.file] = run.fault == nil ? nil : converted
+        guard run.fault == nil else { return checkpoints.remove(converted.file) }
         if let error = checkpoints.save(converted) { report("adapter: \(error)") }
     }
 

@@ -28,13 +28,11 @@ protocol AdapterEngine: AnyObject {
     func cancel()
 }
 
-public final class RecordAdapter: SuppliedContainer {
+public final class RecordAdapter: SuppliedContainer, ProgressSource {
     private let loop: EventLoop
     private let options: RecordAdapterOptions
     private let report: Report
     private let findings: AdapterFindings
-    /// The last call of ``onNotice``, unless it withdrew a notice.
-    private var told: (text: String, at: MonotonicTime)?
     private var engine: (any AdapterEngine)?
     private var checkpoints: CheckpointFile?
     private var watchers: [String: DirectoryWatcher] = [:]
@@ -51,11 +49,7 @@ public final class RecordAdapter: SuppliedContainer {
     private var stopped = false
     /// Gets 1 if the adapter stops with input that it could not convert.
     public var onExit: ((Int32) -> Void)?
-    /// Gets what the pod's status should say, repeatedly while it holds, and then an empty text.
-    public var onNotice: ((ContainerNotice.Kind, String) -> Void)?
-
-    /// The node forgets a notice that is not repeated.
-    private static let noticeInterval: TimeSpan = .seconds(10)
+    public var hindrances: Hindrances { findings.hindrances }
 
     public init(loop: EventLoop, options: RecordAdapterOptions, report: @escaping Report = reportToStandardError) {
         self.loop = loop
@@ -108,18 +102,7 @@ public final class RecordAdapter: SuppliedContainer {
         rescanTimer.start(every: .milliseconds(900)) { [weak self] in
             guard let self else { return }
             if loop.now >= nextScan { scan() } else { engine?.pump() }
-            tellFindings()
         }
-    }
-
-    private func tellFindings() {
-        guard let (kind, text) = findings.notice else {
-            if told.take() != nil { onNotice?(.cannotConvert, "") }
-            return
-        }
-        if let told, told.text == text, loop.now - told.at < RecordAdapter.noticeInterval { return }
-        told = (text, loop.now)
-        onNotice?(kind, text.clipped(ContainerNotice.textBytes))
     }
 
     /// Processes everything that is complete, then calls `done`. A second call gives up what is left.

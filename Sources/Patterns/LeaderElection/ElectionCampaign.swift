@@ -57,6 +57,7 @@ public final class ElectionCampaign: Candidate {
 
     public private(set) var current: ElectionView?
     public var onChange: (() -> Void)?
+    public var obstacle: CoterieError? { outage.error(now: loop.now) }
     /// Called when our term has ended although we did not give it up. Another pod may get the lease soon after.
     public var onTermOver: (() -> Void)?
     /// Whether all work under the lease has stopped. If so, a revoked lease is released early. Otherwise it expires,
@@ -287,7 +288,7 @@ public final class ElectionCampaign: Candidate {
 
     private func unreachable(_ error: CoterieError) {
         if endsCampaign(error) { return }
-        if outage.add(error) { report("elector: \(error); tried again") }
+        if outage.add(error, now: loop.now) { report("elector: \(error); tried again") }
         timer.start(after: backOff.next(using: &generator)) { [weak self] in self?.stand() }
     }
 
@@ -339,7 +340,7 @@ public final class ElectionCampaign: Candidate {
 
     private func failed(_ error: CoterieError) {
         if endsCampaign(error) { return }
-        if outage.add(error) { report("elector: cannot renew: \(error); tried again") }
+        if outage.add(error, now: loop.now) { report("elector: cannot renew: \(error); tried again") }
         renewLater(backOff.next(using: &generator))
     }
 

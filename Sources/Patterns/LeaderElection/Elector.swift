@@ -6,18 +6,21 @@ import Model
 
 /// Takes part in an election on behalf of one pod.
 public protocol Candidate: ElectionSource {
+    /// Why the keeper of the lease does not answer or refuses; nil if it serves this candidate.
+    var obstacle: CoterieError? { get }
     func start()
     /// Releases the lease if this pod holds it. `done` is called when that is known, or soon after.
     func stop(_ done: @escaping () -> Void)
 }
 
 /// A ``Candidate`` and the ``ElectorEndpoint`` that tells the app about it.
-public final class Elector: SuppliedContainer {
+public final class Elector: SuppliedContainer, ProgressSource {
     private let candidate: any Candidate
     private let endpoint: ElectorEndpoint
     private var application: (watch: ApplicationWatch, campaign: ElectionCampaign)?
     private var exitCode: Int32 = 0
     public var onExit: ((Int32) -> Void)?
+    public var hindrances: Hindrances { candidate.obstacle.map { [.cannotCampaign: $0.message] } ?? [:] }
 
     public init(
         loop: EventLoop, options: ElectorOptions, candidate: any Candidate,

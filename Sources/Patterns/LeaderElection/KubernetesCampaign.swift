@@ -25,6 +25,7 @@ public final class KubernetesCampaign: Candidate {
 
     public private(set) var current: ElectionView?
     public var onChange: (() -> Void)?
+    public var obstacle: CoterieError? { outage.error(now: loop.now) }
 
     /// `unique` tells this pod from an earlier one of the same name, which may still believe that it leads.
     public init(
@@ -141,7 +142,7 @@ public final class KubernetesCampaign: Candidate {
             problem = error
         }
         if let problem {
-            if outage.add(problem) { report("elector: \(problem); tried again") }
+            if outage.add(problem, now: loop.now) { report("elector: \(problem); tried again") }
         } else if outage.end() {
             report("elector: the API server answers again")
         }

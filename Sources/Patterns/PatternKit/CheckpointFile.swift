@@ -270,7 +270,7 @@ package final class CheckpointFile {
         for file in checkpoints.keys.filter(isGone) { remove(file) }
     }
 
-    func remove(_ file: FileIdentity) {
+    package func remove(_ file: FileIdentity) {
         checkpoints[file] = nil
         guard let slot = slots.removeValue(forKey: file) else { return }
         free.append(slot)

@@ -6,6 +6,7 @@ extension GatherMachine {
     /// The shard has its result; other attempts are cancelled at once, so that their leaves are free.
     mutating func accept(_ attempt: Attempt, bytes: UInt64, now: MonotonicTime) {
         durations.add(now - attempt.started)
+        longestDuration = max(longestDuration, now - attempt.started)
         counts.bytesOut += bytes
         doneByNode[node(of: attempt.leaf), default: 0] += 1
         noteEnd(of: attempt.shard, doneOn: node(of: attempt.leaf))

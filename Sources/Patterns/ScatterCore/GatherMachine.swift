@@ -104,6 +104,8 @@ public struct GatherMachine: Sendable {
     var waiting: [LeafID] = []
     var nextAttempt: UInt64 = 1
     var durations = DurationHistogram()
+    /// The longest of the `durations`.
+    var longestDuration: TimeSpan = .zero
     var effects: [GatherEffect] = []
     var isOpen = false
     public internal(set) var inputEnded = false

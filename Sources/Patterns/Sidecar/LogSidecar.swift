@@ -8,7 +8,7 @@ import Glibc
 import Model
 import Wire
 
-public final class LogSidecar: SuppliedContainer {
+public final class LogSidecar: SuppliedContainer, ProgressSource {
     private let loop: EventLoop
     private let options: LogSidecarOptions
     private let client: ClusterClient?
@@ -31,9 +31,6 @@ public final class LogSidecar: SuppliedContainer {
     /// The sinks that wait for the names of the pod's workloads.
     private var unnamed: [HTTPLogSink] = []
     private var nextQuestion: MonotonicTime = .zero
-    private var nextLossNotice: MonotonicTime = .zero
-    /// While a target fails: when to tell the node next, and whether it has been told.
-    private var outage: (nextNotice: MonotonicTime, isKnown: Bool)?
     /// Gets 1 if a line has not reached a target.
     public var onExit: ((Int32) -> Void)?
 
@@ -42,7 +39,7 @@ public final class LogSidecar: SuppliedContainer {
         environmentVariable("COTERIE_ADDRESS")?.hasSuffix("/pod.sock") == true ? client : nil
     }
 
-    /// - Parameter client: needed for the target `coterie:`, the name of the workload, and the pod's status.
+    /// - Parameter client: needed for the target `coterie:` and the name of the workload.
     public init(
         loop: EventLoop, options: LogSidecarOptions, client: ClusterClient? = nil,
         report: @escaping Report = reportToStandardError
@@ -189,23 +186,11 @@ public final class LogSidecar: SuppliedContainer {
         }
     }
 
-    /// Puts a loss into the status of the running pod. It is repeated, because an agent that restarts forgets it.
-    private func noteLoss() {
-        guard loop.now >= nextLossNotice, pipelines.contains(where: \.hasLoss), let container = options.ownContainer
-        else { return }
-        nextLossNotice = loop.now + .seconds(30)
-        node?.query(.lostLogs(container: container), deadline: .seconds(10)) { _ in }
-    }
-
-    /// Puts a failure that has lasted ten seconds into the pod's status, and keeps it there until the target works again.
-    private func noteOutage() {
-        guard let container = options.ownContainer else { return }
-        let failure: String? = pipelines.lazy.compactMap(\.failure).first
-        let isDue: Bool = outage.map { failure == nil ? $0.isKnown : loop.now >= $0.nextNotice } ?? false
-        if failure == nil { outage = nil } else if isDue || outage == nil { outage = (loop.now + .seconds(10), isDue) }
-        guard isDue else { return }
-        let text: String = failure?.clipped(ContainerNotice.textBytes) ?? ""
-        node?.query(.shipping(container: container, failure: text), deadline: .seconds(10)) { _ in }
+    public var hindrances: Hindrances {
+        var found: Hindrances = [:]
+        found[.cannotShip] = pipelines.lazy.compactMap(\.failure).first
+        if pipelines.contains(where: \.hasLoss) { found[.lostLines] = "its log says which" }
+        return found
     }
 
     // MARK: - Finding files
@@ -228,8 +213,6 @@ public final class LogSidecar: SuppliedContainer {
             pipeline.reconcile(logs + files)
         }
         askForWorkload()
-        noteLoss()
-        noteOutage()
     }
 
     private func watch() {

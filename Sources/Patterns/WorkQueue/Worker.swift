@@ -11,7 +11,7 @@ import Glibc
 import Model
 import Queues
 
-public final class Worker: SuppliedContainer {
+public final class Worker: SuppliedContainer, ProgressSource {
     /// After the grace period, the time for ending the commands and reporting their outcomes. Without this limit, a worker whose
     /// cluster is gone would never stop.
     private static let lastReportTime = TimeSpan.seconds(5)
@@ -36,6 +36,8 @@ public final class Worker: SuppliedContainer {
     private var isAsking = false
     private var isReserveScheduled = false
     private var breaker = StartBreaker()
+    /// What opened the breaker last.
+    private var startFailure: String = ""
     /// Runs while the worker takes no items because its command cannot start.
     private let pauseTimer: LoopTimer
     /// Whether the cluster keeps failures and results, and takes items back without counting an attempt.
@@ -95,6 +97,12 @@ public final class Worker: SuppliedContainer {
         watchman.watch(leader: nil)
         watchdog = WorkerWatchdog(loop: loop, treeGuard: watchman)
         reserve()
+    }
+
+    /// The cluster itself sees a job that runs too long or keeps failing, also with workers that are not ours.
+    public var hindrances: Hindrances {
+        if breaker.isOpen { return [.cannotWork: "the command does not start: \(startFailure)"] }
+        return outage.error(now: loop.now).map { [.cannotWork: $0.message] } ?? [:]
     }
 
     // MARK: - Taking items
@@ -192,7 +200,7 @@ public final class Worker: SuppliedContainer {
 
     private func failed(_ error: CoterieError) {
         guard !isStopping else { return }
-        if outage.add(error) {
+        if outage.add(error, now: loop.now) {
             report("worker: cannot reserve from \(options.tubes.joined(separator: ", ")): \(error); tried again")
         }
         timer.start(after: backOff.next(using: &generator)) { [weak self] in self?.reserve() }
@@ -245,8 +253,9 @@ public final class Worker: SuppliedContainer {
         case .worker:
             if !wasOpen {
                 let said = failure.standardError.split(separator: "\n").last.map { ": \($0)" } ?? ""
+                startFailure = failure.reason + said
                 report(
-                    "worker: cannot start jobs: \(failure.reason)\(said); "
+                    "worker: cannot start jobs: \(startFailure); "
                         + "they stay in the queue, and one is tried every few seconds")
             }
             if !pauseTimer.isActive {

@@ -53,6 +53,9 @@ static const unsigned char logs_js[] = {
 static const unsigned char problems_js[] = {
 #embed "Page/problems.js"
 };
+static const unsigned char traffic_js[] = {
+#embed "Page/traffic.js"
+};
 
 #define FILE_OF(name, type, bytes) {name, type "; charset=utf-8", bytes, sizeof bytes}
 
@@ -73,6 +76,7 @@ static const struct coterie_page_file files[] = {
     FILE_OF("workloads.js", "text/javascript", workloads_js),
     FILE_OF("logs.js", "text/javascript", logs_js),
     FILE_OF("problems.js", "text/javascript", problems_js),
+    FILE_OF("traffic.js", "text/javascript", traffic_js),
 };
 
 const struct coterie_page_file *coterie_page_file(const char *name) {

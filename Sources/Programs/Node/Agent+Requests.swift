@@ -50,14 +50,12 @@ extension Agent {
             return { self.findAttempts(AttemptQuestion(gather: gather, after: after), isLocal: isLocal, for: id) }
         case .ownArchive(let digest): return respond(self.ownArchive(digest, of: authority))
         case .ownPod: return respond(self.ownPod(of: authority))
-        case .lostLogs(let container):
-            return respond(self.ownPod(of: authority) { self.pods.noteLostLogs(of: $0, container: container) })
-        case .shipping(let container, let failure):
-            return respond(
-                self.ownPod(of: authority) { self.pods.noteShipping(of: $0, container: container, failure: failure) })
-        case .adapting(let container, let kind, let text):
+        case .notice(let container, let kind, let text):
             return respond(
                 self.ownPod(of: authority) { self.pods.note(kind, of: $0, container: container, text: text) })
+        case .ownTraffic(let report):
+            return respond(self.ownPod(of: authority) { self.traffic.add(report, of: $0, now: self.loop.now) })
+        case .traffic(let isLocal): return { self.findTraffic(isLocal: isLocal, for: id) }
         case .storedLogs(let parameters): return { self.queryLogs(parameters, for: id) }
         default: return nil
         }

@@ -41,6 +41,7 @@ public final class Agent {
     let queueServer: QueueServer
     var exports = SnapshotDownloads()
     var attempts = AttemptRecords()
+    var traffic: TrafficReports = TrafficReports()
     let leaderDocuments: LeaderDocuments
     var admissions = Admissions()
     var tokens = TokenDesk()

@@ -3,45 +3,23 @@ import Glibc
 import Model
 
 struct ContainerNotices {
-    /// A sidecar repeats its report every ten seconds.
-    static let shippingLifeMilliseconds: UInt64 = 45_000
-
     private struct Failure {
         var exit: ContainerExit
         var notice: ContainerNotice
     }
 
-    private struct Outage {
-        var notice: ContainerNotice
-        var reportedAt: UInt64
-    }
-
     private var failures: [String: Failure] = [:]
-    private var outages: [String: Outage] = [:]
+    var reported: ReportedNotices = ReportedNotices()
 
-    var isEmpty: Bool { failures.isEmpty && outages.isEmpty }
+    var isEmpty: Bool { failures.isEmpty && reported.isEmpty }
 
     var all: [ContainerNotice] {
-        (failures.values.map(\.notice) + outages.values.map(\.notice)).sorted { $0.description < $1.description }
-    }
-
-    /// An empty `failure` ends the outage. Times are in milliseconds since 1970.
-    mutating func noteShipping(
-        of container: String, failure: String, as kind: ContainerNotice.Kind = .cannotShip, now: UInt64
-    ) {
-        let notice = ContainerNotice(
-            container: container, kind, failure, since: outages[container]?.notice.since ?? now)
-        outages[container] = failure.isEmpty ? nil : Outage(notice: notice, reportedAt: now)
+        (failures.values.map(\.notice) + reported.shown).sorted { $0.description < $1.description }
     }
 
     /// - Parameter lastLine: the last error line that a container wrote in the run with this end.
     mutating func update(_ status: PodStatus, now: UInt64, lastLine: (String, ContainerExit) -> String?) {
-        outages = outages.filter { name, outage in
-            now < outage.reportedAt + ContainerNotices.shippingLifeMilliseconds
-                && status.containers.contains {
-                    $0.name == name && $0.state == .running && $0.startedAt ?? 0 <= outage.reportedAt
-                }
-        }
+        reported.update(status, now: now)
         for container in status.containers {
             let known: Failure? = failures.removeValue(forKey: container.name)
             guard let (kind, exit) = ContainerNotices.failure(of: container, in: status, known: known, now: now) else {

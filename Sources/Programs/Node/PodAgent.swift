@@ -656,7 +656,7 @@ final class PodAgent {
     }
 
     /// Shows in the pod's status that its log sidecar has lost lines. Only the first call changes anything.
-    func noteLostLogs(of pod: String, container: String) {
+    private func noteLostLogs(of pod: String, container: String) {
         guard let key = latestRun(of: pod), let run = runs[key], run.losingSidecar == nil,
             (run.spec ?? run.record?.spec)?.allContainers.contains(where: { $0.name == container }) == true
         else { return }
@@ -664,18 +664,16 @@ final class PodAgent {
         report(key)
     }
 
-    /// Shows in the pod's status why its log sidecar cannot ship, or why its root or leaf of a standing service fails. An empty
-    /// `failure` removes that.
-    func noteShipping(of pod: String, container: String, failure: String) {
-        let isStanding: Bool = lastRecord(of: pod)?.spec.labels[StandingLabels.role] == container
-        note(isStanding ? .failed : .cannotShip, of: pod, container: container, text: failure)
-    }
-
-    /// Shows in the pod's status what a container says about its work. An empty `text` removes that.
+    /// Shows in the pod's status that a container's work does not progress. An empty `text` removes the notice of this kind.
     func note(_ kind: ContainerNotice.Kind, of pod: String, container: String, text: String) {
-        guard let key = latestRun(of: pod), let before = runs[key]?.notices.all else { return }
-        runs[key]?.notices.noteShipping(of: container, failure: text, as: kind, now: wallClockMilliseconds())
-        if updateNotices(key) != before { report(key) }
+        // A loss cannot be withdrawn.
+        if kind == .lostLines { return noteLostLogs(of: pod, container: container) }
+        guard let key = latestRun(of: pod), let run = runs[key] else { return }
+        // The roots and leaves of 0.3.0 report their failures under the sidecar's kind.
+        let isOldStanding: Bool = kind == .cannotShip && run.record?.spec.labels[StandingLabels.role] == container
+        runs[key]?.notices.reported.note(
+            isOldStanding ? .failed : kind, of: container, text: text, now: wallClockMilliseconds())
+        if updateNotices(key) != run.notices.all { report(key) }
     }
 
     /// Reports the pods whose containers have recovered.

@@ -138,7 +138,9 @@ struct AmbassadorRedis: StrictCommand {
         let options = try options()
         try SuppliedRun.run { _, loop in
             let ambassador = RedisAmbassador(loop: loop, options: options)
-            return SuppliedRun(start: { try ambassador.start() }, stopNow: { ambassador.stop() })
+            var run = SuppliedRun(start: { try ambassador.start() }, stopNow: { ambassador.stop() })
+            run.progress = ambassador
+            return run
         }
     }
 }

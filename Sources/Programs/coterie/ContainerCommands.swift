@@ -229,17 +229,7 @@ struct AdapterCommand: StrictCommand {
 
     func run() throws {
         let options = try options()
-        try SuppliedRun.run { client, loop in
-            let adapter = RecordAdapter(loop: loop, options: options)
-            if environment("COTERIE_ADDRESS")?.hasSuffix("/pod.sock") == true,
-                let name = environment("COTERIE_CONTAINER")
-            {
-                adapter.onNotice = {
-                    client.query(.adapting(container: name, $0, text: $1), deadline: .seconds(10)) { _ in }
-                }
-            }
-            return SuppliedRun(adapter)
-        }
+        try SuppliedRun.run { _, loop in SuppliedRun(RecordAdapter(loop: loop, options: options)) }
     }
 }
 

@@ -14,18 +14,24 @@ enum ProblemText {
         }
     }
 
-    /// Empty if there is no problem.
+    /// Empty if there is neither a problem nor a notice.
     static func text(_ problems: JSONValue) -> String {
-        let (total, items): (Int64, [JSONValue]) = (problems.int("total"), problems.list("items"))
+        section(problems, isNotices: false) + section(problems["notices"] ?? .null, isNotices: true)
+    }
+
+    private static func section(_ list: JSONValue, isNotices: Bool) -> String {
+        let (total, items): (Int64, [JSONValue]) = (list.int("total"), list.list("items"))
         guard total > 0 else { return "" }
-        var out: String = "\n" + Invocation.colored("\(total) problem\(total == 1 ? "" : "s")", .red) + "\n"
+        let title: String = "\(total) \(isNotices ? "notice" : "problem")\(total == 1 ? "" : "s")"
+        var out: String = "\n" + Invocation.colored(title, isNotices ? .yellow : .red) + "\n"
         for item in items {
             let age: String = item["since"]?.stringValue.flatMap(ago).map { ", for \($0)" } ?? ""
             var details = Table("", "")
-            if let error = item["lastError"]?.stringValue { details.add("  error", error) }
+            if let error = item["lastError"]?.stringValue { details.add(isNotices ? "  cause" : "  error", error) }
             details.add("  to do", item.string("remedy"))
             details.add("  run", item.string("command"))
-            out += "\n" + TerminalText.line(item.string("message")) + age + "\n" + details.text(headers: false)
+            out += "\n" + (isNotices ? "notice: " : "") + TerminalText.line(item.string("message")) + age + "\n"
+            out += details.text(headers: false)
         }
         return out + (total > items.count ? "\nand \(total - Int64(items.count)) more of these kinds\n" : "")
     }

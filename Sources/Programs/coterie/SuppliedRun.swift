@@ -14,6 +14,8 @@ struct SuppliedRun {
     let onExit: ((@escaping (Int32) -> Void) -> Void)?
     /// Receives the number of a signal before ``stop`` is called for it.
     var noteSignal: ((Int32) -> Void)?
+    /// Set if the container tells its node whether its work progresses.
+    var progress: (any ProgressSource)?
 
     init(
         start: @escaping () throws -> Void, stop: @escaping (@escaping () -> Void) -> Void,
@@ -38,6 +40,7 @@ struct SuppliedRun {
         start = { try container.start() }
         stop = { container.stop($0) }
         onExit = { container.onExit = $0 }
+        progress = container as? any ProgressSource
     }
 
     /// Runs the container that `make` returns, and ends the process with its exit code. With `ownFailure`, errors of
@@ -83,6 +86,8 @@ struct SuppliedRun {
         onExit? { ended($0) }
         onSignal = { stop { ended(0) } }
         try start()
+        let reporter: ProgressReporter? = progress.flatMap { ProgressReporter(loop: loop, source: $0) }
+        defer { reporter?.close() }
         if code == nil {
             await withCheckedContinuation { (continuation: CheckedContinuation<Void, Never>) in waiting = continuation }
         }

@@ -91,7 +91,7 @@ struct WorkCommand: CommandRunner {
 }
 
 /// A worker that tells a person when it begins and what it has done.
-private final class AnnouncedWorker: SuppliedContainer {
+private final class AnnouncedWorker: SuppliedContainer, ProgressSource {
     private let worker: Worker
     private let tube: String
     var onExit: ((Int32) -> Void)?
@@ -111,6 +111,8 @@ private final class AnnouncedWorker: SuppliedContainer {
     }
 
     func stop(_ done: @escaping () -> Void) { worker.stop(done) }
+
+    var hindrances: Hindrances { worker.hindrances }
 
     private static func summary(_ worker: Worker) -> String {
         let parts = [(worker.buried, "buried"), (worker.released, "given back")]

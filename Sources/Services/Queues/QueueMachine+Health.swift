@@ -10,26 +10,47 @@ public struct TubeHealth: Sendable {
         public var since: UInt64
     }
 
+    public struct RunningJob: Sendable {
+        public var id: UInt64
+        public var since: UInt64
+        /// Its TTR, in milliseconds.
+        public var timeToRun: UInt64
+    }
+
     public var name: String
     public var ready: Int
     public var buried: Int
-    /// Since when jobs are ready while none is reserved; nil if that is not so, the tube is paused, or one of its workers is busy
-    /// with another tube.
-    public var unservedSince: UInt64?
+    /// Since when jobs are ready while none is reserved; nil if that is not so, or the tube is paused.
+    public var waitingSince: UInt64?
+    /// The other tubes whose jobs occupy this tube's workers.
+    public var tubesAhead: Set<String> = []
+    /// When a worker that serves several tubes last became idle, and the tube of its last job.
+    public var workerFreed: (at: UInt64, tube: String)?
+    /// The reserved job whose first TTR ended first.
+    public var longestRunning: RunningJob?
+    /// How long the slowest of the recently finished jobs took, in milliseconds; nil if this node has seen none finish.
+    public var longestRun: UInt64?
     public var firstBuried: FailedJob?
     /// Of the jobs that have failed and will be tried again, the one with the most attempts.
     public var mostRetried: FailedJob?
 }
 
 extension QueueMachine {
-    /// How many failed jobs ``tubeHealth(now:)`` looks at, so that its cost does not depend on the number of jobs.
+    /// How many failed jobs ``tubeHealth(now:)`` looks at, so that its cost does not depend on the number of waiting jobs.
     private static let sampledFailures: Int = 5_000
 
-    /// A holder has given up its last job. From now on, the other tubes that it serves wait for it too.
-    mutating func noteIdle(_ holder: UInt64) {
-        for name in tubesOfHolder.removeValue(forKey: holder) ?? [] {
-            if let tube = tubeIndex[name] { tubeTable[tube]?.waitBegan = realTime }
+    /// A holder has given up its last job, which was in the tube `last`. It is free for the other tubes that it serves.
+    mutating func noteIdle(_ holder: UInt64, after last: Int) {
+        guard let lastName = tubeTable[last]?.name else { return }
+        for name in tubesOfHolder.removeValue(forKey: holder) ?? [] where name != lastName {
+            if let tube = tubeIndex[name] { tubeTable[tube]?.workerFreed = (realTime, lastName) }
         }
+    }
+
+    /// Whether a job of the tube is reserved, or was at or after this time.
+    public func isServed(_ name: String, since time: UInt64) -> Bool {
+        guard let tube = tubeIndex[name].flatMap({ tubeTable[$0] }) else { return false }
+        return tube.reserved > 0 || tube.lastServed.map { $0 >= time } ?? false
     }
 
     /// The tubes that have jobs.
@@ -41,13 +62,27 @@ extension QueueMachine {
             if let worst = retried[job.tube], (worst.attempts, id) > (job.attempts, worst.id) { continue }
             retried[job.tube] = .init(id: id, attempts: job.attempts, failure: failures[id], since: job.created)
         }
-        let served: Set<String> = Set(tubesOfHolder.values.joined())
+        var running: [UInt32: TubeHealth.RunningJob] = [:]
+        var ahead: [String: Set<String>] = [:]
+        for (slot, lease) in leases {
+            let job: Job = store[slot]
+            if let own = tubeTable[Int(job.tube)]?.name {
+                for name in tubesOfHolder[lease.holder] ?? [] where name != own { ahead[name, default: []].insert(own) }
+            }
+            let end: UInt64 = lease.began &+ job.ttr
+            if let first = running[job.tube], (first.since &+ first.timeToRun, first.id) < (end, job.id) { continue }
+            running[job.tube] = .init(id: job.id, since: lease.began, timeToRun: job.ttr)
+        }
         return tubeTable.enumerated().compactMap { index, tube in
             guard let tube, tube.jobs > 0 else { return nil }
             var health = TubeHealth(name: tube.name, ready: tube.ready.count, buried: tube.buried.count)
-            if let next = tube.ready.first, tube.reserved == 0, tube.pausedUntil <= now, !served.contains(tube.name) {
-                health.unservedSince = max(tube.waitBegan, tube.pausedUntil, store[next].created)
+            if let next = tube.ready.first, tube.reserved == 0, tube.pausedUntil <= now {
+                health.waitingSince = max(tube.waitBegan, tube.pausedUntil, store[next].created)
             }
+            health.tubesAhead = ahead[tube.name] ?? []
+            health.workerFreed = tube.workerFreed
+            health.longestRunning = running[UInt32(index)]
+            health.longestRun = tube.longestRun
             health.firstBuried = tube.buried.first.map { slot in
                 let job: Job = store[slot]
                 return .init(

@@ -172,7 +172,8 @@ extension QueueMachine {
         }
         let key = try reader.optional { (r: inout ByteReader) throws(WireError) in try r.string(max: Limits.nameBytes) }
         job.hasKey = key != nil
-        let lease = state == .reserved ? Lease(token: try reader.varint(), holder: try reader.varint()) : nil
+        let lease: Lease? =
+            state == .reserved ? Lease(token: try reader.varint(), holder: try reader.varint(), began: realTime) : nil
         let body = try reader.slice(max: QueueLimits.bodyBytes)
         let slot = store.insert(job, body: body)
         if let key {

@@ -54,6 +54,7 @@ extension QueueMachine {
             record?.end(store[slot].id)
             stopTimer(slot)
             tubeTable[tube]?.reserved -= 1
+            tubeTable[tube]?.lastServed = realTime
             tubeTable[tube]?.waitBegan = realTime
             tubeTable[tube]?.reservedBytes -= UInt64(store[slot].body.count)
             totals.reserved -= 1
@@ -61,7 +62,7 @@ extension QueueMachine {
                 holders[lease.holder]?.remove(store[slot].id)
                 if holders[lease.holder]?.isEmpty == true {
                     holders[lease.holder] = nil
-                    if !tubesOfHolder.isEmpty { noteIdle(lease.holder) }
+                    if !tubesOfHolder.isEmpty { noteIdle(lease.holder, after: tube) }
                 }
             }
         }
@@ -117,7 +118,7 @@ extension QueueMachine {
         tubeTable[tube]?.reserved += 1
         tubeTable[tube]?.reservedBytes += UInt64(store[slot].body.count)
         totals.reserved += 1
-        leases[slot] = Lease(token: token, holder: holder)
+        leases[slot] = Lease(token: token, holder: holder, began: realTime)
         if holder != 0 { holders[holder, default: []].insert(store[slot].id) }
         let job = store[slot]
         record?.begin(job.id, tube: tubeTable[tube]?.name ?? "", holder: holder, bytes: Int(job.body.count))

@@ -91,6 +91,8 @@ public struct QueueMachine: Sendable {
     struct Lease: Sendable, Hashable {
         var token: UInt64
         var holder: UInt64
+        /// Real time of the reservation, or of the snapshot that had it. For the list of problems only, like ``Tube/waitBegan``.
+        var began: UInt64
     }
 
     struct PauseEnd: Sendable, Comparable {
@@ -319,8 +321,10 @@ public struct QueueMachine: Sendable {
     private mutating func delete(_ id: UInt64, lease: UInt64?, result: [UInt8]) -> QueueResult {
         totals.deletes += 1
         guard let slot = slot(of: id) else { return .notFound }
-        guard leases[slot]?.token == lease else { return .leaseExpired }
+        let held: Lease? = leases[slot]
+        guard held?.token == lease else { return .leaseExpired }
         let tube = Int(store[slot].tube)
+        if let held { tubeTable[tube]?.noteFinished(after: realTime - min(held.began, realTime)) }
         tubeTable[tube]?.deletes += 1
         remove(slot, result: lease == nil ? nil : result)
         vanishIfUnused(tube)

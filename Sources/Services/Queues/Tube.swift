@@ -32,6 +32,12 @@ struct Tube: Sendable {
     /// Real time at which a reservation or a pause last ended, or a job became ready after none was. For the list of problems only:
     /// snapshots do not have it, so no command may depend on it.
     var waitBegan: UInt64 = 0
+    /// Likewise: the real time at which a reservation last ended.
+    var lastServed: UInt64?
+    /// Likewise: when a worker that serves several tubes last became idle, and the tube of its last job.
+    var workerFreed: (at: UInt64, tube: String)?
+    /// Likewise: how long the slowest of the recently finished jobs was reserved, in milliseconds.
+    private(set) var longestRun: UInt64?
 
     /// Fast limit check: a job up to this size fits whatever the tube holds. Nil if the tube limits its jobs or bytes.
     var plainJobSize: UInt64? { settings.maxJobs > 0 || settings.maxBytes > 0 ? nil : settings.jobSize }
@@ -45,6 +51,12 @@ struct Tube: Sendable {
     static let urgentBelow: UInt32 = 1_024
 
     init(name: String) { self.name = name }
+
+    /// A long run is forgotten slowly: after 700 shorter ones, it counts half.
+    mutating func noteFinished(after milliseconds: UInt64) {
+        let fadingShift: UInt64 = 10
+        longestRun = max(milliseconds, longestRun.map { $0 - $0 >> fadingShift } ?? 0)
+    }
 
     /// Number of jobs that are not reserved.
     var waiting: Int { ready.count + delayed.count + buried.count }

@@ -173,7 +173,8 @@ private struct Facts: AccessFacts {
         add("return jobs", "", .command(.queue(.releaseHolder(ContainerHolder.number(hash: 5)))))
         add("members", "", path: "members")
         for path in [
-            "status", "pods", "pods/web", "workloads/Deployment/x", "gathers", "rtt/a/b", "raft", "metrics",
+            "status", "pods", "pods/web", "workloads/Deployment/x", "gathers", "rtt/a/b", "raft", "metrics", "traffic",
+            "traffic/here",
         ] {
             add("see", "", path: path)
         }

@@ -66,6 +66,12 @@ private struct World {
     }
 
     var items: [JSONValue] { document()["items"]?.arrayValue ?? [] }
+    /// Each as `message: cause`.
+    var notices: [String] {
+        (document()["notices"]?["items"]?.arrayValue ?? []).map {
+            "\($0["message"]?.stringValue ?? ""): \($0["lastError"]?.stringValue ?? "")"
+        }
+    }
     var kinds: [String] { items.compactMap { $0["kind"]?.stringValue } }
 }
 
@@ -97,12 +103,101 @@ private struct World {
             return #expect(Bool(false))
         }
         world.queue(.put([NewJob(tube: "urgent", body: [])]))
-        world.now += 900_000
-        #expect(world.kinds == [])
+        world.now += 59_999
+        #expect(world.kinds == [] && world.notices == [])
+        world.now += 1
+        let behind = ["queue urgent has 1 ready job waiting behind other queues: its workers are busy with bulk"]
+        #expect(world.kinds == [] && world.notices == behind)
         world.queue(.delete(id: jobs[0].id, lease: jobs[0].lease))
-        #expect(world.kinds == [], "the worker is between two jobs")
+        #expect(world.kinds == [] && world.notices == behind, "the worker is between two jobs")
         world.now += ProblemList.grace
-        #expect(world.kinds == ["noWorkers"])
+        #expect(world.kinds == ["noWorkers"] && world.notices == [])
+    }
+
+    /// In strict order, the worker's requests name only the first queue while that has jobs.
+    @Test mutating func aLaterQueueOfAStrictWorkQueueHasAWorkerAlsoBetweenTwoJobs() throws {
+        var spec = PodSpec(
+            name: "w-0", containers: [ContainerSpec(name: "app", image: "localhost/host", command: ["x"])])
+        spec.containers[0].command = ["coterie", "worker", "--tube", "urgent,bulk", "--", "x"]
+        world.schedule(.createPods([spec], owner: .pattern(kind: "WorkQueue", name: "w")))
+        let pod = try #require(world.state.scheduling.pod(named: "w-0"))
+        world.schedule(.bind([PodBinding(name: "w-0", uid: pod.uid, node: World.node, generation: pod.generation)]))
+        try world.report("w-0", of: "w", ContainerStatus(name: "app", state: .running), [])
+        world.queue(.put([NewJob(tube: "bulk", body: [])]))
+        world.now += 60_000
+        world.queue(.put([NewJob(tube: "urgent", body: []), NewJob(tube: "urgent", body: [])]))
+        let job = try world.reserve("urgent")
+        world.queue(.delete(id: job.id, lease: job.lease))
+        #expect(world.kinds == [])
+        #expect(
+            world.notices == [
+                "queue bulk has 1 ready job waiting behind other queues: its workers are busy with urgent"
+            ])
+    }
+
+    /// The times are in seconds: how long the earlier job took, the TTR, and when the notice comes.
+    @Test(arguments: [(nil, 60, 180), (1, 60, 120), (50, 60, 200), (1, 900, 900)] as [(UInt64?, UInt64, UInt64)])
+    mutating func aJobIsSlowByTheStandardOfItsQueue(earlier: UInt64?, ttr: UInt64, limit: UInt64) throws {
+        func run(for milliseconds: UInt64) throws -> ReservedJob {
+            world.queue(.put([NewJob(tube: "t", ttrMilliseconds: ttr * 1_000, body: [])]))
+            let job = try world.reserve("t")
+            for _ in 0..<milliseconds / 1_000 {
+                world.now += 1_000
+                world.queue(.touch(id: job.id, lease: job.lease))
+            }
+            return job
+        }
+        if let earlier {
+            let job = try run(for: earlier * 1_000)
+            world.queue(.delete(id: job.id, lease: job.lease))
+        }
+        let job = try run(for: (limit - 1) * 1_000)
+        #expect(world.notices == [])
+        world.now += 1_000
+        #expect(world.notices.map { $0.hasPrefix("queue t has a job that may have hung: job \(job.id): ") } == [true])
+        #expect(world.document()["total"] == 0 && world.document { _ in false }["notices"]?["total"] == 0)
+        world.queue(.delete(id: job.id, lease: job.lease))
+        #expect(world.notices == [])
+    }
+
+    @Test mutating func aServiceNeedsAPodOrATemplateWithItsLabels() {
+        func service(_ name: String, _ selector: [String: String]) {
+            let spec = ServiceSpec(name: name, selector: selector, ports: [.init(port: 80, target: .number(80))])
+            world.schedule(.applyService(spec, seconds: world.wall / 1_000))
+        }
+        var template = PodSpec(
+            name: "", containers: [ContainerSpec(name: "app", image: "localhost/host", command: ["x"])])
+        template.labels = ["app": "cart"]
+        let id = WorkloadID(kind: "Deployment", name: "cart")
+        world.schedule(.workload(.apply(WorkloadSeed(id: id, replicas: 0, template: template))))
+        service("idle", ["app": "cart"])
+        service("leader", ["app": "cart", ServiceSpec.leaderLabel: "true"])
+        service("typo", ["app": "carts"])
+        service("web.other", ["app": "cart", PodSpec.namespaceLabel: "other"])
+        world.now += 59_999
+        #expect(world.kinds == [])
+        world.now += 1
+        #expect(
+            world.items.map { $0["message"] } == ["Service typo selects no pod", "Service web.other selects no pod"])
+        #expect(world.items.first?["lastError"] == "no pod has the label app=carts")
+    }
+
+    @Test mutating func aNoticeIsListedApartAndHidesNoProblem() throws {
+        let running = ContainerStatus(name: "app", state: .running, startedAt: world.wall)
+        let kinds: [ContainerNotice.Kind] = [
+            .throttled, .partialAnswers, .noMaster, .cannotWork, .cannotCampaign, .cannotShip,
+        ]
+        try world.report(
+            "web-0", of: "web", running, kinds.map { .init(container: "app", $0, "why", since: world.wall) })
+        #expect(world.kinds == ["noMaster", "cannotCampaign", "cannotWork"], "the log server may be starting")
+        world.now += ProblemList.grace
+        #expect(world.kinds.first == "cannotShip" && world.document()["total"] == 4)
+        #expect(
+            world.notices == [
+                "Deployment web is held at its CPU limit: container app: why",
+                "Deployment web gives partial answers: why",
+            ])
+        #expect(world.document()["notices"]?["items"]?.arrayValue?.first?["severity"] == "notice")
     }
 
     @Test mutating func unsentLogsOutlastTheirPodAndASnapshotForAnHour() throws {
@@ -152,7 +247,7 @@ private struct World {
         #expect(world.items.first?["command"] == "coterie queue kick 'a$(b);c' 1")
         let seen = world.document { $0.permission == .claim(.queue("a$(b);c", .stats)) }
         #expect(seen["items"]?.arrayValue?.map { $0["lastError"] } == ["ended with 65"])
-        #expect(world.document { _ in false } == ["total": 0, "items": []])
+        #expect(world.document { _ in false } == ["total": 0, "items": [], "notices": ["total": 0, "items": []]])
         world.queue(.kick(tube: "a$(b);c", count: 1))
         #expect(world.kinds == [])
     }

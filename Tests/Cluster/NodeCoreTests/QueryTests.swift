@@ -26,6 +26,9 @@ import Testing
         "attempts/g/17": .attempts(gather: "g", after: 17, isLocal: false),
         "attempts/g/17/here": .attempts(gather: "g", after: 17, isLocal: true), "scatter/g": .scatterRevision("g"),
         "scatter/g/1/2": .scatterRecord("g", segments: 1, batches: 2), "own-archive/ab": .ownArchive(digest: "ab"),
+        "own-pod/shipping/logs/refused": .notice(container: "logs", .cannotShip, text: "refused"),
+        "own-pod/shipping/logs": .notice(container: "logs", .cannotShip, text: ""),
+        "own-pod/lost-logs/logs": .notice(container: "logs", .lostLines, text: ""),
         "own-pod": .ownPod, "stored-logs?pod=a%2Fb&limit=1": .storedLogs(parameters: "pod=a%2Fb&limit=1"),
         "events?after=4&follow=1": .events(after: 4, follows: true), "logs/p": .podLog(PodLogQuery(pod: "p")),
         "logs/p?container=c&follow=1&tail=5&since=2026-01-02T03:04:05.000000000Z": .podLog(
@@ -45,18 +48,19 @@ import Testing
         (log.isPrevious, log.attaches, log.isForwarded) = (true, true, true)
         let queries: [Query] = [
             .queue(name), .nextJob(name, state: nil), .election(name), .workload(kind: name, name: name), .podLog(log),
-            .config(ConfigReference(.secret, name)), .lostLogs(container: name),
-            .shipping(container: name, failure: name),
-            .shipping(container: name, failure: ""), .problems,
-            .adapting(container: name, .cannotVerify, text: name), .adapting(container: name, .cannotConvert, text: ""),
+            .config(ConfigReference(.secret, name)), .problems, .traffic(isLocal: true), .traffic(isLocal: false),
         ]
-        for query in queries { #expect(try Query(path: query.path) == query) }
+        let notices: [Query] = ContainerNotice.Kind.reported.flatMap { kind in
+            [name, ""].map { .notice(container: name, kind, text: $0) }
+        }
+        for query in queries + notices { #expect(try Query(path: query.path) == query) }
     }
 
     @Test(arguments: [
         "", "/", "nonsense", "status/x", "pods/a/b", "jobs", "jobs/x", "jobs/1/body", "queues/t/peek/gone",
         "queues/t/jobs/all/0", "configs/Other", "configs/Secret/db/values", "attempts", "attempts/g/many",
         "attempts/g/1/here/2", "scatter/g/1", "scatter/g/-1/0", "snapshot/1/-1", "logs", "own-pod/x",
+        "own-pod/crashLoop/app/x", "own-pod/throttled/app/x", "own-traffic/%7B%7D", "traffic/there",
     ])
     func otherPathsAreRefusedBeforeAnyPermission(_ path: String) {
         for request in [ClientRequest.query(path: path), .watch(path: path)] {

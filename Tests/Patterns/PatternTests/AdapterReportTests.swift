@@ -51,12 +51,10 @@ struct AdapterReportTests {
         options.requiresFields = false
         #expect(try test.adaptOnce(options) == 0 && output.text("r") == "id,total\n3,\n")
 
-        var notice: String?
         let adapter = try test.start(options)
-        adapter.onNotice = { notice = $1 }
-        #expect(test.run { notice?.contains("no record has the field total") == true })
+        #expect(test.run { adapter.hindrances[.cannotConvert]?.contains("no record has the field total") == true })
         input.replace("r", "[]")
-        #expect(test.run { notice == "" })
+        #expect(test.run { adapter.hindrances.isEmpty })
         test.stop(adapter)
     }
 

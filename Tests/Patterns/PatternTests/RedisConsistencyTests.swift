@@ -176,6 +176,25 @@ extension RedisAmbassadorTests {
             """)
     }
 
+    @Test(needsRedis) func aMasterIsMissingIfItIsDownOrAReplicaButNotIfItWantsTheClientsPassword() throws {
+        let servers = try Servers(try TestLoop(), replicas: 1)
+        let (master, replica) = (Endpoint(servers.addresses[0]), Endpoint(servers.addresses[1]))
+        func expect(_ wanted: String?, _ adjust: (inout RedisAmbassadorOptions) -> Void) throws {
+            let ambassador = try unsettledAmbassador(servers, adjust)
+            defer { ambassador.stop() }
+            func fits(_ text: String?) -> Bool { wanted.map { text?.contains($0) == true } ?? (text == nil) }
+            #expect(servers.test.run { fits(ambassador.hindrances[.noMaster]) }, "\(ambassador.hindrances)")
+        }
+        try expect(nil) { $0.servers = .discover(replica) }
+        try expect("\(replica): it is a replica") { $0.servers = .fixed(master: replica, replicas: []) }
+        try expect("Sentinel \(master): ") { $0.servers = .sentinel([master], masterName: "m") }
+        try check(servers, try ambassador(servers), "connect(S[0]).config_set('requirepass', 'right')")
+        try expect(nil) { _ in }
+        try expect("WRONGPASS") { $0.password = "wrong" }
+        servers.children[0].kill()
+        try expect("refused") { _ in }
+    }
+
     @Test(needsRedis) func aScriptMayKeepTheMasterSilent() throws {
         let servers = try Servers(try TestLoop(), replicas: 0)
         try check(

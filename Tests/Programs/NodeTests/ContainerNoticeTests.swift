@@ -37,19 +37,40 @@ import Testing
         #expect(see(.running, after: exit(900_000, 960_000), at: 960_000) == [])
     }
 
-    @Test mutating func anOutageEndsWhenTheSidecarSaysSoOrSaysNothing() {
-        notices.noteShipping(of: "app", failure: "refused", now: 1_000)
-        notices.noteShipping(of: "app", failure: "timed out", now: 11_000)
+    private mutating func tell(_ kind: ContainerNotice.Kind, _ text: String, of name: String = "app", at now: UInt64)
+        -> [String]
+    {
+        notices.reported.note(kind, of: name, text: text, now: now)
+        return see(.running, after: nil, at: now)
+    }
+
+    @Test mutating func aNoticeEndsWhenTheContainerSaysSoOrSaysNothing() {
+        let first = ["container app: cannot ship: refused (since 1970-01-01T00:00:01Z)"]
+        #expect(tell(.cannotShip, "refused", at: 1_000) == first)
+        #expect(tell(.cannotShip, "timed out", at: 31_000) == first)
         #expect(
-            see(.running, after: nil, at: 12_000) == [
+            see(.running, after: nil, at: 1_000 + ReportedNotices.textLife) == [
                 "container app: cannot ship: timed out (since 1970-01-01T00:00:01Z)"
             ])
-        #expect(see(.running, after: nil, at: 11_000 + ContainerNotices.shippingLifeMilliseconds) == [])
-        notices.noteShipping(of: "app", failure: "refused", now: 60_000)
-        notices.noteShipping(of: "app", failure: "", now: 61_000)
+        #expect(see(.running, after: nil, at: 31_000 + ReportedNotices.life) == [])
+        #expect(tell(.cannotShip, "refused", at: 100_000).count == 1)
+        #expect(tell(.throttled, "90%", at: 100_000).count == 2)
+        #expect(tell(.cannotShip, "", at: 101_000).map { $0.contains("CPU limit") } == [true])
+        #expect(tell(.throttled, "", at: 101_000) == [])
+        #expect(tell(.cannotShip, "refused", of: "unknown", at: 101_000 + ReportedNotices.pauseAfterEnd) == [])
         #expect(notices.isEmpty)
-        notices.noteShipping(of: "unknown", failure: "refused", now: 62_000)
-        #expect(see(.running, after: nil, at: 62_000) == [])
+    }
+
+    @Test(arguments: [(true, 120), (false, 10)])
+    mutating func whateverAContainerSendsFewChangesAreShown(flaps: Bool, changesInTenMinutes: Int) {
+        var shown: [String] = []
+        var changes = 0
+        for step in 0..<6_000 as Range<UInt64> {
+            let now = tell(.failed, flaps && step % 2 == 1 ? "" : "failure \(step)", at: step * 100)
+            if now != shown { changes += 1 }
+            shown = now
+        }
+        #expect((changesInTenMinutes - 2...changesInTenMinutes).contains(changes))
     }
 
     @Test(arguments: ["", "a; container b: cannot ship: x", "\u{301}", "x (since 2001-01-01T00:00:00Z)", "a\nb"])

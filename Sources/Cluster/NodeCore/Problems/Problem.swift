@@ -8,8 +8,12 @@ struct Problem: Sendable {
     enum Kind: String, CaseIterable, Sendable {
         case nodeDown, nodeUnreachable, nodeUnhealthy, noNftables, lostClaim, lostData, fewCopies
         case outOfMemory, crashLoop, failingRequests, failingProbe, cannotStart, podFailed, jobFailed, cannotShip
-        case unsentLogs, cannotConvert, outdatedImage, scatterFailed, scatterWaiting
-        case noWorkers, failingJobs, buriedJobs
+        case unsentLogs, cannotConvert, noMaster, cannotCampaign, emptyService, outdatedImage
+        case scatterFailed, scatterWaiting, cannotWork, noWorkers, failingJobs, buriedJobs
+        case throttled, partialAnswers, slowShard, slowJob, queueBehind
+
+        /// The work is merely slow, and may be as its owner wants it.
+        var isNotice: Bool { [.throttled, .partialAnswers, .slowShard, .slowJob, .queueBehind].contains(self) }
     }
 
     var kind: Kind
@@ -36,7 +40,7 @@ struct Problem: Sendable {
         return [
             "kind": .string(kind.rawValue), "object": ["kind": .string(object.kind), "name": .string(object.name)],
             "message": .string(message), "since": JSONValue(time), "lastError": error.isEmpty ? .null : .string(error),
-            "remedy": .string(remedy),
+            "severity": .string(kind.isNotice ? "notice" : "problem"), "remedy": .string(remedy),
             "command": .string((["coterie"] + command).map(shellQuoted).joined(separator: " ")),
         ]
     }

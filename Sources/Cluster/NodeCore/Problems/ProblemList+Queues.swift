@@ -6,19 +6,53 @@ import Scheduling
 extension ProblemList {
     /// A job that is tried again is a problem from this attempt on.
     private static let attemptLimit: UInt32 = 3
+    /// A job is slow once it has run this many times as long as the slowest of its queue's recent jobs.
+    private static let slowJobFactor: UInt64 = 4
+    /// But not before this time, nor before the second if none has finished. In milliseconds.
+    private static let slowJobFloor: UInt64 = 120_000
+    private static let firstJobLimit: UInt64 = 180_000
+    /// How long a queue may wait behind others, in milliseconds.
+    private static let behindLimit: UInt64 = 60_000
 
-    var queueProblems: [Problem] { state.queues.tubeHealth(now: time.queue).flatMap(problems) }
-
-    /// Whether a pod of a WorkQueue on this tube has a job. In strict order, it does not ask for later tubes meanwhile.
-    private func hasBusyWorker(_ tube: String) -> Bool {
-        let workers = WorkerIndex(state.queues)
-        return state.scheduling.pods.contains {
-            guard case .pattern("WorkQueue", _) = $0.owner else { return false }
-            return $0.spec.claims.contains(.queue(tube, .work)) && workers.isBusy($0)
-        }
+    var queueProblems: [Problem] {
+        let tubes: [TubeHealth] = state.queues.tubeHealth(now: time.queue)
+        let shared: [String: Set<String>] = tubes.contains { $0.waitingSince != nil } ? tubesSharingWorkers : [:]
+        return tubes.flatMap { problems(of: $0, sharingWith: shared[$0.name] ?? []) }
     }
 
-    private func problems(of tube: TubeHealth) -> [Problem] {
+    /// For each tube, the other tubes of its WorkQueues that have a running pod. In strict order, a busy worker does not name the
+    /// later tubes in its requests, so only its pod tells that it serves them.
+    private var tubesSharingWorkers: [String: Set<String>] {
+        var shared: [String: Set<String>] = [:]
+        for pod in state.scheduling.pods where pod.status.phase == .running {
+            guard case .pattern("WorkQueue", _) = pod.owner else { continue }
+            let tubes: [String] = pod.spec.claims.compactMap {
+                if case .queue(let name, .work) = $0 { name } else { nil }
+            }
+            for tube in tubes { shared[tube, default: []].formUnion(tubes.filter { $0 != tube }) }
+        }
+        return shared
+    }
+
+    /// The tubes whose jobs occupy the workers of this one, or did a moment ago.
+    private func tubes(aheadOf tube: TubeHealth, sharingWith shared: Set<String>) -> [String] {
+        let lately: UInt64 = time.queue - min(ProblemList.grace, time.queue)
+        var ahead: Set<String> = tube.tubesAhead.union(shared.filter { state.queues.isServed($0, since: lately) })
+        if let freed = tube.workerFreed, freed.at > lately { ahead.insert(freed.tube) }
+        return ahead.sorted()
+    }
+
+    /// Why the job counts as slow; nil if it does not. Its own TTR says how long it may take without a notice.
+    private func slowness(of job: TubeHealth.RunningJob, longestRun: UInt64?) -> String? {
+        let usual: UInt64 =
+            longestRun.map { max(ProblemList.slowJobFloor, min($0, .max >> 8) * ProblemList.slowJobFactor) }
+            ?? ProblemList.firstJobLimit
+        guard time.hasLasted(since: time.wall(ofQueue: job.since), max(usual, job.timeToRun)) else { return nil }
+        guard let longestRun else { return "this node has seen no job of the queue finish" }
+        return "recent jobs took at most \(TimeSpan.seconds(Int64(longestRun / 1_000 + 1)))"
+    }
+
+    private func problems(of tube: TubeHealth, sharingWith shared: Set<String>) -> [Problem] {
         func problem(
             _ kind: Problem.Kind, _ what: String, since: UInt64, job: TubeHealth.FailedJob?, _ remedy: String,
             _ command: [String]
@@ -32,12 +66,31 @@ extension ProblemList {
                 command: ["queue"] + command)
         }
         var problems: [Problem] = []
-        if let since = tube.unservedSince, time.hasLasted(since: time.wall(ofQueue: since)), !hasBusyWorker(tube.name) {
-            problems.append(
-                problem(
-                    .noWorkers, "\(counted(tube.ready, "ready job")) and no worker", since: since, job: nil,
-                    "apply a WorkQueue, or start a worker: coterie work \(shellQuoted(tube.name)) -- COMMAND",
-                    ["jobs", tube.name, "--state", "ready"]))
+        if let since = tube.waitingSince, time.hasLasted(since: time.wall(ofQueue: since)) {
+            let ready: String = counted(tube.ready, "ready job")
+            let ahead: [String] = tubes(aheadOf: tube, sharingWith: shared)
+            let list: [String] = ["jobs", tube.name, "--state", "ready"]
+            if ahead.isEmpty {
+                problems.append(
+                    problem(
+                        .noWorkers, "\(ready) and no worker", since: since, job: nil,
+                        "apply a WorkQueue, or start a worker: coterie work \(shellQuoted(tube.name)) -- COMMAND", list)
+                )
+            } else if time.hasLasted(since: time.wall(ofQueue: since), ProblemList.behindLimit) {
+                var behind: Problem = problem(
+                    .queueBehind, "\(ready) waiting behind other queues", since: since, job: nil,
+                    "add workers, give it workers of its own, or put it first in a strict order", list)
+                behind.lastError = "its workers are busy with " + ahead.joined(separator: ", ")
+                problems.append(behind)
+            }
+        }
+        if let job = tube.longestRunning, let reason = slowness(of: job, longestRun: tube.longestRun) {
+            var slow: Problem = problem(
+                .slowJob, "a job that may have hung: job \(job.id)", since: job.since, job: nil,
+                "look at its worker; cancel the job, give the workers a time limit, or give such jobs a longer TTR",
+                ["jobs", tube.name, "--state", "reserved"])
+            slow.lastError = reason
+            problems.append(slow)
         }
         if let job = tube.mostRetried, let failure = job.failure {
             if failure.cause == .outOfMemory {

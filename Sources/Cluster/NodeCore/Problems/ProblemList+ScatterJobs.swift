@@ -15,6 +15,21 @@ extension ProblemList {
             grouping: stalled.isEmpty ? [] : state.scheduling.pods, by: \.owner)
         return jobs.filter { $0.state == .failed }.map(failure)
             + stalled.compactMap { wait(of: $0, pods: pods[.gather($0.id)] ?? []) }
+            + jobs.compactMap(slowShard)
+    }
+
+    /// Only the root knows how long shards take.
+    private func slowShard(of job: ScatterJob) -> Problem? {
+        guard job.state == .running, let root = state.scheduling.pod(named: ScatterPods.rootName(job.id)),
+            !root.isDoubted,
+            let notice = root.status.findings.notices.first(where: { $0.kind == .slowShard })
+        else { return nil }
+        return Problem(
+            kind: .slowShard, object: ("Gather", job.id), source: .gather(job.id),
+            message: "scatter job \(job.id) has a shard that runs far longer than the others", since: notice.since,
+            lastError: notice.text,
+            remedy: "see what it does; --shard-timeout ends such a shard, and --hedge also runs it elsewhere",
+            command: ["gather", "logs", job.id])
     }
 
     private func failure(of job: ScatterJob) -> Problem {

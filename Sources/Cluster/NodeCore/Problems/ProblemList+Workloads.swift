@@ -10,7 +10,7 @@ extension ProblemList {
     private static let unsentLogsLife: UInt64 = 3_600_000
 
     /// What is wrong with one pod.
-    private struct Fault {
+    struct Fault {
         var kind: Problem.Kind
         /// Completes the name of the workload.
         var what: String
@@ -89,11 +89,12 @@ extension ProblemList {
     private func faults(of pod: PodRecord) -> [Fault] {
         if pod.status.phase == .failed { return [failure(of: pod)] }
         let notices: [ContainerNotice] = pod.status.findings.notices
-        let faults: [Fault] = pod.status.containers.compactMap { container in
-            fault(of: container, in: pod, notices.filter { $0.container == container.name })
+        let faults: [Fault] = pod.status.containers.flatMap { container in
+            let own: [ContainerNotice] = notices.filter { $0.container == container.name }
+            return [fault(of: container, in: pod, own)].compactMap { $0 } + hindrances(of: container, in: pod, own)
         }
-        return faults.isEmpty || pod.isDoubted
-            ? (obstacle(of: pod) ?? outdatedImage(of: pod)).map { [$0] } ?? [] : faults
+        guard pod.isDoubted || faults.allSatisfy(\.kind.isNotice) else { return faults }
+        return [obstacle(of: pod) ?? outdatedImage(of: pod)].compactMap { $0 } + (pod.isDoubted ? [] : faults)
     }
 
     private func outdatedImage(of pod: PodRecord) -> Fault? {
@@ -149,26 +150,12 @@ extension ProblemList {
                 kind: .crashLoop, what: "is in a crash loop", since: since, error: error,
                 remedy: "correct the cause that its log shows", command: lastRun)
         }
-        if container.state == .running, let failure = notice(.failed) {
-            return Fault(
-                kind: .failingRequests, what: "cannot answer requests", since: failure.since, error: failure.text,
-                remedy: "correct the cause; the next successful request ends this problem", command: logs)
-        }
-        if let failed = notice(.readinessProbe), let since = failed.since, time.hasLasted(since: since),
+        // Failing requests are listed with their cause, which explains a failing probe too.
+        if container.state == .running, notice(.failed) != nil { return nil }
+        guard let failed = notice(.readinessProbe), let since = failed.since, time.hasLasted(since: since),
             !pod.isStandingBy || pod.spec.leads(state.leases.podThatHolds)
-        {
-            return probe(failed, "is not ready", since: since)
-        }
-        if let failure = notice(.cannotConvert) {
-            return Fault(
-                kind: .cannotConvert, what: "cannot convert a file", since: failure.since, error: failure.text,
-                remedy: "correct the file, or the adapter's options", command: logs)
-        }
-        return notice(.cannotShip).map {
-            Fault(
-                kind: .cannotShip, what: "cannot ship its logs", since: $0.since, error: $0.text,
-                remedy: "start the log server, or correct the sidecar's --to", command: logs)
-        }
+        else { return nil }
+        return probe(failed, "is not ready", since: since)
     }
 
     /// Why a pod does not start.

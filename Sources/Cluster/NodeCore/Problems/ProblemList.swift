@@ -31,17 +31,27 @@ struct ProblemList {
     let census: LeafCensus?
     var stores: Stores?
 
-    /// `{"total","items":[…]}`, by kind and then the newest first.
+    /// `{"total","items":[…],"notices":{"total","items":[…]}}`. The notices are apart, because programs alert on `total`.
     func document(mayRead: (Query) -> Bool) -> JSONValue {
         let all: [Problem] = [
-            nodeProblems, claimProblems, copyProblems, workloadProblems, scatterProblems, queueProblems,
+            nodeProblems, claimProblems, copyProblems, workloadProblems, serviceProblems, scatterProblems,
+            queueProblems,
         ].joined().filter { mayRead($0.source) }
+        let notices: [JSONValue.Member] = ProblemList.list(all.filter(\.kind.isNotice), mayRead: mayRead)
+        return .object(
+            ProblemList.list(all.filter { !$0.kind.isNotice }, mayRead: mayRead) + [.init("notices", .object(notices))])
+    }
+
+    /// The entries come by kind, and then the newest first.
+    private static func list(_ all: [Problem], mayRead: (Query) -> Bool) -> [JSONValue.Member] {
         let byKind: [Problem.Kind: [Problem]] = Dictionary(grouping: all, by: \.kind)
         let items: [Problem] = Problem.Kind.allCases.flatMap { kind in
             byKind[kind, default: []].sorted { ($1.since ?? 0, $0.message) < ($0.since ?? 0, $1.message) }
                 .prefix(ProblemList.limitPerKind)
         }
-        return ["total": JSONValue(all.count), "items": .array(items.map { $0.document(mayRead: mayRead) })]
+        return [
+            .init("total", JSONValue(all.count)), .init("items", .array(items.map { $0.document(mayRead: mayRead) })),
+        ]
     }
 }
 

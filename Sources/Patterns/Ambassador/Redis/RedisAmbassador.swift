@@ -6,7 +6,7 @@ import PatternKit
 import EventLoop
 import Model
 
-public final class RedisAmbassador {
+public final class RedisAmbassador: ProgressSource {
     private let loop: EventLoop
     let options: RedisAmbassadorOptions
     private let report: Report
@@ -63,6 +63,8 @@ public final class RedisAmbassador {
     }
     /// Number of commands learnt from the master; 0 until it has answered.
     public var knownCommands: Int { topology.table.learnt }
+
+    public var hindrances: Hindrances { topology.masterObstacle.map { [.noMaster: $0] } ?? [:] }
 
     /// Closes the listener and every connection.
     public func stop() {

@@ -110,6 +110,26 @@ final class RedisTopology {
 
     var isMasterDown: Bool { master?.info == nil }
 
+    /// Why writes cannot succeed; nil if they may.
+    var masterObstacle: String? {
+        if let unsupported { return unsupported }
+        // A server may refuse our questions and still serve clients, who bring their own credentials.
+        func mayServe(_ server: RedisServer) -> Bool {
+            guard let info = server.info else {
+                return server.control?.hasReplied == true && (options.password == nil || server.loginError == nil)
+            }
+            return info.role == .master
+        }
+        let candidates: [RedisServer] = master.map { [$0] } ?? servers
+        guard !candidates.contains(where: mayServe) else { return nil }
+        if master == nil, case .sentinel = options.servers {
+            return sentinelProblems.min().map { String($0.trimmingPrefix("ambassador: ")) }
+                ?? "no Sentinel has answered"
+        }
+        return candidates.map { "\($0.endpoint): " + ($0.info == nil ? $0.unfit ?? "no answer" : "it is a replica") }
+            .joined(separator: ", ")
+    }
+
     /// True with `--master`. That address may be a Service's or a name, and lead each connection to another server.
     var hasFixedMaster: Bool { if case .fixed = options.servers { true } else { false } }
 

@@ -139,7 +139,7 @@ public final class GatherLeaf: SuppliedContainer {
                 change { $0.connected(through: stream.node) }
                 while self.channel != nil { await isDisconnected.wait() }
             } catch {
-                if !machine.isStopped, outage.add(error) {
+                if !machine.isStopped, outage.add(error, now: loop.now) {
                     report("leaf: cannot reach \(options.root): \(error.message); trying again")
                 }
                 let document = try? await transport.gather(options.gather)

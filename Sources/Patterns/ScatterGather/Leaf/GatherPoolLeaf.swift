@@ -39,7 +39,9 @@ public final class GatherPoolLeaf: SuppliedContainer {
                     if outage.end() { report("leaf: the pool answers") }
                     await serve(stream)
                 } catch {
-                    if outage.add(error) { report("leaf: cannot reach the pool: \(error.message); trying again") }
+                    if outage.add(error, now: loop.now) {
+                        report("leaf: cannot reach the pool: \(error.message); trying again")
+                    }
                     await loop.sleep(.milliseconds(500))
                 }
             }

@@ -10,13 +10,14 @@ import ScatterCore
 import ScatterJobs
 import Wire
 
-public final class GatherRoot: SuppliedContainer {
+public final class GatherRoot: SuppliedContainer, ProgressSource {
     /// A successor waits this long for leaves to offer what they have, before it starts shards again.
     static let adoptionTime = TimeSpan.milliseconds(400)
     /// After the deadline, the merge of a partial result still gets this long.
     static let mergeGrace = TimeSpan.seconds(10)
 
     public var onExit: ((Int32) -> Void)?
+    public var hindrances: Hindrances { dispatcher?.machine.straggler(now: loop.now).map { [.slowShard: $0] } ?? [:] }
 
     private let loop: EventLoop
     private let options: GatherRootOptions

@@ -1,5 +1,7 @@
 // Collects the shards' answers to one request, and decides when it can be answered. Pure.
 
+typealias MissingShard = (shard: Int, reason: String)
+
 struct ShardTally {
     private var outcomes: [ShardOutcome?]
     /// So many shards must answer.
@@ -47,14 +49,19 @@ struct ShardTally {
         return counts + [(StandingHeader.missing, ShardTally.ranges(missing))]
     }
 
-    /// Why too few shards have answered, a line for each reason.
     /// - Parameter silence: the reason for shards without an outcome; nil if they were not waited for.
+    func missing(silence: String?) -> [MissingShard] {
+        guard answered < total else { return [] }
+        return outcomes.enumerated().compactMap { shard, outcome in
+            if case .failed(let reason)? = outcome { return (shard, reason) }
+            return outcome == nil ? silence.map { (shard, $0) } : nil
+        }
+    }
+
+    /// Why too few shards have answered, a line for each reason.
     func refusal(silence: String?) -> String {
         var shardsByReason: [String: [Int]] = [:]
-        for (shard, outcome) in outcomes.enumerated() {
-            if case .failed(let reason)? = outcome { shardsByReason[reason, default: []].append(shard) }
-            if outcome == nil, let silence { shardsByReason[silence, default: []].append(shard) }
-        }
+        for (shard, reason) in missing(silence: silence) { shardsByReason[reason, default: []].append(shard) }
         let groups = shardsByReason.sorted { $0.value[0] < $1.value[0] }
         let lost: Int = groups.reduce(0) { $0 + $1.value.count }
         return "\(lost) of \(total) shards did not answer, and \(needed) must\n"
@@ -62,7 +69,7 @@ struct ShardTally {
     }
 
     /// Such as `0-15,20`. Many servers and proxies refuse long headers, so the list is cut.
-    private static func ranges(_ shards: [Int]) -> String {
+    static func ranges(_ shards: [Int]) -> String {
         var runs: [(first: Int, last: Int)] = []
         for shard in shards {
             if runs.last?.last == shard - 1 { runs[runs.count - 1].last = shard } else { runs.append((shard, shard)) }

@@ -28,19 +28,19 @@ public struct StandingLeafOptions: Sendable {
     }
 }
 
-public final class StandingLeaf: SuppliedContainer {
+public final class StandingLeaf: SuppliedContainer, ProgressSource {
     /// A command that cannot run ends within this time, so it never makes the pod ready.
     static let settling = TimeSpan.milliseconds(250)
     static let rootSilence = TimeSpan.seconds(30)
     static let rootLimit = 2_048
 
     public var onExit: ((Int32) -> Void)?
+    public var hindrances: Hindrances { shards.lazy.compactMap(\.problem).first.map { [.failed: $0] } ?? [:] }
 
     private let loop: EventLoop
     private let options: StandingLeafOptions
     private let report: Report
     private let (readiness, sweeper): (LoopTimer, LoopTimer)
-    private let status: StandingStatus
     private var scratch: String?
     private var shards: [StandingShard] = []
     private var (listener, readyListener): (Listener?, Listener?)
@@ -49,7 +49,6 @@ public final class StandingLeaf: SuppliedContainer {
     public init(loop: EventLoop, options: StandingLeafOptions, report: @escaping Report = reportToStandardError) {
         (self.loop, self.options, self.report) = (loop, options, report)
         (readiness, sweeper) = (LoopTimer(loop: loop), LoopTimer(loop: loop))
-        status = StandingStatus(loop: loop)
     }
 
     public func start() throws(CoterieError) {
@@ -71,7 +70,6 @@ public final class StandingLeaf: SuppliedContainer {
             shard.onChange = { [weak self] in self?.updateReadiness() }
             shard.start()
         }
-        status.start { [weak self] in self?.shards.lazy.compactMap(\.problem).first }
         sweeper.start(every: StandingLeaf.rootSilence / 3) { [weak self] in
             guard let self else { return }
             for root in roots.values where loop.now - root.heard > StandingLeaf.rootSilence { drop(root.link) }
@@ -80,7 +78,6 @@ public final class StandingLeaf: SuppliedContainer {
 
     public func stop(_ done: @escaping () -> Void) {
         for timer in [readiness, sweeper] { timer.close() }
-        status.close()
         for listener in [listener, readyListener] { listener?.close() }
         for root in roots.values { drop(root.link) }
         for shard in shards { shard.stop() }

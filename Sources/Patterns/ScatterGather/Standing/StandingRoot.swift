@@ -4,6 +4,7 @@ import Client
 import EventLoop
 import Model
 import PatternKit
+import Protocol
 import Transport
 import Wire
 
@@ -25,7 +26,7 @@ public struct StandingRootOptions: Sendable {
     }
 }
 
-public final class StandingRoot: SuppliedContainer {
+public final class StandingRoot: SuppliedContainer, ProgressSource {
     private final class Open {
         let exchange: HTTPExchange
         let body: [UInt8]
@@ -49,8 +50,9 @@ public final class StandingRoot: SuppliedContainer {
     private let loop: EventLoop
     private let options: StandingRootOptions
     private let report: Report
-    private let status: StandingStatus
     private var failures = FailureStreak()
+    private var absences: ShardAbsences = ShardAbsences()
+    private var window: TrafficWindow
     /// One for each range of shards.
     private var histories: [ReplicaHistory]
     private var server: HTTPServer?
@@ -62,7 +64,7 @@ public final class StandingRoot: SuppliedContainer {
 
     public init(loop: EventLoop, options: StandingRootOptions, report: @escaping Report = reportToStandardError) {
         (self.loop, self.options, self.report) = (loop, options, report)
-        status = StandingStatus(loop: loop)
+        window = TrafficWindow(now: loop.now)
         histories = Array(repeating: ReplicaHistory(replicas: options.layout.replicas), count: options.layout.leaves)
     }
 
@@ -90,14 +92,21 @@ public final class StandingRoot: SuppliedContainer {
         let listener: Listener = try openListener(loop: loop, at: options.listen, environment: .current)
         server = HTTPServer(loop: loop, listener: listener, limits: limits) { [weak self] in self?.serve($0) }
         for link in links { link.start() }
-        status.start { [weak self, loop] in self?.failures.problem(now: loop.now) }
     }
+
+    public var hindrances: Hindrances {
+        var found: Hindrances = [:]
+        found[.failed] = failures.problem(now: loop.now)
+        found[.partialAnswers] = absences.problem(now: loop.now)
+        return found
+    }
+
+    public var traffic: ServiceTraffic? { window.summary(now: loop.now) }
 
     /// Finishes the requests that have begun, and lets clients leave. Each has a deadline, and the Service sends no new connections.
     public func stop(_ done: @escaping () -> Void) {
         let limit: MonotonicTime = loop.now + options.deadline + GatherRoot.mergeGrace
         server?.drain()
-        status.close()
         loop.spawn { [self] in
             repeat { await loop.sleep(.milliseconds(10)) } while server?.hasConnections == true && loop.now < limit
             server?.close()
@@ -224,8 +233,11 @@ public final class StandingRoot: SuppliedContainer {
         if silence != nil { noteOverdue(entry) }
         let tally: ShardTally = entry.tally
         func answer(_ body: [UInt8], status: Int = 200, errors: [UInt8] = []) {
+            let missing: [MissingShard] = tally.missing(silence: silence)
+            window.add(time: loop.now - entry.arrival, isSuccess: status == 200, missing: missing, now: loop.now)
             if status == 200 {
                 failures.succeeded()
+                absences.answered(without: missing, now: loop.now)
             } else {
                 let lines: [Substring] = String(decoding: body, as: UTF8.self).split(separator: "\n", maxSplits: 2)
                 // Missing shards may come back while no request shows it.

@@ -11,7 +11,7 @@ import { EventView, drawLatest } from './events.js';
 import { drawGathers, gatherDetails, nodeDetails } from './details.js';
 import { WorkloadView, serviceDetails, workloadDetails } from './workloads.js';
 import { LogView } from './logs.js';
-import { drawProblems } from './problems.js';
+import { drawAllProblems } from './problems.js';
 
 const go = hash => { location.hash = hash; };
 
@@ -81,7 +81,7 @@ class Overview {
   draw() {
     drawRing(this.ring, name => go(`#/nodes/${encodeURIComponent(name)}`), place.kind === 'nodes' ? place.name : null);
     this.when.textContent = asOf('members');
-    drawProblems(this.problems, known.problems?.items ?? [], known.problems?.total);
+    drawAllProblems(this.problems);
     drawLatest(this.latest, 14);
     if (!known.queues) return;
     this.queueTime.textContent = asOf('queues');

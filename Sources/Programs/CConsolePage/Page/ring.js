@@ -35,7 +35,8 @@ function stateOf(member) {
 export function headline() {
   const [tone, text] = nodeHeadline();
   if (!known.problems) return tone === 'good' ? ['unknown', 'Asking the cluster…'] : [tone, text];
-  const { total, items } = known.problems;
+  const { total, items, notices } = known.problems;
+  if (tone === 'good' && !total && notices?.total) return [tone, `${text} ${count(notices.total)} ${notices.total === 1 ? 'notice' : 'notices'}.`];
   // The sentence about the nodes names those that are down.
   if (tone === 'unknown' || items.every(problem => problem.kind === 'nodeDown')) return [tone, text];
   const problems = total === 1 ? `${items[0].message[0].toUpperCase()}${items[0].message.slice(1)}.` : `${count(total)} problems.`;

@@ -3,7 +3,8 @@ import { clock, count, h, link, plural, redraw, span } from './dom.js';
 import { command, drawCommands } from './commands.js';
 import { ask, known } from './feed.js';
 import { storedLogs } from './logs.js';
-import { drawProblems, problemsOf } from './problems.js';
+import { drawProblems, problemsOf, toneOf } from './problems.js';
+import { trafficTable } from './traffic.js';
 
 const KINDS = ['Deployment', 'StatefulSet', 'DaemonSet', 'Job', 'CronJob', 'WorkQueue', 'LeaderElection'];
 const ROWS = 300;
@@ -38,17 +39,17 @@ function health({ kind, metadata, spec, status }) {
   const [problem] = problemsOf(kind, metadata.name);
   const failure = problem && [problem.message.slice(`${kind} ${metadata.name} `.length), problem.lastError].filter(Boolean).join(': ');
   if (kind === 'CronJob') {
-    return { tone: failure ? 'bad' : 'done', ready: `${count(status.active.length)} active`, state: failure ?? (spec.suspend ? 'suspended' : spec.schedule) };
+    return { tone: failure ? toneOf(problem) : 'done', ready: `${count(status.active.length)} active`, state: failure ?? (spec.suspend ? 'suspended' : spec.schedule) };
   }
   if (kind === 'Job') {
     const end = status.conditions?.[0];
     const state = failure ?? (end?.type === 'Failed' ? `failed: ${end.reason}` : end ? 'complete' : 'running');
-    return { tone: failure || end?.type === 'Failed' ? 'bad' : end ? 'done' : 'good', ready: `${count(status.succeeded)} of ${count(spec.completions)} done`, state };
+    return { tone: failure ? toneOf(problem) : end?.type === 'Failed' ? 'bad' : end ? 'done' : 'good', ready: `${count(status.succeeded)} of ${count(spec.completions)} done`, state };
   }
   const wanted = status.desiredNumberScheduled ?? spec.replicas;
   const delay = status.updatedReplicas < wanted && status.replicas > status.updatedReplicas ? `rolling out: ${count(status.updatedReplicas)} of ${count(wanted)} updated`
     : status.readyReplicas + (status.standbyReplicas ?? 0) < wanted ? status.waiting[0] ?? 'starting' : null;
-  return { tone: failure ? 'bad' : delay ? 'watch' : 'good', ready: `${count(status.readyReplicas)} of ${count(wanted)}${status.standbyReplicas ? `, ${count(status.standbyReplicas)} standing by` : ''}`, state: failure ?? delay ?? (wanted ? 'available' : 'scaled to zero') };
+  return { tone: failure ? toneOf(problem) : delay ? 'watch' : 'good', ready: `${count(status.readyReplicas)} of ${count(wanted)}${status.standbyReplicas ? `, ${count(status.standbyReplicas)} standing by` : ''}`, state: failure ?? delay ?? (wanted ? 'available' : 'scaled to zero') };
 }
 
 const ports = service => (service.spec.ports ?? []).map(port => `${port.port}${port.targetPort === port.port ? '' : ` → ${port.targetPort}`}${port.nodePort ? ` (node port ${port.nodePort})` : ''}`).join(', ') || '–';
@@ -70,10 +71,11 @@ export class WorkloadView {
     this.when = h('span', { class: 'as-of' });
     this.workloads = h('div', { class: 'table' });
     this.services = h('div', { class: 'table' });
+    this.traffic = trafficTable();
     this.element = h('section', { class: 'panel' },
       h('div', { class: 'title' }, h('h1', null, 'Workloads'), h('div', { class: 'grow' }),
         h('input', { type: 'search', placeholder: 'Filter by name', 'aria-label': 'Filter by name', oninput: event => { this.filter = event.target.value; this.draw(); } }), this.when),
-      this.workloads, h('div', { class: 'title' }, h('h2', null, 'Services')), this.services);
+      this.workloads, this.traffic.element, h('div', { class: 'title' }, h('h2', null, 'Services')), this.services);
   }
 
   draw() {
@@ -81,12 +83,13 @@ export class WorkloadView {
     this.when.textContent = [read.problem, read.at ? clock(read.at) : '…'].filter(Boolean).join(' · ');
     if (!read.workloads) return;
     const shown = objects => objects.filter(object => object.metadata.name.includes(this.filter));
+    this.traffic.draw(shown(read.services));
     const workloads = shown(read.workloads).map(workload => {
       const { tone, ready, state } = health(workload);
       return [idOf(workload), tone, workload.metadata.name, workload.kind, ready, images(workload), state];
     }).sort((a, b) => (b[1] === 'bad') - (a[1] === 'bad'));
     redraw(this.workloads, workloads, () => table('workloads', ['name', 'kind', 'ready', 'images', 'state'], workloads, 'No workloads.'));
-    const services = shown(read.services).map(service => [service.metadata.name, isUnserved(service) ? 'watch' : '', service.metadata.name, service.spec.type, address(service), ports(service),
+    const services = shown(read.services).map(service => [service.metadata.name, problemsOf('Service', service.metadata.name).length ? 'bad' : isUnserved(service) ? 'watch' : '', service.metadata.name, service.spec.type, address(service), ports(service),
       service.spec.externalName ? '–' : count(service.status.endpoints.length) + (isForLeader(service) ? ', the leader only' : '')]);
     redraw(this.services, services, () => table('services', ['name', 'type', 'address', 'ports', 'ready pods'], services, 'No Services.'));
   }
@@ -118,9 +121,11 @@ export function workloadDetails(id) {
 
 /** One Service, for the panel of details. */
 export function serviceDetails(name) {
+  const problems = h('ul', { class: 'problems' });
   const facts = h('div');
   const commands = h('div');
   const draw = () => {
+    drawProblems(problems, problemsOf('Service', name));
     if (!read.services) return;
     const service = read.services.find(service => service.metadata.name === name);
     drawCommands(commands, Boolean(service), () => [command`describe service ${name}`]);
@@ -131,5 +136,5 @@ export function serviceDetails(name) {
       h('h3', null, plural(service.status.endpoints.length, 'ready pod')), h('ul', { class: 'plain' }, service.status.endpoints.slice(0, 60).map(endpoint => h('li', null, link('pods', endpoint.pod)))),
     ] : h('p', null, 'There is no such Service now.')));
   };
-  return { element: h('div', null, h('h2', null, name), facts, commands), draw };
+  return { element: h('div', null, h('h2', null, name), problems, facts, commands), draw };
 }

@@ -24,20 +24,6 @@ extension Operation {
         get("/v1/" + path, summary, .json(schema), access: access) { $0.console.document($0.exchange, try query($0)) }
     }
 
-    private static let problems = Schema.document([
-        .required("total", .count),
-        .required(
-            "items",
-            .list(
-                .document([
-                    .required("kind", .string),
-                    .required("object", .document([.required("kind", .string), .required("name", .string)])),
-                    .required("message", .string), .required("since", .nullable(.string)),
-                    .required("lastError", .nullable(.string)), .required("remedy", .string),
-                    .required("command", .string),
-                ]), limit: .max)),
-    ])
-
     private static let text = Content.bytes("text/plain")
 
     static let reading: [Operation] = service + documents + records
@@ -55,7 +41,7 @@ extension Operation {
 
     private static let documents: [Operation] = [
         document("status", "The state of the cluster") { _ in .status },
-        document("problems", "What needs attention", problems, access: .readersOrNode) { _ in .problems },
+        document("problems", "What needs attention", .problems, access: .readersOrNode) { _ in .problems },
         document("members", "The nodes", access: .readersOrNode) { _ in .members },
         document("leader", "The leader", .nullable(.document([])), access: .readersOrNode) { _ in .leader },
         document("version", "The node's version", access: .readersOrNode) { _ in .version },
@@ -76,6 +62,7 @@ extension Operation {
         document("workloads/{kind}", "The workloads of one kind") { .workloads(kind: $0.name) },
         document("services", "All Services") { _ in .services },
         document("services/{name}", "A Service") { .service($0.name) },
+        document("traffic", "The last minute of all standing services", .traffic) { _ in .traffic(isLocal: false) },
         document("gathers", "All scatter jobs") { _ in .gathers },
         get("/v1/gathers/{id}", "A scatter job", .json(.job), access: .readersOrNode) { call in
             call.console.document(call.exchange, .gather(call.name), amend: call.caller.markingOwn)

@@ -1,0 +1,28 @@
+// The documents that say whether work progresses: the list of problems, and the traffic of standing services.
+
+extension Schema {
+    private static let problem: Schema = .document([
+        .required("kind", .string),
+        .required("object", .document([.required("kind", .string), .required("name", .string)])),
+        .required("message", .string), .required("since", .nullable(.string)),
+        .required("lastError", .nullable(.string)), .optional("severity", .string), .required("remedy", .string),
+        .required("command", .string),
+    ])
+
+    static let problems: Schema = .document([
+        .required("total", .count), .required("items", .list(problem, limit: .max)),
+        .optional("notices", .document([.required("total", .count), .required("items", .list(problem, limit: .max))])),
+    ])
+
+    private static let measure: Schema = .number(0...1e15)
+    private static let serviceTraffic: Schema = .document([
+        .required("name", .string), .required("roots", .count), .required("reportingRoots", .count),
+        .required("requests", .count), .required("requestsPerSecond", measure), .required("partial", .count),
+        .required("failed", .count), .required("p50Milliseconds", .nullable(measure)),
+        .required("p99Milliseconds", .nullable(measure)),
+        .required(
+            "missingShards", .list(.document([.required("shard", .count), .required("answers", .count)]), limit: .max)),
+    ])
+
+    static let traffic: Schema = .document([.required("items", .list(serviceTraffic, limit: .max))])
+}
