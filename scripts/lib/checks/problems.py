@@ -2,7 +2,7 @@
 
 `coterie status` must list each within five minutes with its cause, list nothing else at any time, and exit with 0. The command of
 each entry must work, and the notices must end when the work progresses again. Prints a line of JSON for each problem. Needs root,
-nftables and redis-server, and takes about five minutes."""
+nftables and redis-server, and takes three to six minutes."""
 
 import json
 import shlex

@@ -20,7 +20,9 @@ extension ProblemList {
 
     /// Only the root knows how long shards take.
     private func slowShard(of job: ScatterJob) -> Problem? {
-        guard job.state == .running, let root = state.scheduling.pod(named: ScatterPods.rootName(job.id)),
+        // While the root cannot store or fetch data, shards wait for it, and the job is listed for that.
+        guard job.state == .running, job.status.waiting.isEmpty,
+            let root = state.scheduling.pod(named: ScatterPods.rootName(job.id)),
             !root.isDoubted,
             let notice = root.status.findings.notices.first(where: { $0.kind == .slowShard })
         else { return nil }

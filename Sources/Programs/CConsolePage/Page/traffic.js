@@ -26,7 +26,7 @@ function row({ name, roots, reportingRoots, requests, requestsPerSecond: rate, p
   const share = n => (n ? `${Math.max(1, Math.round(100 * n / requests))} %` : '0');
   return h('tr', null, h('td', null, link('services', name)), cell(rate < 10 ? rate.toFixed(2) : count(rate)), cell(span(p50Milliseconds)), cell(span(p99Milliseconds)),
     cell(share(partial), partial > 0 && 'watch'), cell(share(failed), failed > 0 && 'bad'),
-    cell(missingShards.length ? list(missingShards.map(({ shard, answers }) => `${shard} (${share(answers)})`)) : 'none', missingShards.length > 0 && 'watch'),
+    cell(missingShards.length ? list(missingShards.map(({ shard, answers }) => `shard ${shard} (${share(answers)})`)) : 'none', missingShards.length > 0 && 'watch'),
     h('td', { class: reportingRoots < roots && 'watch' }, reportingRoots < roots ? `${count(reportingRoots)} of ${count(roots)} report` : count(roots)));
 }
 
