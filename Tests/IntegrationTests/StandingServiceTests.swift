@@ -31,9 +31,11 @@ extension Integration {
                 for node in cluster.nodes where Programs.hasConsole {
                     let reader = try await HTTPCaller(cluster, role: "reader").at(node)
                     try await eventually("\(node.name) has the traffic of both roots", within: 60, every: 0.5) {
+                        // The figures cover only the last minute.
+                        try await cluster.ok(["scatter", "--to", "search"] + patient, input: "warranty")
                         let traffic = try await reader.ok("GET /v1/traffic")
                         let search: JSONValue? = traffic.json["items"]?.arrayValue?.first
-                        guard search?["name"] == "search", search?["reportingRoots"] == 2, search?["requests"] == 4
+                        guard search?["name"] == "search", search?["reportingRoots"] == 2, search?["requests"] != 0
                         else { throw TestFailure(traffic.text) }
                         return true
                     }
