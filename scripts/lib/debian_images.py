@@ -168,7 +168,7 @@ class Layout:
 
 
 def make(directory, names=tuple(IMAGES)):
-    """Writes images to a new directory in OCI's layout. Their layers are kept for later runs."""
+    """Writes images to a new directory in OCI's layout. Their layers are kept for later runs. Returns the layout, for more images."""
     fresh_system.check_machine()
     layout = Layout(directory)
     base = fresh_system.debian()
@@ -176,3 +176,4 @@ def make(directory, names=tuple(IMAGES)):
         image = IMAGES[name]
         layers = fresh_system.with_packages(base, "image-" + name, image["packages"])
         layout.add(f"debian/{name}:12", layers, image["config"], image.get("files", {}))
+    return layout
