@@ -421,6 +421,12 @@ class Cluster:
         """The command that runs `words` in the network of a host, or on the bridge if the name is `switch`."""
         return list(self.network.inside(self.network.namespace(name), list(words)))
 
+    def enter_bridge(self) -> None:
+        """Moves the calling thread, and the threads that it starts later, to BRIDGE_IP."""
+        with open(f"/run/netns/{self.network.switch}", "rb") as namespace:
+            if ctypes.CDLL(None).setns(namespace.fileno(), CLONE_NEWNET) != 0:
+                raise Failure(f"cannot enter the network namespace {self.network.switch}")
+
     def cut(self, pairs: Iterable[tuple[str, str]]) -> None:
         """Drops the packets from the first host of each pair to the second, until `heal`."""
         self.network.cut(list(pairs))

@@ -44,6 +44,7 @@ COMMANDS = {
         "vm": ("vm.main", "the package on virtual machines"),
         "kubernetes": ("kubernetes", "Coterie and the patterns on a one-node Kubernetes"),
         "guestbook": ("checks.guestbook", "no request fails while an application and its hosts are updated"),
+        "shop": ("checks.shop", "all six patterns under traffic, through rollouts, a Redis switchover and a stalled log server"),
         "images": ("checks.images", "four programs from Debian images, with root and rootless agents"),
         "servers": ("checks.servers", "nginx, PostgreSQL and a Redis failover"),
         "manifests": ("checks.manifests", "third-party manifests validate and run"),

@@ -1,7 +1,6 @@
 """What the checks of scatter jobs add to three hosts: their roots, and their content stores."""
 
 import contextlib
-import ctypes
 import json
 import re
 import shutil
@@ -13,7 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
-from cluster import BRIDGE_IP, CLONE_NEWNET, Cluster, Failure, until
+from cluster import BRIDGE_IP, Cluster, Failure, until
 
 # On the bridge, so that leaves reach it during a partition too.
 CHECKER = (BRIDGE_IP, 7000)
@@ -33,9 +32,7 @@ class ScatterCluster(Cluster):
     def listen(self) -> socket.socket:
         """A listener at CHECKER. Only a temporary thread enters the bridge's namespace."""
         def enter_and_listen() -> socket.socket:
-            with open(f"/run/netns/{self.network.switch}", "rb") as namespace:
-                if ctypes.CDLL(None).setns(namespace.fileno(), CLONE_NEWNET) != 0:
-                    raise Failure(f"cannot enter the network namespace {self.network.switch}")
+            self.enter_bridge()
             return socket.create_server(CHECKER, backlog=256)
 
         with ThreadPoolExecutor(1) as pool:

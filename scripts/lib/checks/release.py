@@ -30,6 +30,8 @@ STEPS = {
     "chaos-scatter": ("scripts/check chaos-scatter", 30),
     "grace": ("scripts/check grace", 20),
     "standing": ("scripts/check standing", 20),
+    "shop": ("scripts/check shop", 45),
+    "problems": ("scripts/check problems", 45),
     "engine": ("scripts/check engine", 30),
     "python": ("scripts/check python", 30),
     "kubernetes": ("scripts/check kubernetes --image .build/package/coterie-image_*.tar", 60),

@@ -1,0 +1,53 @@
+"""Runs Examples/shop, which uses all six patterns, on three hosts. Needs root, and a network for the first run.
+
+Each part gets a new cluster, and prints its figures as lines of JSON. The programs of 0.3.0 can run it too, and fail the first three parts.
+"""
+
+import json
+import os
+import subprocess
+import sys
+from collections.abc import Callable, Iterator
+
+from checks import shop_acts, shop_leader, shop_tcp_logs
+from checks.shop_cluster import EXAMPLE, Figures, Shop
+from cluster import install_packages, new_parser, require_root, workspace
+
+PARTS = """parts:
+  traffic   orders and searches through two rollouts, a switch of the log provider and a Redis switchover. Only the switchover may fail a
+            request. No pod reads an older state than it has written, and no order, job, log record or accounting row is lost or wrong
+  leader    in a rollout of an application that starts in 10 s, the leader's Service is back within 1 s after the old leader has stopped
+  tcp-logs  a tcp and a syslog+tcp server stall and restart. No line is lost, or the pod's status reports the loss
+  healthy   under traffic, `coterie status` lists no problem and no notice
+"""
+IMAGE_SECONDS = 1800
+
+
+def main() -> int:
+    parser = new_parser(__doc__, epilog=PARTS)
+    parts: dict[str, Callable[[Shop], Iterator[Figures]]] = {
+        "traffic": shop_acts.disturbed,
+        "leader": shop_leader.rollouts,
+        "tcp-logs": lambda shop: shop_tcp_logs.stalls(shop, options.restarts),
+        "healthy": lambda shop: shop_acts.healthy(shop, options.minutes),
+    }
+    parser.add_argument("--only", nargs="+", choices=parts, default=list(parts), metavar="PART")
+    parser.add_argument("--minutes", type=float, default=10, help="how long the healthy shop runs (default: 10)")
+    parser.add_argument("--restarts", type=int, default=50, help="how often each log server restarts (default: 50)")
+    parser.add_argument("--images", type=os.path.abspath, help="a directory for the images, which are made only if it does not exist")
+    options = parser.parse_args()
+    if options.minutes <= 0 or options.restarts <= 0:
+        parser.error("--minutes and --restarts must be positive")
+    require_root()
+    install_packages("images")
+    holds = True
+    with workspace() as directory:
+        images = options.images or str(directory / "images")
+        if not os.path.exists(images):
+            subprocess.run([sys.executable, EXAMPLE / "make-images", images], stdout=sys.stderr, check=True, timeout=IMAGE_SECONDS)
+        for part in options.only:
+            with Shop(options.binaries, images) as shop:
+                for figures in parts[part](shop):
+                    print(json.dumps({"part": part, **figures}), flush=True)
+                    holds = holds and figures["holds"]
+    return 0 if holds else 1
