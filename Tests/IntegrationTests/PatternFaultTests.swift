@@ -45,6 +45,20 @@ private let redisPrelude = """
     def ambassador(master, *replicas):
         servers = [f'--master=127.0.0.1:{master}'] + [f'--replica=127.0.0.1:{replica}' for replica in replicas]
         return listening(lambda port: spawn('coterie', 'ambassador', 'redis', '--listen', f'127.0.0.1:{port}', *servers))
+    # Like a Service, it leads each new connection to the present target.
+    def service(target):
+        listener = listen()
+        def copy(a, b):
+            try:
+                while data := a.recv(65536): b.sendall(data)
+                b.shutdown(socket.SHUT_WR)
+            except OSError: pass
+        def serve():
+            while True:
+                a = listener.accept()[0]; b = socket.create_connection(('127.0.0.1', target()))
+                for pair in (a, b), (b, a): threading.Thread(target=copy, args=pair, daemon=True).start()
+        threading.Thread(target=serve, daemon=True).start()
+        return port(listener)
     def hold(port): connect(port).execute_command('CLIENT', 'PAUSE', '600000', 'WRITE')
     def gets(port): return connect(port).info('commandstats').get('cmdstat_get', {}).get('calls', 0)
 
@@ -103,18 +117,8 @@ extension Integration {
                 redisPrelude + """
                     old, new, replica = server(), server(), server()
                     follow(new, old); follow(replica, old)
-                    service, target = listen(), old
-                    def copy(a, b):
-                        try:
-                            while data := a.recv(65536): b.sendall(data)
-                            b.shutdown(socket.SHUT_WR)
-                        except OSError: pass
-                    def serve():
-                        while True:
-                            a = service.accept()[0]; b = socket.create_connection(('127.0.0.1', target))
-                            for pair in (a, b), (b, a): threading.Thread(target=copy, args=pair, daemon=True).start()
-                    threading.Thread(target=serve, daemon=True).start()
-                    front = ambassador(port(service), replica)
+                    target = old
+                    front = ambassador(service(lambda: target), replica)
                     client = connect(front); client.set('k', 'old')
                     until(lambda: client.get('k') and gets(replica))
                     connect(new).replicaof('NO', 'ONE'); target = new
@@ -128,6 +132,26 @@ extension Integration {
                     except (redis.ReadOnlyError, redis.ConnectionError): client.set('k', 'new')
                     before = gets(replica)
                     while gets(replica) == before: assert client.get('k') == b'new'
+                    """, with: "redis")
+        }
+
+        @Test(needsRedis) func readsReturnToTheReplicasAddressWhenTwoServersSwapRoles() async throws {
+            try await python(
+                redisPrelude + """
+                    master, replica = server(), server()
+                    follow(replica, master)
+                    client = connect(ambassador(service(lambda: master), service(lambda: replica)))
+                    client.set('k', 'v')
+                    until(lambda: client.get('k') and gets(replica))
+                    connect(replica).replicaof('NO', 'ONE'); follow(master, replica)
+                    master, replica = replica, master
+                    # Until the client's connection has moved, the old master gets its reads for that reason.
+                    def writes():
+                        try: return client.set('k', 'v')
+                        except (redis.ReadOnlyError, redis.ConnectionError): return False
+                    until(writes)
+                    before = gets(replica)
+                    until(lambda: client.get('k') == b'v' and gets(replica) > before)
                     """, with: "redis")
         }
 

@@ -121,6 +121,13 @@ extension RedisSession {
         if error.hasPrefix("NOPERM") { owner.noteRefusedCheck(by: upstream.server, error) }
     }
 
+    /// Closes an idle connection that no longer leads to a replica of the master. If its address is a Service's, a new one may.
+    func leaveIfAstray(_ upstream: RedisUpstream) {
+        guard upstream.check.isAstray, upstream.isIdle, topology.hasFixedMaster else { return }
+        replicas.removeAll { $0 === upstream }
+        upstream.close()
+    }
+
     private func replicaConnection(_ server: RedisServer) -> RedisUpstream {
         let known = replicas.first { $0.server === server }
         let upstream =

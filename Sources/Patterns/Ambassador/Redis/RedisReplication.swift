@@ -61,6 +61,11 @@ struct RedisReplicationInfo: Equatable {
         }
     }
 
+    /// True for a master, and for a replica of another stream. Unlike a replica that is behind, it will not catch up.
+    func isAstray(from stream: ReplicationPosition?) -> Bool {
+        role == .master || (stream.map { $0.id != position.id } ?? false)
+    }
+
     /// Why this server must not serve reads; nil if it may. While the master is down, no replica has a link to it.
     func unfitness(by clock: ReplicationClock, masterIsUp: Bool) -> String? {
         guard case .replica(_, let linkUp, let syncing) = role else { return "it is no replica" }

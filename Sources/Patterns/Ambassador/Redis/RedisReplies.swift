@@ -89,6 +89,7 @@ extension RedisSession: RedisUpstreamOwner {
 
     func repliesEnded(from upstream: RedisUpstream) {
         if hasFoundMasterReadOnly { leaveReadOnlyMaster() }
+        leaveIfAstray(upstream)
         flushAll()
     }
 

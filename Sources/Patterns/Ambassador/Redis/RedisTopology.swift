@@ -286,7 +286,8 @@ final class RedisTopology {
         if server !== master, let why = info.unfitness(by: probe.clock, masterIsUp: master?.info != nil) {
             markUnfit(server, why)
             // If the address is that of a Service, a new connection may lead to a current replica.
-            if probe.clock.isOverdue(info.position) { server.control.take()?.close() }
+            let isAstray: Bool = hasFixedMaster && info.isAstray(from: probe.clock.overdue)
+            if isAstray || probe.clock.isOverdue(info.position) { server.control.take()?.close() }
         } else if server !== master {
             if !server.isFit { report("ambassador: reads may go to \(server.endpoint)") }
             server.unfit = nil

@@ -15,6 +15,8 @@ struct ReplicaCheck {
     /// What the latest open check is for.
     private var awaited: ReplicationPosition?
     private var pause: TimeSpan = .zero
+    /// The last check has found a master or another master's replica, as after a switchover.
+    private(set) var isAstray: Bool = false
 
     /// Whether the replica had this position at the last check, and so at all replies that follow it.
     func confirms(_ required: ReplicationPosition) -> Bool { position?.includes(required) ?? false }
@@ -33,6 +35,7 @@ struct ReplicaCheck {
     mutating func end(for required: ReplicationPosition, _ info: RedisReplicationInfo?, now: MonotonicTime) {
         if awaited == required { awaited = nil }
         position = if case .replica(_, _, syncing: false)? = info?.role { info?.position } else { nil }
+        isAstray = info?.isAstray(from: required) ?? false
         checked = now
         if confirms(required) {
             pause = .zero
