@@ -234,9 +234,10 @@ extension Integration {
                 try await eventually("the pod is gone", within: 60) {
                     try await cluster.coterie(["get", "pod", "web-0"]).code != 0
                 }
-                #expect(try await problem("unsentLogs", cluster)?["command"] == "coterie logs --stored web-0")
+                let command = try await problem("unsentLogs", cluster)?["command"]
+                #expect(command == "coterie logs --stored deployment/web")
                 try await eventually("each line is stored once") {
-                    let lines = try await cluster.ok(["logs", "--stored", "web-0"]).lines
+                    let lines = try await cluster.ok(["logs", "--stored", "deployment/web"]).lines
                     return ["printed", "filed"].allSatisfy { word in lines.count { $0.hasSuffix(word) } == 1 }
                 }
             }

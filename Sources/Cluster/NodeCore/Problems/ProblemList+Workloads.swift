@@ -69,7 +69,7 @@ extension ProblemList {
             message: "\(record.id.kind) \(record.name) has logs that may not have reached their server", since: since,
             lastError: "the pod \(logs.pod) stopped before its sidecar \(logs.container) had sent all lines",
             remedy: "read them in the cluster's log store; this problem ends after an hour",
-            command: ["logs", "--stored", logs.pod])
+            command: ["logs", "--stored", "\(record.id.kind)".lowercased() + "/" + record.name])
     }
 
     private func failure(of record: WorkloadRecord, shownAs id: WorkloadID, pods: [PodRecord]) -> Problem {
