@@ -129,7 +129,8 @@ def disturbed(shop: Shop) -> Iterator[Figures]:
 
 def listed(status: Any) -> list[Any]:
     """The problems and notices of `status --json`."""
-    return [item for items in status["problems"].values() if isinstance(items, list) for item in items]
+    problems = status["problems"]
+    return [*problems["items"], *problems.get("notices", {}).get("items", [])]
 
 
 def healthy(shop: Shop, minutes: float) -> Iterator[Figures]:
