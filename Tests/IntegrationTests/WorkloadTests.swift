@@ -180,6 +180,11 @@ extension Integration {
                     #expect(ProcessTable.processes(exactly: app) == before)
                     #expect(ProcessTable.processes(exactly: "sleep \(nap(seconds - 1))").isEmpty)
                 }
+                try await eventually("both updates are counted as such") {
+                    try await cluster.json(["get", "pod", "web-0"]).text().contains(
+                        #""restartCount":2,"updateCount":2"#)
+                }
+                #expect(try await cluster.ok(["get", "pods"]).stdout.contains(/web-0 +\S+ +\w+ +0\s/))
             }
         }
 

@@ -61,7 +61,8 @@ extension PodRecord {
         for container in status.containers where !container.ready {
             if case .terminated(0, _) = container.state { continue }
             let isBackingOff: Bool = container.state == .waiting(reason: "CrashLoopBackOff")
-            guard isBackingOff || container.restartCount > 1 && container.lastExit?.code ?? 0 != 0 else { continue }
+            let restarts: Int = container.restartCount - container.updateCount
+            guard isBackingOff || restarts > 1 && container.lastExit?.code ?? 0 != 0 else { continue }
             let exit: String = container.lastExit.map { " after exit code \($0.code)" } ?? ""
             return (isBackingOff ? "CrashLoopBackOff" : "not ready") + exit
         }

@@ -27,6 +27,8 @@ struct ChangeNotes: Sendable {
         /// Why the pod does not run, in one word.
         var reason = ""
         var restarts = 0
+        /// How many of the restarts were in-place updates.
+        var updates: Int = 0
     }
 
     /// The commands of this entry are being applied.
@@ -129,6 +131,7 @@ extension NodeCore {
             news.node = pod.node
             news.reason = pod.status.reason.isEmpty && !pod.pendingReasons.isEmpty ? "Unschedulable" : pod.status.reason
             news.restarts = pod.status.containers.reduce(0) { $0 + $1.restartCount }
+            news.updates = pod.status.containers.reduce(0) { $0 + $1.updateCount }
             changes.toldPods[name] = news
         } else {
             changes.toldPods[name] = nil
@@ -137,7 +140,7 @@ extension NodeCore {
         let subject: JSONValue = [
             "name": .string(name), "phase": .string(news.phase), "was": JSONValue(known?.phase),
             "node": news.node.map { .string(displayName($0)) } ?? .null, "reason": .string(news.reason),
-            "restarts": JSONValue(news.restarts),
+            "restarts": JSONValue(news.restarts), "updates": JSONValue(news.updates),
         ]
         effects.append(.event(NodeEvent(kind: "pod.change", subject: subject)))
     }

@@ -13,8 +13,8 @@ extension StateCommand {
         switch self {
         case .scatter(let command): return command.withoutCauses.map { .scatter($0) }
         case .scheduling(.report(var reports)):
-            guard reports.contains(where: { !$0.status.recordedFindings.isEmpty }) else { return nil }
-            for index in reports.indices { reports[index].status.recordedFindings = PodFindings() }
+            guard reports.contains(where: { $0.status.withoutCauses != $0.status }) else { return nil }
+            for index in reports.indices { reports[index].status = reports[index].status.withoutCauses }
             return .scheduling(.report(reports))
         case .scheduling(.explain(var explanations)):
             guard explanations.contains(where: { !$0.causes.isEmpty }) else { return nil }
@@ -25,5 +25,15 @@ extension StateCommand {
             return .queue(.fail(id: id, lease: lease, failure, delayMilliseconds: delay))
         default: return nil
         }
+    }
+}
+
+extension PodStatus {
+    /// The count of updates is the cause of some restarts.
+    fileprivate var withoutCauses: PodStatus {
+        var status: PodStatus = self
+        status.recordedFindings = PodFindings()
+        for index in status.containers.indices { status.containers[index].updateCount = 0 }
+        return status
     }
 }

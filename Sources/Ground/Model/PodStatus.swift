@@ -76,6 +76,9 @@ public struct ContainerStatus: Hashable, Sendable {
     public var state: State
     public var ready: Bool
     public var restartCount: Int
+    /// How many of those restarts were in-place updates. Zero from older releases, and in the replicated state below feature
+    /// level 4.
+    public var updateCount: Int = 0
     /// Whether this is an init container. Native sidecars count as such.
     public var isInit: Bool
     /// Start and end of the run that ``state`` describes, in milliseconds since 1970. The end is nil while the

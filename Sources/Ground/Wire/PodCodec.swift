@@ -14,8 +14,9 @@ import Model
 /// Limits of a pod specification.
 public enum PodLimits {
     public static let version: UInt8 = 7
-    /// Version 3 adds the findings, and is written only for a status that has some.
-    public static let statusVersion: UInt8 = 3
+    /// Version 3 adds the findings, and version 4 the counts of updates. Each is written only for a status that needs it.
+    public static let statusVersion: UInt8 = 4
+    static let statusVersionWithoutUpdates: UInt8 = 3
     static let statusVersionWithoutFindings: UInt8 = 2
     public static let containers = 64
     public static let volumes = 64
@@ -118,7 +119,15 @@ extension PodSpec {
 
 extension PodStatus {
     public func encode(into writer: inout ByteWriter) {
-        writer.u8(recordedFindings.isEmpty ? PodLimits.statusVersionWithoutFindings : PodLimits.statusVersion)
+        let version: UInt8 =
+            if containers.contains(where: { $0.updateCount > 0 }) {
+                PodLimits.statusVersion
+            } else if recordedFindings.isEmpty {
+                PodLimits.statusVersionWithoutFindings
+            } else {
+                PodLimits.statusVersionWithoutUpdates
+            }
+        writer.u8(version)
         writer.u8(phase.code)
         writer.text(reason, max: 1_024)
         writer.text(message, max: 16 << 10)
@@ -126,7 +135,9 @@ extension PodStatus {
         writer.optional(startedAt) { $0.varint($1) }
         writer.count(containers.count)
         for container in containers { container.encode(into: &writer) }
-        if !recordedFindings.isEmpty { recordedFindings.encode(into: &writer) }
+        if version > PodLimits.statusVersionWithoutFindings { recordedFindings.encode(into: &writer) }
+        guard version > PodLimits.statusVersionWithoutUpdates else { return }
+        for container in containers { writer.natural(container.updateCount) }
     }
 
     public init(decoding reader: inout ByteReader) throws(WireError) {
@@ -146,6 +157,8 @@ extension PodStatus {
             containers.append(try ContainerStatus(decoding: &reader, version: version))
         }
         if version > PodLimits.statusVersionWithoutFindings { recordedFindings = try PodFindings(decoding: &reader) }
+        guard version > PodLimits.statusVersionWithoutUpdates else { return }
+        for index in containers.indices { containers[index].updateCount = try reader.natural(max: Int(Int32.max)) }
     }
 }
 

@@ -114,7 +114,11 @@ struct PodRow {
     /// The time since a node started the pod.
     var age: String { status["startTime"]?.stringValue.flatMap(ago) ?? "-" }
     var restarts: Int64 {
-        (containers + status.list("initContainerStatuses")).reduce(0) { $0 + $1.int("restartCount") }
+        (containers + status.list("initContainerStatuses")).reduce(0) { $0 + PodRow.restarts(of: $1) }
+    }
+    /// An in-place update is planned, and does not count.
+    static func restarts(of container: JSONValue) -> Int64 {
+        container.int("restartCount") - container.int("updateCount")
     }
     /// The state as `kubectl` shows it: the reason why the pod does not run, else its phase.
     var state: String {

@@ -249,7 +249,10 @@ struct EventsCommand: ParsableCommand {
             let was = subject["was"]?.stringValue.map { $0 == subject.string("phase") ? "" : "\($0) -> " } ?? ""
             let place = subject["node"]?.stringValue.map { " on \($0)" } ?? ""
             let reason = subject.string("reason").isEmpty ? "" : " (\(subject.string("reason")))"
-            let restarts = subject.int("restarts") > 0 ? ", restarts: \(subject.int("restarts"))" : ""
+            let updates: Int64 = subject.int("updates")
+            let unplanned: Int64 = subject.int("restarts") - updates
+            let restarts =
+                (unplanned > 0 ? ", restarts: \(unplanned)" : "") + (updates > 0 ? ", updates: \(updates)" : "")
             return "\(subject.cell("name"))  \(was)\(subject.cell("phase"))\(place)\(reason)\(restarts)"
         case "gather.change": return String(GatherText.line(subject).dropLast())
         case "leader.change":

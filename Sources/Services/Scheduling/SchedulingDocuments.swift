@@ -168,6 +168,7 @@ extension SchedulingMachine {
             members.append(.init("lastState", ["terminated": last]))
         }
         members += [.init("ready", .bool(status.ready)), .init("restartCount", JSONValue(status.restartCount))]
+        if status.updateCount > 0 { members.append(.init("updateCount", JSONValue(status.updateCount))) }
         return .object(members)
     }
 

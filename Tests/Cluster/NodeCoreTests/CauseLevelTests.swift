@@ -14,6 +14,8 @@ import Wire
         let cause: Cause? = withCauses ? .outOfMemory : nil
         var status = PodStatus(message: "m")
         if withCauses { status.recordedFindings.notices = [ContainerNotice(container: "c", .crashLoop, "t", since: 1)] }
+        status.containers = [ContainerStatus(name: "c", state: .running, restartCount: 3)]
+        status.containers[0].updateCount = withCauses ? 2 : 0
         var failure = JobFailure(exitCode: 137, reason: "r")
         failure.recordedCause = cause
         var commit = ScatterJobCommand.Commit()
