@@ -58,6 +58,9 @@ public final class ClusterClient {
     /// Refuses nodes of any other cluster, also when reconnecting. Call it before the first request. Nil accepts all.
     public func expectCluster(named name: String?) { book.cluster = name }
 
+    /// For questions about one node, which no other member may answer in its place. Call it before the first request.
+    public func stayWithGivenNodes() { book.isFixed = true }
+
     /// Closes all connections. Open requests fail with `interrupted`.
     public func close() {
         guard !isClosed else { return }

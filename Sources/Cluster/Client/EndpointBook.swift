@@ -14,6 +14,8 @@ final class EndpointBook {
     let origin: String
     /// If set, nodes of clusters with another name are refused.
     var cluster: String?
+    /// If set, the client never turns to another member.
+    var isFixed: Bool = false
     private(set) var preferred = 0
     private var lookupError: CoterieError?
     /// Whether any node has ever answered. If so, the cluster exists and may come back.
@@ -42,6 +44,7 @@ final class EndpointBook {
 
     /// Adds the addresses of other members, so that the client finds the cluster even if all given nodes are gone.
     func learn(_ addresses: [SocketAddress]) {
+        guard !isFixed else { return }
         let current = endpoints.indices.contains(preferred) ? endpoints[preferred] : nil
         var known = Array(endpoints[..<given])
         for address in addresses where !known.contains(address) && known.count < given + EndpointBook.learnedLimit {

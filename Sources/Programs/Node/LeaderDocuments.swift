@@ -7,7 +7,7 @@ import Protocol
 import Security
 import Wire
 
-/// One connection to the present leader, kept while somebody asks.
+/// One connection to the present leader, or to another node that only itself can answer for. It is kept while somebody asks.
 final class LeaderDocuments {
     private let loop: EventLoop
     private var client: (address: SocketAddress, key: ClusterKey, ClusterClient)?
@@ -19,16 +19,17 @@ final class LeaderDocuments {
     }
 
     func query(
-        _ query: Query, at leader: SocketAddress, key: ClusterKey,
+        _ query: Query, at leader: SocketAddress, key: ClusterKey, deadline: TimeSpan? = nil,
         then: @escaping (Result<JSONValue, CoterieError>) -> Void
     ) {
         if client?.address != leader || client?.key != key { close() }
         let asked =
             client?.2
             ?? ClusterClient(loop: loop, endpoints: [leader], key: key, origin: "the leader", timeout: .seconds(1))
+        asked.stayWithGivenNodes()
         client = (leader, key, asked)
         idle.start(after: .seconds(30)) { [weak self] in self?.close() }
-        asked.query(query) { then($0) }
+        asked.query(query, deadline: deadline) { then($0) }
     }
 
     func close() {
