@@ -150,7 +150,7 @@ let programs = inFolder(
                 "CPlatform", "Model", "Wire", "Security", "EventLoop", "Transport", "Credentials", "Queues",
                 "Scheduling", "Membership", "Consensus", "Journal", "Protocol", "NodeCore", "Client", "Images", "Pods",
                 "Content", "ScatterJobs", "PatternKit", "ScatterCore", "CentralLogs", "Sidecar", "Replicas",
-                "ScatterClient", "JobFiles",
+                "ScatterClient", "JobFiles", "API",
             ]),
         .executableTarget(
             name: "coterie",
@@ -262,7 +262,7 @@ let tests = [
                 name: "NodeTests",
                 dependencies: [
                     "Model", "Wire", "Security", "EventLoop", "Transport", "Credentials", "Queues", "Scheduling",
-                    "Consensus", "Journal", "Protocol", "NodeCore", "Node",
+                    "Consensus", "Journal", "Protocol", "NodeCore", "Node", "Pods",
                 ]),
             .testTarget(name: "CommandTests", dependencies: ["Model", "Wire", "coterie"]),
         ]),

@@ -99,6 +99,8 @@ extension NodeCore {
         case .problems, .metrics, .snapshot, .snapshotPiece, .tubeUse, .reservations, .attempts, .ownArchive, .ownPod,
             .lostLogs, .shipping, .adapting, .storedLogs:
             return .failure(CoterieError(.badInput, "\(query.path) is served by the driver"))
+        case .usage, .queueHistory, .runningErrors:
+            return .failure(CoterieError(.badInput, "\(query.path) is measured by the driver"))
         case .podLog, .events: return .failure(CoterieError(.badInput, "\(query.path) can only be watched"))
         }
     }

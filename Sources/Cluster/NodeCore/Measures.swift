@@ -85,6 +85,12 @@ extension NodeCore {
         ]
     }
 
+    /// The busiest tubes and the sum of the others. Nil without a leader, when this node's state may be out of date.
+    public mutating func currentTubes() -> (named: [(String, TubeFigures)], others: TubeFigures)? {
+        guard history.fence == nil, raft?.leader != nil else { return nil }
+        return namedTubes.figures(of: state.queues, now: queueTime)
+    }
+
     /// The busiest tubes, and last the sum of the others, which has no name.
     private mutating func tubesDocument(_ time: UInt64) -> JSONValue {
         let (named, others) = namedTubes.figures(of: state.queues, now: time)

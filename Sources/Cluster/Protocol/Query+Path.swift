@@ -16,6 +16,7 @@ extension Query {
         case .version: "version"
         case .raft: "raft"
         case .metrics: "metrics"
+        case .usage(let usage): usage.path
         case .roundTrip(let a, let b): join("rtt", a, b)
         case .keys: "keys"
         case .credentials: "credentials"
@@ -24,6 +25,7 @@ extension Query {
         case .queues: "queues"
         case .localQueues: "queues/"
         case .queueTotals: "queue-stats"
+        case .queueHistory(let name): join("queue-history", name)
         case .queue(let name): join("queues", name)
         case .queueSettings(let name): join("queues", name, "settings")
         case .queueJobs(let name, let state, let limit): join("queues", name, "jobs", state?.name ?? "all", "\(limit)")
@@ -51,6 +53,7 @@ extension Query {
         case .gathers: "gathers"
         case .gather(let id): join("gathers", id)
         case .attempts(let id, let after, let isLocal): join("attempts", id, "\(after)", isLocal ? "here" : nil)
+        case .runningErrors(let id): join("running-errors", id)
         case .scatterRevision(let id): join("scatter", id)
         case .scatterRecord(let id, let segments, let batches): join("scatter", id, "\(segments)", "\(batches)")
         case .ownArchive(let digest): join("own-archive", digest)
@@ -78,6 +81,8 @@ extension Query {
             switch parts.first {
             case "queues" where rest.isEmpty: name.last == UInt8(ascii: "/") ? .localQueues : .queues
             case "queues": try Query.inQueue(rest[0], Array(rest.dropFirst()))
+            case "usage": UsageQuery(rest, Query.values(in: parameters)).map { .usage($0) }
+            case "queue-history" where rest.count <= 1: .queueHistory(rest.first)
             case "stored-logs" where rest.isEmpty: .storedLogs(parameters: parameters)
             case "logs" where rest.count == 1: .podLog(PodLogQuery(pod: rest[0], Query.values(in: parameters)))
             case "events" where rest.isEmpty: Query.events(Query.values(in: parameters))
@@ -122,6 +127,7 @@ extension Query {
         case ("attempts", 1): .attempts(gather: name, after: 0, isLocal: false)
         case ("attempts", 2...3) where rest.count == 2 || rest[2] == "here":
             natural(1).map { .attempts(gather: name, after: $0, isLocal: rest.count == 3) }
+        case ("running-errors", 1): .runningErrors(gather: name)
         case ("scatter", 1): .scatterRevision(name)
         case ("scatter", 3):
             UInt32(rest[1]).flatMap { segments in

@@ -12,6 +12,7 @@ public enum Query: Hashable, Sendable {
     case version
     case raft
     case metrics
+    case usage(UsageQuery)
     /// Between two nodes, given by name or id. Only one of the two can answer.
     case roundTrip(String, String)
     case keys
@@ -25,6 +26,8 @@ public enum Query: Hashable, Sendable {
     /// The same without asking another node.
     case localQueues
     case queueTotals
+    /// The last hour of one queue, or of the busiest ones and the sum of all.
+    case queueHistory(String?)
     case queue(String)
     case queueSettings(String)
     /// The jobs in one state, or in all, without their bodies.
@@ -61,6 +64,8 @@ public enum Query: Hashable, Sendable {
     case gather(String)
     /// With `isLocal`, the node asks no other node.
     case attempts(gather: String, after: Int, isLocal: Bool)
+    /// The end of what each running shard has written to standard error.
+    case runningErrors(gather: String)
     /// For watches: changes whenever the job's record does.
     case scatterRevision(String)
     /// The job's record, without the input segments and result batches that the client has.
@@ -126,6 +131,8 @@ extension Query {
             .storedLogs, .events:
             .claim(.read)
         case .podLog(let log): .logsOfPod(log.pod)
+        case .usage(let usage): .claim(usage.claim)
+        case .queueHistory(let name): .claim(.queue(name ?? "*", .stats))
         case .queues, .localQueues, .queueTotals: .claim(.queue("*", .stats))
         case .queue(let name), .queueSettings(let name), .queueJobs(let name, _, _): .claim(.queue(name, .stats))
         case .nextJob(let name, _): .claim(.queue(name, .read))
@@ -133,7 +140,7 @@ extension Query {
         case .job(let id), .jobOutcome(let id): .queueOfJob(id, .read)
         case .elections: .claim(.election("*", .observe))
         case .election(let name): .claim(.election(name, .observe))
-        case .gather(let id), .attempts(let id, _, _): .claim(.gather(id, reports: false))
+        case .gather(let id), .attempts(let id, _, _), .runningErrors(let id): .claim(.gather(id, reports: false))
         // The whole record has the values of the job's environment.
         case .scatterRevision(let id), .scatterRecord(let id, _, _): .claim(.gather(id, reports: true))
         // Only those need the values who may put them into a pod.

@@ -15,6 +15,8 @@ public struct ContainerNotice: Hashable, Sendable, CustomStringConvertible {
         case cannotConvert
         /// An adapter has taken an input for whole without knowing that its writer was done.
         case cannotVerify
+        /// The container would use more CPU than its limit allows.
+        case throttled
 
         public var text: String {
             switch self {
@@ -28,6 +30,7 @@ public struct ContainerNotice: Hashable, Sendable, CustomStringConvertible {
             case .unsentLogs: "left lines unsent"
             case .cannotConvert: "cannot convert"
             case .cannotVerify: "cannot verify"
+            case .throttled: "is held at its CPU limit"
             }
         }
     }

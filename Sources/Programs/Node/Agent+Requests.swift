@@ -40,6 +40,10 @@ extension Agent {
         switch query {
         case .problems: return respond(self.problems(for: authority))
         case .metrics: return respond(.success(self.metricsDocument.utf8))
+        case .usage(let question): return { self.answerUsage(question, for: id) }
+        case .queueHistory(let name):
+            return respond(.success(self.usage.history.queueDocument(name, now: self.loop.now).utf8))
+        case .runningErrors(let gather): return { self.answerRunningErrors(of: gather, for: id) }
         case .tubeUse: return respond(.success(RemoteTubeUse.document(of: self.queueServer.tubeUse).utf8))
         case .reservations(let after):
             return respond(.success(self.core.reservationsDocument(after: after, now: self.loop.now).utf8))

@@ -37,6 +37,9 @@ public final class Agent {
     var hasHandedOver: Bool = false
     lazy var portProbe: PortProbe = PortProbe(loop: loop)
     lazy var gpuWatch: GPUWatch = GPUWatch(loop: loop, options: options)
+    lazy var usage: UsageKeeper = UsageKeeper(loop: loop, directory: directory) { [pods] in
+        pods.runtime?.usageSources ?? []
+    }
     let watches: Watches
     let queueServer: QueueServer
     var exports = SnapshotDownloads()
@@ -247,6 +250,7 @@ public final class Agent {
         pods.volumes.onReport = { [weak self] in self?.input(.volumeReport($0)) }
         pods.volumes.onLog = { [weak self] level, text in self?.log(level, text) }
         pods.cronJob = { [weak self] in self?.core.cronJob(of: $0) }
+        pods.runtime?.onLastUsage = { [weak self] in self?.recordLastUsage(of: $0) }
         pods.leads = { [weak self] in self?.core.leads($0) ?? false }
         pods.startTurn = { [weak self] in self?.startTurn(of: $0) }
         pods.waivedLimits = { [weak self] in self?.waivedLimits(of: $0) ?? [] }
@@ -320,6 +324,7 @@ public final class Agent {
             self?.followAccess()
             self?.followScatterJobs()
             self?.followLogs()
+            self?.followUsage()
             self?.followHandover()
             self?.lookForGPUs()
             self?.probeNextNode()
@@ -598,6 +603,7 @@ public final class Agent {
         broker.stop()
         scatter.stop()
         logs?.stop()
+        usage.stop()
         imageHandover.stop()
         clients.stop()
         peers.stop()

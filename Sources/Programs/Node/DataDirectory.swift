@@ -36,6 +36,8 @@ extension DataPaths {
     var externalHostsPath: String { path + "/external-hosts" }
     /// Which users the pods have had.
     var podNumbersPath: String { path + "/pod-numbers" }
+    /// See ``JobUsageLedger``.
+    var jobUsagePath: String { path + "/job-usage" }
 }
 
 /// A locked data directory. The lock is advisory (`flock`), lasts as long as this value's descriptor is open, and ends

@@ -648,6 +648,9 @@ final class PodAgent {
         assignedRecords?.first { $0.name == pod } ?? latestRun(of: pod).flatMap { runs[$0]?.record }
     }
 
+    /// What the cluster last said about this run of a pod.
+    func record(ofRun key: String) -> PodRecord? { runs[key]?.record }
+
     /// A pod on this node as the runtime has it, which the cluster may not know yet.
     func present(_ pod: String) -> (PodSpec, PodStatus)? {
         guard let key = latestRun(of: pod), let spec = runtime?.spec(key: key), let status = runtime?.status(key: key)

@@ -5,13 +5,14 @@ import Wire
 struct Metrics {
     private var out = ""
 
-    static func text(status: JSONValue, raft: JSONValue, node: JSONValue) -> String {
+    static func text(status: JSONValue, raft: JSONValue, node: JSONValue, usage: JSONValue) -> String {
         var metrics = Metrics()
         metrics.addCluster(status)
         metrics.addLog(status, raft, node)
         metrics.addRequests(raft, node)
         metrics.addQueues(status, node)
         metrics.addPods(status, node)
+        metrics.addUsage(usage)
         metrics.addGossip(raft, node)
         metrics.addProcess(status, node)
         return metrics.out
@@ -215,6 +216,35 @@ struct Metrics {
         add(
             "coterie_gather_shards", .gauge, "Shards of all scatter-gather jobs that the cluster remembers.",
             by: "state", node["shards"])
+    }
+
+    // MARK: - Usage
+
+    private mutating func addUsage(_ node: JSONValue) {
+        add("coterie_node_cores", .gauge, "Cores that this node offers to pods.", node["cores"])
+        add("coterie_node_gpus", .gauge, "GPUs that this node offers to pods.", node["gpus"])
+        add("coterie_node_cpu_seconds_total", .counter, "CPU time of the whole machine.", node["cpuSeconds"])
+        add("coterie_node_memory_bytes", .gauge, "Memory in use on the whole machine.", node["memoryBytes"])
+        add("coterie_node_memory_size_bytes", .gauge, "Memory of the machine.", node["machineMemoryBytes"])
+        let families: [(name: String, kind: Kind, help: String, member: String)] = [
+            ("coterie_pod_cpu_seconds_total", .counter, "CPU time of a pod on this node.", "cpuSeconds"),
+            ("coterie_pod_cpu_limit_cores", .gauge, "The sum of its containers' CPU limits.", "cpuLimit"),
+            (
+                "coterie_pod_throttled_seconds_total", .counter,
+                "Length of the scheduler periods in which its containers reached their CPU limits.", "throttledSeconds"
+            ),
+            ("coterie_pod_memory_bytes", .gauge, "Its memory, without idle file cache.", "memoryBytes"),
+            ("coterie_pod_memory_limit_bytes", .gauge, "The sum of its containers' memory limits.", "memoryLimitBytes"),
+            ("coterie_pod_running_shard", .gauge, "The number of the shard that a leaf runs.", "shard"),
+        ]
+        for family in families {
+            begin(family.name, family.kind, family.help)
+            for pod in node["pods"]?.arrayValue ?? [] {
+                guard let value = pod[family.member]?.doubleValue else { continue }
+                let gather: (String, String)? = pod["gather"]?.stringValue.map { ("gather", $0) }
+                add(family.name, Metrics.text(["pod": pod["name"]?.stringValue ?? ""], and: gather), value)
+            }
+        }
     }
 
     // MARK: - The node

@@ -204,9 +204,11 @@ struct DescribeCommand: ParsableCommand {
             case "Pod":
                 let pod = try await client.query(.pod(name))
                 let events = Invocation.options.json ? "" : try await DescribeCommand.events(name, client)
-                Invocation.show(pod) { DescribeCommand.text($0) + events }
+                let usage: JSONValue = await ClusterUsage.ask(client, about: [pod]).pod(PodRow(document: pod))
+                Invocation.show(pod.adding("usage", usage)) { DescribeCommand.text($0) + events }
             case "Gather", "ScatterGather":
-                Invocation.show(try await client.query(.gather(name)), human: yamlText)
+                let gather: JSONValue = await UsageText.adding(to: try await client.query(.gather(name)), client)
+                Invocation.show(gather, human: UsageText.text(ofGather:))
             case KindName.service:
                 Invocation.show(try await client.query(.service(name)), human: ServiceRows.text)
             case KindName.volumeClaim:
@@ -223,11 +225,16 @@ struct DescribeCommand: ParsableCommand {
                 else {
                     throw CoterieError(.notFound, "there is no node \(name)")
                 }
-                Invocation.show(member, human: yamlText)
+                let usage: ClusterUsage = await ClusterUsage.ask(client, node: member.string("name"))
+                Invocation.show(member.adding("usage", usage.node(member.string("name")))) { _ in
+                    yamlText(member) + UsageText.text(usage)
+                }
             default:
-                let pods = try await client.query(.pods).list("items").filter { pod in
+                let owned = try await client.query(.pods).list("items").filter { pod in
                     PodRow(document: pod).owner.map { $0.kind == kind && $0.name == name } ?? false
                 }
+                let usage: ClusterUsage = await ClusterUsage.ask(client, about: owned)
+                let pods: [JSONValue] = owned.map { $0.adding("usage", usage.pod(PodRow(document: $0))) }
                 let object = try await client.query(.workloads(kind: kind)).list("items").first {
                     $0["metadata"]?["name"]?.stringValue == name
                 }
@@ -294,10 +301,10 @@ struct DescribeCommand: ParsableCommand {
             ).split(whereSeparator: \.isNewline).joined(separator: " ")
             containers.add(
                 container.cell("name"), stateText(status["state"] ?? .null), status.cell("ready"),
-                "\(status.int("restartCount"))", stateText(status["lastState"] ?? .null),
+                "\(PodRow.restarts(of: status))", stateText(status["lastState"] ?? .null),
                 container.cell("image"), command.isEmpty ? "-" : String(command.prefix(60)))
         }
-        return out + containers.text()
+        return out + containers.text() + UsageText.text(ofPod: pod["usage"] ?? .null)
     }
 
     private static func stateText(_ state: JSONValue) -> String {

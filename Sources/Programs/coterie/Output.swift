@@ -8,7 +8,8 @@ import Wire
 struct Table {
     private var rows: [[String]]
 
-    init(_ headers: String...) { rows = [headers.map(TerminalText.line)] }
+    init(_ headers: String...) { self.init(headers) }
+    init(_ headers: [String]) { rows = [headers.map(TerminalText.line)] }
 
     mutating func add(_ cells: String...) { add(cells) }
     mutating func add(_ cells: [String]) { rows.append(cells.map(TerminalText.line)) }

@@ -50,7 +50,11 @@ import Testing
             .shipping(container: name, failure: ""), .problems,
             .adapting(container: name, .cannotVerify, text: name), .adapting(container: name, .cannotConvert, text: ""),
         ]
-        for query in queries { #expect(try Query(path: query.path) == query) }
+        let usage: [Query] = [
+            .usage(UsageQuery(.gather(name), node: name)), .usage(UsageQuery(.history, isLocal: true)),
+            .usage(UsageQuery()), .queueHistory(name), .queueHistory(nil), .runningErrors(gather: name),
+        ]
+        for query in queries + usage { #expect(try Query(path: query.path) == query) }
     }
 
     @Test(arguments: [

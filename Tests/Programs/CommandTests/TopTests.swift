@@ -29,7 +29,13 @@ import Wire
                 "queue": ["puts": JSONValue(puts)],
                 "tubes": [tube("mail", 9, puts), tube("pages", 3, 0), tube("idle", 0, 70), tube(.null, 0, 9)],
             ],
-            gathers: ["gathers": []], pods: ["items": []])
+            gathers: ["gathers": []], pods: ["items": []],
+            usage: ClusterUsage(nodes: [
+                [
+                    "name": "a", "cpu": 0.25, "machineCores": 4,
+                    "pods": [["name": "leaf", "node": "a", "gather": "j", "shard": 7, "cpu": 1.5, "cpuLimit": 2]],
+                ], ["name": "b", "cores": 8, "unknown": "it is down"],
+            ]))
     }
 
     private func figures(looks: Int = 3) -> TopFigures {
@@ -62,7 +68,7 @@ import Wire
         let figures = figures()
         var screen = TopScreen()
         (screen.columns, screen.rows) = (columns, rows)
-        for key in ["1", "2", "3", "4", "?", "x", "/", "m"] {
+        for key in ["1", "2", "3", "4", "5", "?", "x", "/", "m"] {
             _ = screen.press(.character(Character(key)), figures)
             let lines = screen.draw(figures)
             #expect(lines.count == rows && lines.allSatisfy { $0.text.count <= columns }, "after \(key)")
@@ -75,8 +81,8 @@ import Wire
         func names() -> [String] { screen.draw(figures).dropFirst(5).prefix(3).map { String($0.text.prefix(1)) } }
         #expect(names() == ["a", "b", "c"])
         _ = screen.press(.down, figures)
-        // The round trip is the fifth column.
-        for _ in 0..<5 { _ = screen.press(.right, figures) }
+        // The round trip is the eleventh column.
+        for _ in 0..<11 { _ = screen.press(.right, figures) }
         #expect(names() == ["b", "c", "a"])
         let chosen = screen.draw(figures).first {
             $0.parts.contains { $0.style == .selected && $0.text.hasPrefix("b") }
@@ -88,6 +94,17 @@ import Wire
         #expect(screen.detail?.name == "b")
         _ = screen.press(.escape, figures)
         #expect(screen.detail == nil && names() == ["a", "c", "b"])
+    }
+
+    @Test func usageIsShownOrSaidToBeUnknown() {
+        let figures = figures()
+        var screen = TopScreen()
+        screen.columns = 200
+        func text() -> String { screen.draw(figures).map(\.text).joined(separator: "\n") }
+        #expect(text().contains(/\na .* 0.25\/4\s/) && text().contains(/\nb .* unknown +unknown +unknown +8\s/))
+        #expect(text().contains("the usage of b is unknown: it is down"))
+        _ = screen.press(.character("5"), figures)
+        #expect(text().contains(/\nj +7 +1.50\/2 +unknown +unknown +a +leaf/))
     }
 
     @Test func aSearchLeavesTheRowsThatHaveTheText() {

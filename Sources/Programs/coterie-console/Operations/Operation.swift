@@ -32,7 +32,7 @@ struct Operation: Sendable {
     let run: @Sendable (Call) async throws -> JSONValue?
 
     static let all: [Operation] =
-        reading + jobs + results + runningShards + directShards + queues + locks + manifests + sampleSheets
+        reading + jobs + results + runningShards + directShards + queues + locks + manifests + sampleSheets + usage
     private static let templates: [[Substring]] = all.map { $0.path.split(separator: "/") }
 
     /// The operations at a path, each with the values of its variables, which are still percent-encoded.

@@ -17,7 +17,7 @@ extension Operation {
     }
 
     /// The agent's answer to a query.
-    private static func document(
+    static func document(
         _ path: String, _ summary: String, _ schema: Schema = .document([]), access: Access = .readers,
         _ query: @escaping @Sendable (Call) throws -> Query
     ) -> Operation {

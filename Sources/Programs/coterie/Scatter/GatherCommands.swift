@@ -85,9 +85,10 @@ struct GatherShow: ParsableCommand {
         try Invocation.withClientAndLoop { client, loop in
             var gather = try await client.query(.gather(id))
             if GatherText.isOver(gather), let loss = await GatherShow.loss(of: id, ClusterAPI(client, loop)) {
-                gather = .object((gather.objectValue ?? []) + [.init("dataLost", .string("\(loss)"))])
+                gather = gather.adding("dataLost", .string("\(loss)"))
             }
-            Invocation.show(gather, human: yamlText)
+            if GatherText.isOver(gather) { gather = await UsageText.adding(to: gather, client) }
+            Invocation.show(gather, human: UsageText.text(ofGather:))
         }
     }
 

@@ -38,15 +38,17 @@ struct TopCommand: ParsableCommand {
         let queues = try await client.query(.queues)
         let gathers = try await client.query(.gathers)
         let pods = try await client.query(.pods)
+        let usage: ClusterUsage = await ClusterUsage.ask(client)
         let document: JSONValue = [
             "status": status, "members": members["members"] ?? .null, "tubes": queues["tubes"] ?? .null,
             "pods": pods["items"] ?? .null, "gathers": gathers["gathers"] ?? .null,
+            "usage": usage.failure == nil ? .array(usage.nodes) : .null,
         ]
         Invocation.showItem(document) { _ in
             var parts = [StatusCommand.text(status), MembersCommand.text(members), QueueList.text(queues)]
             if !gathers.list("gathers").isEmpty { parts.append(GatherText.table(gathers.list("gathers"))) }
             parts.append(PodRow.table(pods.list("items"), wide: false))
-            return parts.joined(separator: "\n")
+            return parts.joined(separator: "\n") + UsageText.text(usage)
         }
     }
 }
@@ -61,6 +63,8 @@ final class TopSession {
     private var figures: TopFigures
     private var screen = TopScreen()
     private var drawn: [TopLine] = []
+    private var usage: ClusterUsage = ClusterUsage(failure: "it is being measured")
+    private var isMeasuring: Bool = false
     private var isOver = false
     private var wantsLook = false
     private var sleeper: CheckedContinuation<Void, Never>?
@@ -105,11 +109,22 @@ final class TopSession {
         }
     }
 
+    /// A frozen node delays the answer by seconds, so no look waits for it.
+    private func measure() {
+        guard !isMeasuring else { return }
+        isMeasuring = true
+        loop.spawn { [self] in
+            usage = await ClusterUsage.ask(client)
+            isMeasuring = false
+        }
+    }
+
     private func look() async throws {
+        measure()
         let documents = TopDocuments(
             status: try await client.query(.status, deadline: .seconds(3)), members: try await client.query(.members),
             metrics: try await client.query(.metrics), gathers: try await client.query(.gathers),
-            pods: try await client.query(.pods))
+            pods: try await client.query(.pods), usage: usage)
         figures.update(documents, at: loop.now)
         guard let detail = screen.detail else { return }
         do { screen.detailLines = try await details(detail.view, detail.name, documents) } catch let error
@@ -124,14 +139,21 @@ final class TopSession {
         case .members:
             let member = documents.members.list("members").first { $0["name"]?.stringValue == name } ?? .null
             let pods = documents.pods.list("items").filter { PodRow(document: $0).node == name }
-            text = yamlText(member) + (pods.isEmpty ? "" : "\n" + PodRow.table(pods, wide: false))
+            text =
+                yamlText(member) + UsageText.text(ClusterUsage(nodes: [usage.node(name)]))
+                + (pods.isEmpty ? "" : "\n" + PodRow.table(pods, wide: false))
         case .tubes:
             let next = try? await client.query(.nextJob(name, state: nil))
             text =
                 yamlText(try await client.query(.queue(name)))
                 + (next.map { "\nnext job:\n" + yamlText($0) } ?? "")
-        case .gathers: text = yamlText(try await client.query(.gather(name)))
-        case .pods: text = DescribeCommand.text(try await client.query(.pod(name)))
+        case .gathers:
+            text =
+                UsageText.text(ofGather: try await client.query(.gather(name)))
+                + UsageText.text(ofPods: usage.shards.filter { $0["gather"] == .string(name) })
+        case .pods, .shards:
+            let pod: JSONValue = try await client.query(.pod(name))
+            text = DescribeCommand.text(pod.adding("usage", usage.pod(PodRow(document: pod))))
         }
         return TerminalText.withoutColors(text).split(separator: "\n", omittingEmptySubsequences: false).map(
             String.init)

@@ -36,7 +36,7 @@ struct TopTable {
 }
 
 enum TopView: Int, CaseIterable {
-    case members, tubes, gathers, pods
+    case members, tubes, gathers, pods, shards
 
     var title: String {
         switch self {
@@ -44,6 +44,7 @@ enum TopView: Int, CaseIterable {
         case .tubes: "Tubes"
         case .gathers: "Gathers"
         case .pods: "Pods"
+        case .shards: "Shards"
         }
     }
 }
@@ -55,6 +56,7 @@ struct TopDocuments {
     var metrics: JSONValue
     var gathers: JSONValue
     var pods: JSONValue
+    var usage: ClusterUsage
 }
 
 struct TopFigures {
@@ -71,6 +73,8 @@ struct TopFigures {
     /// The share of one core that the answering node's event loop uses.
     private(set) var load = Rate()
     private(set) var memory = 0.0
+    /// Which figures of usage are missing, and why.
+    private(set) var gaps: [String] = []
     private var tubePuts: [String: Rate] = [:]
     private var tubeDeletes: [String: Rate] = [:]
     private var shards: [String: WorkRate] = [:]
@@ -88,16 +92,21 @@ struct TopFigures {
         load.count(metrics["turnSeconds"]?["sum"]?.doubleValue ?? 0, at: time)
         memory = metrics["residentBytes"]?.doubleValue ?? 0
         let pods = documents.pods.list("items").map(PodRow.init(document:))
-        tables[.members] = members(documents.members.list("members"), pods)
+        tables[.members] = members(documents.members.list("members"), pods, documents.usage)
         tables[.tubes] = tubes(metrics.list("tubes"), at: time)
         tables[.gathers] = gathers(documents.gathers.list("gathers"), at: time)
-        tables[.pods] = TopFigures.table(of: pods)
+        tables[.pods] = TopFigures.table(of: pods, documents.usage)
+        tables[.shards] = TopFigures.table(ofShards: documents.usage.shards)
+        gaps = documents.usage.gaps
     }
 
-    private mutating func members(_ members: [JSONValue], _ pods: [PodRow]) -> TopTable {
+    private mutating func members(_ members: [JSONValue], _ pods: [PodRow], _ usage: ClusterUsage) -> TopTable {
         var counts: [String: Int] = [:]
         for pod in pods where pod.status["phase"] == "Running" { counts[pod.node, default: 0] += 1 }
-        var table = TopTable(titles: ["NAME", "STATE", "ROLE", "PODS", "RTT", "", "ADDRESS", "VERSION", "TAGS"])
+        var table = TopTable(
+            titles: ["NAME", "STATE", "ROLE", "PODS"] + UsageText.nodeTitles + [
+                "RTT", "", "ADDRESS", "VERSION", "TAGS",
+            ])
         var seen: [String: History] = [:]
         for member in members {
             let (id, name) = (member.string("id"), member.string("name"))
@@ -113,6 +122,7 @@ struct TopFigures {
                     cells: [
                         .words(name), .state(state), .words(role, role == "leader" ? .good : .plain),
                         .number(Double(counts[name] ?? 0)),
+                    ] + UsageText.cells(ofNode: usage.node(name)) + [
                         trip.map { TopCell(text: "\(fixed($0, digits: 2))ms", value: $0) } ?? .words("-", .faint),
                         .words(trips.graph(TopFigures.graphWidth, blocks: hasBlocks), .faint),
                         .words(member.string("address")), .words(member.string("version")),
@@ -193,18 +203,32 @@ struct TopFigures {
             + String(repeating: hasBlocks ? "░" : ".", count: TopFigures.graphWidth - full)
     }
 
-    private static func table(of pods: [PodRow]) -> TopTable {
-        var table = TopTable(titles: ["NAME", "STATUS", "READY", "RESTARTS", "NODE", "AGE", "OWNER", "REASON"])
+    private static func table(of pods: [PodRow], _ usage: ClusterUsage) -> TopTable {
+        var table = TopTable(
+            titles: ["NAME", "STATUS", "READY", "RESTARTS"] + UsageText.titles + ["NODE", "AGE", "OWNER", "REASON"])
         for pod in pods {
             table.rows.append(
                 .init(
                     name: pod.name,
                     cells: [
                         .words(pod.name), .state(pod.state), .words(pod.ready),
-                        .number(Double(pod.restarts), .doubtful), .words(pod.node), .words(pod.age),
+                        .number(Double(pod.restarts), .doubtful),
+                    ] + UsageText.cells(usage.pod(pod)) + [
+                        .words(pod.node), .words(pod.age),
                         .words(pod.owner.map { "\($0.kind)/\($0.name)" } ?? "-", .faint), .words(pod.reason),
                     ]))
         }
         return table
+    }
+
+    /// A row has the name of the shard's pod.
+    private static func table(ofShards shards: [JSONValue]) -> TopTable {
+        let rows: [TopTable.Row] = shards.map { pod in
+            let number = TopCell(text: pod.cell("shard"), value: pod["shard"]?.doubleValue)
+            let place: [TopCell] = [.words(pod.string("node")), .words(pod.string("name"), .faint)]
+            return TopTable.Row(
+                name: pod.string("name"), cells: [.words(pod.string("gather")), number] + UsageText.cells(pod) + place)
+        }
+        return TopTable(titles: ["GATHER", "SHARD"] + UsageText.titles + ["NODE", "POD"], rows: rows)
     }
 }

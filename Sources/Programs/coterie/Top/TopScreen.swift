@@ -67,7 +67,7 @@ struct TopScreen {
     var complaint: String?
 
     private static let help = [
-        "1-4, Tab    another table", "up, down    choose a row", "Enter       its details; Esc goes back",
+        "1-5, Tab    another table", "up, down    choose a row", "Enter       its details; Esc goes back",
         "left, right sort by another column; r turns the order around, o is the order of the cluster",
         "/           show only rows with a text; Esc shows all", "Space       pause or resume",
         "q           quit",
@@ -213,7 +213,7 @@ struct TopScreen {
         }
         lines = Array(lines.prefix(max(0, rows - 1)))
         while lines.count < rows - 1 { lines.append(TopLine()) }
-        return (lines + [footer]).map { $0.clipped(to: columns) }
+        return (lines + [footer(figures)]).map { $0.clipped(to: columns) }
     }
 
     private func header(_ figures: TopFigures) -> [TopLine] {
@@ -301,13 +301,14 @@ struct TopScreen {
         return lines
     }
 
-    private var footer: TopLine {
+    private func footer(_ figures: TopFigures) -> TopLine {
         if isTyping { return TopLine("/\(filter)_", .strong) }
         if let complaint { return TopLine(complaint, .bad) }
         if detail != nil { return TopLine("up, down scroll   Esc back   q quit", .faint) }
         var line = TopLine()
         if isPaused { line.add("paused; Space resumes   ", .doubtful) }
         if !filter.isEmpty { line.add("only \"\(filter)\"; Esc shows all   ", .doubtful) }
+        if view != .tubes, view != .gathers, let gap = figures.gaps.first { line.add(gap + "   ", .doubtful) }
         line.add("Enter details   left, right sort   / search   ? help   q quit", .faint)
         return line
     }
