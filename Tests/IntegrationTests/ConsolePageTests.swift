@@ -107,6 +107,46 @@ extension Integration {
             }
         }
 
+        @Test(.enabled(if: Programs.canRunPods, "pods need root and namespaces"))
+        func thePageShowsThePastAndWhatSidecarsAndRunningShardsWrite() async throws {
+            try await withCluster(2, expect: 1, http: true) { cluster in
+                try await cluster.ok(["queue", "put", "mail", "--lines"], input: "a\nb\nc\n")
+                try await cluster.ok(["apply", "-f", "-"], input: Usage.heldPod)
+                try await cluster.ok([
+                    "scatter", "--name", "stuck", "--index", "2", "--parallel", "1", "--detach", "--leaf",
+                    "[ $COTERIE_SHARD = 0 ] || { echo '<i>waiting</i>' >&2; sleep 600; }",
+                ])
+                try await cluster.ok(["scatter", "--name", "next", "--from", "stuck", "--detach", "--leaf", "cat"])
+                let reader = try await HTTPCaller(cluster, role: "reader")
+                try await eventually("the node has recorded the jobs", within: 60) {
+                    try await reader.ok("GET /v1/history/queues/mail").text.contains(",3,0,0,0,3,0]")
+                }
+                try await cluster.ok(["queue", "put", "mail"], input: "d")
+                try await withPage(of: cluster.nodes[0], cluster) { browser in
+                    func shows(_ selector: String, _ pattern: String) async throws {
+                        try await browser.until(
+                            "\(selector) shows \(pattern)", within: 60,
+                            "/\(pattern)/.test(document.querySelector('\(selector)')?.innerText)")
+                    }
+                    try await browser.until(
+                        "the chart has a reading from before the page",
+                        "import('/page/queues.js').then(page => page.history.get('mail')?.ready.includes(3) ?? false)")
+                    try await shows(".usage", #"n1\s+[\d.]+ of \d+\s+[\d.]+ .iB of"#)
+                    try await browser.evaluate("location.hash = '#/pods/held'")
+                    try await shows("#details", "of 64 MiB, throttled")
+                    try await browser.evaluate("document.querySelector('#details .tabs button').click()")
+                    try await shows("#details .log", "^<b>side<.b>")
+                    try await browser.evaluate("location.hash = '#/gathers/stuck'")
+                    try await shows(".running", #"shard 1 on n.*\s+CPU [^]*<i>waiting<.i>"#)
+                    try await shows(".cards", #"next\s+waits for stuck"#)
+                    try await cluster.ok(["gather", "cancel", "stuck", "--shard", "1"])
+                    try await shows(".used", "cores for each leaf")
+                    try await browser.evaluate("location.hash = '#/events'")
+                    try await shows(".story", "1 of 2 shards failed, 1 done")
+                }
+            }
+        }
+
         @Test func nothingLooksWellWhenItsNodeIsDeadAndAnotherNodeAnswersSoon() async throws {
             try await withCluster(3, http: true) { cluster in
                 let node = try #require(try await cluster.leader())

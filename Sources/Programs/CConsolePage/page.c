@@ -41,6 +41,12 @@ static const unsigned char elections_js[] = {
 static const unsigned char events_js[] = {
 #embed "Page/events.js"
 };
+static const unsigned char usage_js[] = {
+#embed "Page/usage.js"
+};
+static const unsigned char shards_js[] = {
+#embed "Page/shards.js"
+};
 static const unsigned char details_js[] = {
 #embed "Page/details.js"
 };
@@ -69,6 +75,8 @@ static const struct coterie_page_file files[] = {
     FILE_OF("pods.js", "text/javascript", pods_js),
     FILE_OF("elections.js", "text/javascript", elections_js),
     FILE_OF("events.js", "text/javascript", events_js),
+    FILE_OF("usage.js", "text/javascript", usage_js),
+    FILE_OF("shards.js", "text/javascript", shards_js),
     FILE_OF("details.js", "text/javascript", details_js),
     FILE_OF("workloads.js", "text/javascript", workloads_js),
     FILE_OF("logs.js", "text/javascript", logs_js),

@@ -1,23 +1,32 @@
 // The panel at the side: one node or one job of scatter-gather. Other things have their panels beside their lists.
-import { bytes, count, h, link, plural, redraw, span } from './dom.js';
+import { bytes, count, h, link, list, plural, redraw, span } from './dom.js';
 import { command, drawCommands } from './commands.js';
 import { known } from './feed.js';
 import { restarts } from './pods.js';
+import { jobActivity } from './shards.js';
+import { nodeCharts, podUsage, usageLine } from './usage.js';
 import { OUTCOMES, attemptsOf } from './timeline.js';
 
 export function nodeDetails(name) {
   const commands = h('div');
   const facts = h('div');
-  const element = h('div', null, h('h2', null, name), facts, commands);
+  const charts = nodeCharts(name);
+  const podList = h('div');
+  const element = h('div', null, h('h2', null, name), facts, charts.element, podList, commands);
   const draw = () => {
     const member = known.members?.members.find(member => member.name === name);
     drawCommands(commands, Boolean(member), () => [command`describe node ${name}`, command`cordon ${name}`, command`drain ${name}`, command`transfer ${name}`, command`remove ${name}`]);
     const pods = (known.pods?.items ?? []).filter(pod => pod.spec.nodeName === name);
-    redraw(facts, [member, pods.map(pod => [pod.metadata.name, pod.status.phase])], () => (member ? [
+    charts.element.hidden = podList.hidden = !member;
+    if (member) charts.draw();
+    const rows = pods.slice(0, 60).map(pod => [pod.metadata.name, ` ${pod.status.phase}${restarts(pod) ? `, ${plural(restarts(pod), 'restart')}` : ''}`]);
+    redraw(podList, [pods.length, rows], () => [h('h3', null, plural(pods.length, 'pod')),
+      h('ul', { class: 'plain' }, rows.map(([pod, state]) => h('li', null, link('pods', pod), h('span', { class: 'faint' }, state), h('div', { class: 'faint use' }))))]);
+    podList.querySelectorAll('.use').forEach((line, i) => { line.textContent = usageLine(podUsage(pods[i])); });
+    redraw(facts, member ?? 'gone', () => (member ? [
       h('p', { class: { alive: 'good', suspect: 'watch', dead: 'bad' }[member.state] ?? 'faint' }, `${member.state}, ${member.role}${member.cordoned ? ', takes no new pods' : ''}`),
       h('dl', null, [['address', member.address], ['round trip', member.rttMilliseconds == null ? '–' : `${member.rttMilliseconds.toFixed(2)} ms from ${known.status.node.name}`],
         ['version', member.version], ['incarnation', count(member.incarnation)], ...Object.entries(member.tags).map(([tag, value]) => [tag, value])].map(([term, text]) => [h('dt', null, term), h('dd', null, text)])),
-      h('h3', null, plural(pods.length, 'pod')), h('ul', { class: 'plain' }, pods.slice(0, 60).map(pod => h('li', null, link('pods', pod.metadata.name), h('span', { class: 'faint' }, ` ${pod.status.phase}${restarts(pod) ? `, ${plural(restarts(pod), 'restart')}` : ''}`)))),
     ] : h('p', null, 'There is no such node.')));
   };
   return { element, draw };
@@ -35,18 +44,25 @@ function drawErrors(element, name) {
 }
 
 /** How many shards have failed, if any have, or else how many are done. */
-function outcome({ shards: { total, successful, failed, timedOut } }) {
+export function outcome({ shards: { total, successful, failed, timedOut } }) {
   const of = ` of ${plural(total, 'shard')}`;
   return failed + timedOut ? `${count(failed + timedOut)}${of} failed, ${count(successful)} done` : `${count(successful)}${of} done`;
 }
+
+/** The jobs whose results this one waits for. */
+export const awaited = gather => (gather.waitingCauses?.includes('sourceRunning') ? [...new Set((gather.sources ?? []).filter(source => source.state === 'running').map(source => source.id))] : []);
+
+const progress = gather => (awaited(gather).length ? `waits for ${list(awaited(gather))}` : `${gather.state}: ${outcome(gather)}`);
 
 export function gatherDetails(name, timeline) {
   const facts = h('div');
   const commands = h('div');
   const errors = h('div', { class: 'errors' });
-  const element = h('div', null, h('h2', null, name), facts, h('button', { type: 'button', onclick: () => timeline()?.showAll(name) }, 'show all of its shards'), errors, commands);
+  const activity = jobActivity(name);
+  const element = h('div', null, h('h2', null, name), facts, h('button', { type: 'button', onclick: () => timeline()?.showAll(name) }, 'show all of its shards'), activity.element, errors, commands);
   const draw = () => {
     drawErrors(errors, name);
+    activity.draw();
     const gather = known.gathers?.gathers.find(gather => gather.id === name);
     drawCommands(commands, gather?.state, () => [command`gather show ${name}`, command`gather logs ${name}`,
       gather?.state === 'running' && [command`gather watch ${name}`, command`gather shards ${name} --running`, command`gather logs ${name} --follow`, command`gather cancel ${name}`],
@@ -58,7 +74,7 @@ export function gatherDetails(name, timeline) {
       const bar = h('div', { class: 'share' });
       for (const [title, n, kind] of parts) if (n) { const piece = h('i', { class: `bar ${kind}`, title: `${title}: ${n}` }); piece.style.flexGrow = n; bar.append(piece); }
       return [
-        h('p', { class: { running: 'watch', succeeded: 'good', cancelled: 'faint' }[gather.state] ?? 'bad' }, `${gather.state}: ${outcome(gather)}`), bar,
+        h('p', { class: { running: 'watch', succeeded: 'good', cancelled: 'faint' }[gather.state] ?? 'bad' }, progress(gather)), bar,
         h('dl', null, [['leaf', h('code', null, gather.leaf)], gather.merge && ['merge', h('code', null, gather.merge)], ['took', span(gather.milliseconds)], ['retried', count(gather.retried)], ['copied', count(gather.hedged)],
           ['input', bytes(gather.bytesIn)], ['result', bytes(gather.bytesOut)], ['client', gather.client],
           ...(gather.sources ?? []).map(source => [`${source.use} from`, source.state === 'deleted' ? `${source.id} (deleted)` : link('gathers', source.id)]),
@@ -75,8 +91,8 @@ export function gatherDetails(name, timeline) {
 /** The list of jobs beside the large timeline. */
 export function drawGathers(element) {
   const gathers = (known.gathers?.gathers ?? []).slice(-60).reverse();
-  redraw(element, gathers.map(gather => [gather.id, gather.state, gather.shards, gather.retried, gather.hedged]), () => (gathers.length ? gathers.map(gather => h('a', { class: `card ${{ running: 'watch', succeeded: 'good', cancelled: 'done' }[gather.state] ?? 'bad'}`, href: `#/gathers/${encodeURIComponent(gather.id)}` },
-    h('b', null, gather.id), h('span', null, `${gather.state}: ${outcome(gather)}${gather.retried ? `, ${count(gather.retried)} retried` : ''}${gather.hedged ? `, ${count(gather.hedged)} copied` : ''}`), h('code', null, gather.leaf)))
+  redraw(element, gathers.map(gather => [gather.id, gather.state, gather.shards, gather.retried, gather.hedged, awaited(gather)]), () => (gathers.length ? gathers.map(gather => h('a', { class: `card ${{ running: 'watch', succeeded: 'good', cancelled: 'done' }[gather.state] ?? 'bad'}`, href: `#/gathers/${encodeURIComponent(gather.id)}` },
+    h('b', null, gather.id), h('span', null, `${progress(gather)}${gather.retried ? `, ${count(gather.retried)} retried` : ''}${gather.hedged ? `, ${count(gather.hedged)} copied` : ''}`), h('code', null, gather.leaf)))
     : h('p', { class: 'empty' }, 'No job yet. Begin one: ', h('code', null, "seq 1000 | coterie scatter --leaf 'sleep 0.1; wc -l' --lines 10"))));
 }
 

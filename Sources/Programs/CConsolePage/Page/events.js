@@ -1,6 +1,7 @@
 // Events as sentences. The node tells what changed; this file says it in words, and leaves out what means nothing to people.
 import { clock, h, link, list, plural, redraw, span } from './dom.js';
 import { events, known } from './feed.js';
+import { awaited, outcome } from './details.js';
 import { holderName } from './elections.js';
 
 /** What was said of each gather and pod before, so that the same is not said twice. */
@@ -39,14 +40,15 @@ function say(event) {
     case 'pod.change': return podSentence(it);
     case 'gather.change': {
       const before = told.get(it.id);
-      told.set(it.id, it.state);
-      if (before === it.state) return null;
+      const state = awaited(it).length ? 'waiting' : it.state;
+      told.set(it.id, state);
+      if (before === state) return null;
       const job = [link('gathers', it.id), ' '];
+      if (state === 'waiting') return ['quiet', 'The job ', job, `waits for ${list(awaited(it))}.`];
       if (it.state === 'running') return ['quiet', 'The job ', job, `begins${it.leaf.length > 34 ? '.' : `: ${it.leaf}`}`];
-      const { total, successful } = it.shards;
       const extra = [it.retried && `${it.retried} retried`, it.hedged && `${it.hedged} copied`].filter(Boolean).join(', ');
       return [it.state === 'succeeded' ? 'good' : it.state === 'cancelled' ? 'quiet' : 'bad', 'The job ', job,
-        `${it.state === 'succeeded' ? 'is done' : it.state === 'cancelled' ? 'was cancelled' : it.state === 'partial' ? 'is done in part' : 'has failed'}: ${successful} of ${plural(total, 'shard')} in ${span(it.milliseconds)}${extra ? `, ${extra}` : ''}.`];
+        `${it.state === 'succeeded' ? 'is done' : it.state === 'cancelled' ? 'was cancelled' : it.state === 'partial' ? 'is done in part' : 'has failed'}: ${it.state === 'succeeded' ? plural(it.shards.total, 'shard') : `${outcome(it)},`} in ${span(it.milliseconds)}${extra ? `, ${extra}` : ''}.`];
     }
     case 'election.change':
       return it.holder ? ['leader', link('pods', holderName(it.holder)), it.holder.node ? ` on ${it.holder.node}` : '', ' wins the election ', link('elections', it.name), ` (token ${it.token}).`]
@@ -61,7 +63,9 @@ function podSentence(it) {
   if (it.phase === 'Gone') told.delete(`pod ${it.name}`); else told.set(`pod ${it.name}`, { ...it, node: it.node ?? before?.node });
   const pod = link('pods', it.name);
   if (before?.node && it.node && before.node !== it.node) return ['move', pod, ` moves from ${before.node} to ${it.node}.`];
-  if (it.restarts > (before?.restarts ?? 0)) return ['watch', pod, ` on ${it.node}: a container was started again${it.reason ? ` (${it.reason})` : ''}.`];
+  const unplanned = news => (news?.restarts ?? 0) - (news?.updates ?? 0);
+  if (unplanned(it) > unplanned(before)) return ['watch', pod, ` on ${it.node}: a container was started again${it.reason ? ` (${it.reason})` : ''}.`];
+  if (it.updates > (before?.updates ?? 0)) return ['move', pod, ` on ${it.node} was updated in place.`];
   // The pods of a gather come and go with it.
   if (/^gather-/.test(it.name)) return null;
   if (it.reason === 'Stopped') return it.phase === before?.phase ? null : ['quiet', pod, ' was stopped.'];

@@ -4,12 +4,14 @@ import { $, clock, count, h, isDark, redraw, setTheme, span } from './dom.js';
 import { answered, arrival, asOf, known, on, otherConsoles, silentSince, start } from './feed.js';
 import { drawRing, headline, legend } from './ring.js';
 import { Timeline, describe, followWork, workLegend } from './timeline.js';
-import { QueueView, drawAreas, rates, tubeDetails } from './queues.js';
+import { QueueView, drawAreas, rangeButton, rates, tubeDetails } from './queues.js';
 import { PodView, podDetails } from './pods.js';
 import { ElectionView, electionDetails } from './elections.js';
 import { EventView, drawLatest } from './events.js';
 import { drawGathers, gatherDetails, nodeDetails } from './details.js';
 import { WorkloadView, serviceDetails, workloadDetails } from './workloads.js';
+import { nodeTable } from './usage.js';
+import { jobActivity } from './shards.js';
 import { LogView } from './logs.js';
 import { drawProblems } from './problems.js';
 
@@ -71,11 +73,13 @@ class Overview {
     this.queues = h('canvas');
     this.figures = h('p', { class: 'figures' });
     this.queueTime = h('span', { class: 'as-of' });
+    this.nodes = nodeTable();
     this.element = h('div', { class: 'overview' },
       h('section', { class: 'panel wide' }, h('div', { class: 'title' }, h('h1', { class: 'headline' }, '…'), this.when), this.problems, this.ring, legend()),
       h('section', { class: 'panel happened' }, h('div', { class: 'title' }, h('h2', null, 'What happened'), h('div', { class: 'grow' }), h('a', { href: '#/events' }, 'all')), this.latest),
       h('section', { class: 'panel full' }, h('div', { class: 'title' }, h('h2', null, 'Work'), h('div', { class: 'grow' }), this.timeline.controls), this.timeline.element, workLegend()),
-      h('section', { class: 'panel full' }, h('div', { class: 'title' }, h('h2', null, 'Queues'), this.figures, h('div', { class: 'grow' }), this.queueTime, h('a', { href: '#/queues' }, 'all')), this.queues));
+      h('section', { class: 'panel full' }, h('div', { class: 'title' }, h('h2', null, 'Queues'), this.figures, h('div', { class: 'grow' }), rangeButton(), this.queueTime, h('a', { href: '#/queues' }, 'all')), this.queues),
+      this.nodes.element);
   }
 
   draw() {
@@ -83,6 +87,7 @@ class Overview {
     this.when.textContent = asOf('members');
     drawProblems(this.problems, known.problems?.items ?? [], known.problems?.total);
     drawLatest(this.latest, 14);
+    this.nodes.draw();
     if (!known.queues) return;
     this.queueTime.textContent = asOf('queues');
     const sum = field => count(known.queues.tubes.reduce((total, tube) => total + tube[field], 0));
@@ -133,8 +138,14 @@ let viewName = null;
 let details = null;
 
 function chooseBar(bar) {
-  const element = h('div', null, describe(bar));
-  showDetails({ element, draw: () => { if (bar.ended == null) element.replaceChildren(...h('div', null, describe(bar)).childNodes); } });
+  const activity = bar.kind === 'shard' ? jobActivity(bar.group, bar.shard) : null;
+  const facts = h('div');
+  const draw = () => {
+    const isRunning = bar.ended == null;
+    redraw(facts, [bar.outcome, isRunning && Math.floor(Date.now() / 1000)], () => describe(bar, isRunning && activity?.element));
+    if (isRunning) activity?.draw();
+  };
+  showDetails({ element: facts, draw });
 }
 
 function showDetails(next) {

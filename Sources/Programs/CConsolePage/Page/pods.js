@@ -3,9 +3,12 @@ import { count, h, link, plural, redraw, span } from './dom.js';
 import { command, drawCommands } from './commands.js';
 import { asOf, known } from './feed.js';
 import { storedLogs } from './logs.js';
+import { podUsage, usageLine } from './usage.js';
 
 const containersOf = pod => [...(pod.status.initContainerStatuses ?? []), ...(pod.status.containerStatuses ?? [])];
-export const restarts = pod => containersOf(pod).reduce((sum, container) => sum + container.restartCount, 0);
+/** An in-place update is planned, and does not count. */
+const restartsOf = container => container.restartCount - (container.updateCount ?? 0);
+export const restarts = pod => containersOf(pod).reduce((sum, container) => sum + restartsOf(container), 0);
 
 function stateOf(container) {
   const { running, waiting, terminated } = container.state;
@@ -50,9 +53,14 @@ export class PodView {
     const rows = [...nodes].map(([name, { state, pods }]) => [name, state, pods.map(pod => [pod.metadata.name, tone(pod), pod.status.phase, isCrashing(pod) ? 'CrashLoopBackOff' : pod.status.reason, restarts(pod), containersOf(pod).map(c => [c.name, c.ready])])]);
     redraw(this.body, rows, () => rows.map(([name, state, pods]) => h('div', { class: 'column' },
       h('h2', { class: state === 'dead' ? 'bad' : '' }, name, h('span', { class: 'faint' }, state === 'alive' || state === 'none' ? ` ${count(pods.length)}` : ` ${state}`)),
-      pods.slice(0, 300).map(([pod, tone, phase, reason, restarts, containers]) => h('a', { class: `card ${tone}`, href: `#/pods/${encodeURIComponent(pod)}` },
-        h('b', null, pod), h('span', null, containers.map(([, isReady]) => h('i', { class: isReady ? 'ready' : '' })), ` ${tone === 'good' ? '' : reason || phase}`, restarts ? ` ${plural(restarts, 'restart')}` : ''))),
+      pods.slice(0, 300).map(([pod, tone, phase, reason, restarts, containers]) => h('a', { class: `card ${tone}`, href: `#/pods/${encodeURIComponent(pod)}`, 'data-pod': pod },
+        h('b', null, pod), h('span', null, containers.map(([, isReady]) => h('i', { class: isReady ? 'ready' : '' })), ` ${tone === 'good' ? '' : reason || phase}`, restarts ? ` ${plural(restarts, 'restart')}` : ''), h('span', { class: 'use' }))),
       pods.length > 300 && h('p', { class: 'faint' }, `and ${count(pods.length - 300)} more: filter them`), !pods.length && h('p', { class: 'faint' }, 'no pod'))));
+    const byName = new Map(pods.map(pod => [pod.metadata.name, pod]));
+    for (const card of this.body.querySelectorAll('.card')) {
+      const text = usageLine(podUsage(byName.get(card.dataset.pod)));
+      redraw(card.lastChild, text, () => text || null);
+    }
   }
 }
 
@@ -107,12 +115,19 @@ export function podDetails(name) {
       h('dl', null, h('dt', null, 'node'), h('dd', null, pod.spec.nodeName ? link('nodes', pod.spec.nodeName) : 'none yet'),
         owner && [h('dt', null, 'of'), h('dd', null, owner.kind === 'Gather' ? link('gathers', owner.name) : link('workloads', `${owner.kind}/${owner.name}`, `${owner.kind} ${owner.name}`))],
         pod.status.startTime && [h('dt', null, 'since'), h('dd', null, `${span(Date.now() - Date.parse(pod.status.startTime))} ago`)]),
+      h('p', { class: 'use' }),
       containersOf(pod).map(container => h('div', { class: 'container' }, h('b', null, container.name), ` ${stateOf(container)}`,
-        container.restartCount > 0 && h('span', { class: 'watch' }, `, ${plural(container.restartCount, 'restart')}`),
-        container.lastState?.terminated && h('p', { class: 'faint' }, `before: exit code ${container.lastState.terminated.exitCode}${container.lastState.terminated.reason ? `, ${container.lastState.terminated.reason}` : ''}`),
+        restartsOf(container) > 0 && h('span', { class: 'watch' }, `, ${plural(restartsOf(container), 'restart')}`),
+        container.updateCount > 0 && `, ${plural(container.updateCount, 'update')} in place`, h('div', { class: 'faint use', 'data-container': container.name }),
+        restartsOf(container) > 0 && container.lastState?.terminated && h('p', { class: 'faint' }, `before: exit code ${container.lastState.terminated.exitCode}${container.lastState.terminated.reason ? `, ${container.lastState.terminated.reason}` : ''}`),
         h('ul', null, probe('ready', specs.get(container.name)?.readinessProbe), probe('alive', specs.get(container.name)?.livenessProbe), probe('started', specs.get(container.name)?.startupProbe)))),
     ]);
-    const names = (pod.spec.containers ?? []).map(container => container.name);
+    const usage = podUsage(pod);
+    for (const line of facts.querySelectorAll('.use')) {
+      const { container } = line.dataset;
+      line.textContent = usageLine(container ? usage?.containers?.find(({ name }) => name === container) : usage);
+    }
+    const names = [...specs.keys()];
     if (!source && pod.spec.nodeName) listen(names, names.at(-1));
   };
   return { element, draw, close: () => source?.close() };

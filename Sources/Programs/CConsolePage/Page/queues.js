@@ -3,19 +3,29 @@ import { bytes, colour, count, h, onTheme, plural, prepare, redraw, span } from 
 import { command, drawCommands } from './commands.js';
 import { asOf, ask, keep, known, on } from './feed.js';
 
-/** So many readings of each tube are kept, one a second. */
-const KEPT = 600;
+const HOUR = 3600000;
+/** Of the last minutes every reading is kept, and of the rest of the hour one in each step, as the node does. */
+const [RECENT, STEP] = [300000, 10000];
+const THINNED_AT = 1000;
 const FIELDS = ['ready', 'reserved', 'delayed', 'buried', 'waiting', 'puts', 'deletes'];
 
 /** By tube, and '' for all together: {at: [], ready: [], …, putRate, deleteRate}. */
 export const history = new Map();
 
-function note(name, at, tube) {
-  let past = history.get(name);
+const listsOf = past => Object.keys(past).filter(key => Array.isArray(past[key]));
+
+function thin(past) {
+  const end = past.at.at(-1);
+  const isKept = past.at.map((at, i) => end - at < RECENT || (end - at < HOUR && Math.floor(at / STEP) !== Math.floor(past.at[i - 1] / STEP)));
+  for (const key of listsOf(past)) past[key] = past[key].filter((_, i) => isKept[i]);
+}
+
+function note(name, at, tube, into = history) {
+  let past = into.get(name);
   if (!past) {
     past = { at: [], putRates: [], deleteRates: [] };
     for (const field of FIELDS) past[field] = [];
-    history.set(name, past);
+    into.set(name, past);
   }
   const before = past.at.at(-1);
   const seconds = before ? (at - before) / 1000 : 0;
@@ -26,7 +36,26 @@ function note(name, at, tube) {
   past.at.push(at);
   for (const field of FIELDS) past[field].push(tube[field] ?? 0);
   past.age = tube.nextAgeMilliseconds;
-  if (past.at.length > KEPT * 1.2) for (const list of Object.values(past)) if (Array.isArray(list)) list.splice(0, list.length - KEPT);
+  if (past.at.length > THINNED_AT) thin(past);
+}
+
+let hasEarlier = false;
+
+/** Puts the node's record of the last hour before the readings of this page. */
+async function readEarlier() {
+  hasEarlier = true;
+  const answer = await ask('/v1/history/queues', 6000).catch(error => { hasEarlier = !!error.answered; });
+  if (!answer) return;
+  const [now, earlier] = [Date.now(), new Map()];
+  for (const { name, rows } of [{ name: '', rows: answer.total }, ...answer.tubes]) {
+    const first = history.get(name)?.at[0] ?? Infinity;
+    for (const row of rows) if (now - row[0] < first) note(name, now - row[0], Object.fromEntries(answer.columns.map((column, i) => [column, row[i]])), earlier);
+  }
+  for (const [name, past] of earlier) {
+    const later = history.get(name);
+    if (later) for (const key of listsOf(past)) later[key] = [...past[key], ...later[key]];
+    else history.set(name, past);
+  }
 }
 
 on('queues', () => {
@@ -39,6 +68,7 @@ on('queues', () => {
     if (tube.nextAgeMilliseconds != null) age = Math.max(age ?? 0, tube.nextAgeMilliseconds);
   }
   note('', at, { ...sum, nextAgeMilliseconds: age });
+  if (!hasEarlier) readEarlier();
 });
 
 keep('queues', () => [...history].slice(0, 300), past => { for (const [name, tube] of past) history.set(name, tube); });
@@ -52,10 +82,19 @@ export function rates(name) {
 
 const perSecond = n => (n < 0.05 ? '0' : n < 10 ? n.toFixed(1) : count(n));
 
-/** How much of the past is shown: from one minute to five, as far as the page has looked on. */
-const seconds = () => { const past = history.get('')?.at; return past?.length ? Math.min(300, Math.max(60, Math.ceil((past.at(-1) - past[0]) / 30000) * 30)) : 60; };
+let longest = HOUR;
 
-/** Areas of what is in a tube, on top of each other, for the last minutes. */
+/** Switches all queue charts between the last hour and the last minutes. */
+export function rangeButton() {
+  const label = () => (longest === HOUR ? 'show 5 min' : 'show 1 h');
+  const button = h('button', { type: 'button', onclick: () => { longest = longest === HOUR ? RECENT : HOUR; button.textContent = label(); } }, label());
+  return button;
+}
+
+/** How much of the past is shown: at least a minute, and as much as is known. */
+const seconds = () => { const past = history.get('')?.at; return past?.length ? Math.min(longest / 1000, Math.max(60, Math.ceil((past.at(-1) - past[0]) / 30000) * 30)) : 60; };
+
+/** Areas of what is in a tube, on top of each other. */
 export function drawAreas(canvas, name, height, { isSmall = false, width: given } = {}) {
   if (!given && !canvas.clientWidth) return;
   const { context: c, width } = prepare(canvas, height, given);
@@ -138,13 +177,13 @@ export class QueueView {
     this.rows = h('div', { class: 'rows' });
     this.body = h('div', { class: 'scroll', onscroll: () => this.draw(true) }, this.rows);
     this.head = h('div', { class: 'row head' }, ...[['name', 'tube'], ['', 'lately'], ['ready', 'ready'], ['reserved', 'reserved'], ['delayed', 'delayed'], ['buried', 'buried'],
-      ['waiting', 'workers'], ['puts', 'in /s'], ['deletes', 'done /s'], ['age', 'next job is']].map(([field, text]) =>
+      ['waiting', 'idle workers'], ['puts', 'in /s'], ['deletes', 'done /s'], ['age', 'next job is']].map(([field, text]) =>
       field ? h('button', { type: 'button', 'data-by': field, onclick: () => { this.order = field; this.draw(); } }, text) : h('span', null, text)));
     this.when = h('span', { class: 'as-of' });
     this.number = h('span', { class: 'faint' });
     this.element = h('section', { class: 'panel' },
       h('div', { class: 'title' }, h('h1', null, 'Queues'), this.number, h('div', { class: 'grow' }),
-        h('input', { type: 'search', placeholder: 'Filter tubes', 'aria-label': 'Filter tubes', oninput: event => { this.filter = event.target.value; this.body.scrollTop = 0; this.draw(); } }), this.when),
+        h('input', { type: 'search', placeholder: 'Filter tubes', 'aria-label': 'Filter tubes', oninput: event => { this.filter = event.target.value; this.body.scrollTop = 0; this.draw(); } }), rangeButton(), this.when),
       this.total, legend(), this.head, this.body);
     this.close = onTheme(() => { this.isRestyled = true; this.draw(); this.isRestyled = false; });
   }

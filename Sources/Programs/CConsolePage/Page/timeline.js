@@ -524,8 +524,8 @@ function firstAfter(time) {
   return low;
 }
 
-/** What is known of one bar, for the panel of details. */
-export function describe(bar) {
+/** What is known of one bar, for the panel of details. `activity` shows what a running shard does. */
+export function describe(bar, activity) {
   const kin = attemptsOf(bar.group, bar.shard ?? bar.job);
   const isShard = bar.kind === 'shard';
   return [
@@ -536,6 +536,7 @@ export function describe(bar) {
       h('dt', null, 'began'), h('dd', null, clock(bar.began, 3)), h('dt', null, 'took'), h('dd', null, bar.ended ? span(bar.ended - bar.began) : `${span(Date.now() - bar.began)} so far`),
       h('dt', null, 'input'), h('dd', null, bytes(bar.bytesIn)), isShard && [h('dt', null, 'result'), h('dd', null, bytes(bar.bytesOut))],
       h('dt', null, isShard ? 'of' : 'tube'), h('dd', null, h('a', { href: `#/${isShard ? 'gathers' : 'queues'}/${encodeURIComponent(bar.group)}` }, bar.group))),
+    activity,
     bar.stderr && [h('h3', null, 'What it wrote to standard error last'), h('pre', null, bar.stderr)],
     kin.length > 1 && [h('h3', null, plural(kin.length, 'attempt')), h('ol', { class: 'attempts' }, kin.slice(-30).map(other =>
       h('li', { class: TROUBLE.has(other.outcome) ? 'bad' : '' }, `${clock(other.began, 2)} ${other.node}${other.copy ? ', a copy' : ''}: ${OUTCOMES[other.outcome] ?? other.outcome}`)))],
