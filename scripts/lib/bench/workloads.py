@@ -3,7 +3,9 @@
 Each scene has a cluster of its own. Whether a pod runs is judged by what its program itself writes down,
 or by the machine's processes, never by the cluster's word."""
 
+import argparse
 import collections
+import contextlib
 import json
 import math
 import os
@@ -15,12 +17,13 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Iterator
 from pathlib import Path
 
 from bench import beats
 from bench.pod_cluster import PodCluster
 from checks import chaos
-from cluster import REPOSITORY, Failure, new_parser, note, until
+from cluster import REPOSITORY, Failure, new_parser, note, program_directory, until
 
 PUTS = [str(REPOSITORY / "scripts/bench"), "workloads", "--puts"]
 EPILOG = """\
@@ -33,6 +36,7 @@ scenes:
             and what is left in the end
   start     how long after the begin of `coterie apply` a pod's program runs
   chatty    how long puts take on a host with a pod that prints as fast as it can; beside it, a pod that computes and prints nothing
+  idle      the CPU time of an idle agent with 50 pods that have limits. With --baseline, beside an agent of another release
 
 Standard output has a JSON line for each result, standard error the progress and a table.
 Exit codes: 0 all held · 1 something did not, or the cluster failed · 2 bad usage.
@@ -294,10 +298,42 @@ def chatty(cluster, options):
         yield row | {"timesQuiet": round(row["putP50Milliseconds"] / quiet, 2)}
 
 
+# --- An idle agent
+
+IDLE_PODS = 50
+IDLE_GOAL = 1.3
+
+
+def cpu_seconds(process: int) -> float:
+    """The time of all threads, in the scheduler's nanoseconds: clock ticks are too coarse for an idle process."""
+    return sum(int(path.read_text().split()[0]) for path in Path(f"/proc/{process}/task").glob("*/schedstat")) / 1e9
+
+
+def idle(cluster: PodCluster, options: argparse.Namespace) -> Iterator[dict[str, object]]:
+    with contextlib.ExitStack() as stack:
+        # Both agents run at the same time, so that the machine's load affects them alike.
+        clusters = [cluster] + ([stack.enter_context(PodCluster(options.baseline, 1))] if options.baseline else [])
+        for one in clusters:
+            template = beats.pod_template(one.records, ["/bin/sleep", "1000000"])
+            template["spec"]["containers"][0]["resources"] = {"limits": {"cpu": "100m", "memory": "32Mi"}, "requests": {"cpu": "1m"}}
+            one.coterie("apply", "-f", one.manifest("idle", one.deployment("idle", IDLE_PODS, template, {"maxSurge": 1})))
+            one.await_rollout("idle", 300)
+        # The work of the last starts is over by then.
+        time.sleep(15)
+        agents = [one.nodes[0].process.pid for one in clusters]
+        before = [cpu_seconds(agent) for agent in agents]
+        time.sleep(options.seconds)
+        used = [(cpu_seconds(agent) - first) / options.seconds * 1000 for agent, first in zip(agents, before)]
+    row: dict[str, object] = {"pods": IDLE_PODS, "seconds": options.seconds, "millicores": round(used[0], 2)}
+    if options.baseline:
+        row |= {"baselineMillicores": round(used[1], 2), "ratio": round(used[0] / used[1], 2), "held": used[0] <= IDLE_GOAL * used[1]}
+    yield row
+
+
 # --- Command line
 
 
-SCENES = {"rolling": (rolling, 3), "single": (single, 5), "many": (many, 5), "start": (start, 3), "chatty": (chatty, 3)}
+SCENES = {"rolling": (rolling, 3), "single": (single, 5), "many": (many, 5), "start": (start, 3), "chatty": (chatty, 3), "idle": (idle, 1)}
 
 
 def table(rows):
@@ -340,8 +376,10 @@ def main():
     parser.add_argument("--seed", type=int, help="single: draws hosts and times again as an earlier run did")
     parser.add_argument("--pods", type=int, default=1000, help="many: default 1000")
     parser.add_argument("--runs", type=int, default=100, help="start: default 100")
+    parser.add_argument("--seconds", type=int, default=120, help="idle: measures for this long (default 120)")
+    parser.add_argument("--baseline", type=program_directory, help="idle: the programs of another release, whose time may be exceeded by 30%%")
     parser.add_argument("--keep", action="store_true", help="leaves records and logs where the last line says")
     options = parser.parse_args()
-    if min(options.trials, options.runs) < 1 or not 5 <= options.elections <= 500 or not 1 <= options.pods <= 1000:
+    if min(options.trials, options.runs, options.seconds) < 1 or not 5 <= options.elections <= 500 or not 1 <= options.pods <= 1000:
         parser.error("a number is out of range: 1 to 1000 pods, 5 to 500 elections")
     return run(options)
