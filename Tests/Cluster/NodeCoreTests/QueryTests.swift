@@ -53,7 +53,11 @@ import Testing
         let notices: [Query] = ContainerNotice.Kind.reported.flatMap { kind in
             [name, ""].map { .notice(container: name, kind, text: $0) }
         }
-        for query in queries + notices { #expect(try Query(path: query.path) == query) }
+        let usage: [Query] = [
+            .usage(UsageQuery(.gather(name), node: name)), .usage(UsageQuery(.history, isLocal: true)),
+            .usage(UsageQuery()), .queueHistory(name), .queueHistory(nil), .runningErrors(gather: name),
+        ]
+        for query in queries + notices + usage { #expect(try Query(path: query.path) == query) }
     }
 
     @Test(arguments: [
