@@ -50,6 +50,7 @@ extension Agent {
         else { return respond(core.handoverMembers(of: node)) }
         let other: ClusterClient = ClusterClient(
             loop: loop, endpoints: [member.address], key: broker.key, origin: member.name, timeout: .seconds(5))
+        other.stayWithGivenNodes()
         other.admin(["verb": "handover", "node": .string(node.description), "forwarded": true]) { [self] answer in
             other.close()
             switch answer {

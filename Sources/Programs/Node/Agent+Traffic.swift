@@ -19,6 +19,7 @@ extension Agent {
         guard !others.isEmpty else { return clients.respond(id, .success(core.trafficDocument(all).utf8)) }
         var left: Int = others.count
         for client in others {
+            client.stayWithGivenNodes()
             client.query(.traffic(isLocal: true), deadline: Agent.trafficTimeout) { [self] answer in
                 // The document counts the roots without a report, as on a node that is silent or of an earlier release.
                 if case .success(let document) = answer { all.add(document: document, now: loop.now) }

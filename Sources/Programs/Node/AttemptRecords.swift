@@ -90,6 +90,7 @@ final class AttemptSearch {
             ClusterClient(loop: loop, endpoints: [$0], key: key, origin: "the root's node", timeout: .seconds(2))
         }
         for client in clients {
+            client.stayWithGivenNodes()
             client.query(.attempts(gather: question.gather, after: question.after, isLocal: true)) { answer in
                 self.left -= 1
                 switch answer {

@@ -164,6 +164,7 @@ final class Watches {
             }
             let client = ClusterClient(
                 loop: loop, endpoints: [address], key: key, origin: "the pod's node", timeout: .seconds(10))
+            client.stayWithGivenNodes()
             var forwarded: PodLogQuery = log
             forwarded.isForwarded = true
             let handle = client.startWatch(
