@@ -361,6 +361,7 @@ struct ClusterOracle {
             if case .endSession = command { return }
             var reader = ByteReader(bytes)
             let result = try StateResult(decoding: &reader)
+            if isRefusedForDeletedSource(command, result) { return }
             try check(
                 result, session: client.lanes[lane].id, sequence: sequence, waits: operation.waitUntil != nil,
                 seenIndex: operation.seenIndex, by: host)

@@ -68,6 +68,11 @@ extension World {
         public var restoredCopies = 0
         public var movedCopies = 0
         public var reclaims = 0
+        /// Results from the cache, shards of jobs with `refresh`, sources for which a root started, and deleted ones that stayed.
+        public var reusedShards: Int = 0
+        public var refreshedShards: Int = 0
+        public var chainedRoots: Int = 0
+        public var keptSources: Int = 0
         public var suspensions = 0
         public var clockJumps = 0
         public var wallClockSteps = 0
@@ -132,6 +137,10 @@ extension World {
             a.restoredCopies += b.restoredCopies
             a.movedCopies += b.movedCopies
             a.reclaims += b.reclaims
+            a.reusedShards += b.reusedShards
+            a.refreshedShards += b.refreshedShards
+            a.chainedRoots += b.chainedRoots
+            a.keptSources += b.keptSources
             a.suspensions += b.suspensions
             a.clockJumps += b.clockJumps
             a.wallClockSteps += b.wallClockSteps

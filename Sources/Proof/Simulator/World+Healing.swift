@@ -41,7 +41,8 @@ extension World {
 
     private var waitingClients: String {
         clients.filter { !$0.isDone }.map { client in
-            if let submission = scatter.submissions[client.index] { return describe(submission) }
+            let jobs: [Submission] = scatter.openJobs(of: client)
+            guard jobs.isEmpty else { return jobs.map(describe).joined(separator: "; ") }
             let pods = client.podNames.joined(separator: " ")
             return
                 "\(client.index) \(client.role) operations \(client.operations.keys.sorted()) in hand \(client.jobsInHand) pods \(pods)"

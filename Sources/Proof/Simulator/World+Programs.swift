@@ -24,7 +24,7 @@ extension World {
         case .keeper: if settings.workloads { keepWorkload(client) } else { keepPods(client) }
         case .porter: if stage == .chaos { takeLocalTurn(client) }
         case .probe: probeTurn(client)
-        case .submitter: try submit(client)
+        case .submitter: if settings.chainsJobs { try submitChains(client) } else { try submit(client) }
         case .root: break
         }
         schedule(after: client.random(3_000..<60_000), .clientTurn(client.index))
@@ -41,7 +41,7 @@ extension World {
         case .elector: return client.held == nil
         case .keeper: return client.podNames.isEmpty
         case .porter: return client.active == 0 && client.jobsInHand == 0
-        case .submitter: return scatter.submissions[client.index] == nil
+        case .submitter: return scatter.openJobs(of: client).isEmpty
         case .probe, .root: return true
         }
     }

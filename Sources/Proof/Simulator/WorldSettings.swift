@@ -93,6 +93,8 @@ public struct WorldSettings: Sendable, CustomStringConvertible {
     public var fastDisks = 0
     /// All clients submit scatter jobs.
     public var scatterJobs = false
+    /// These jobs use the cache, and take data from each other.
+    public var chainsJobs: Bool = false
     /// What each node has for scatter jobs: slots, and bytes for their data.
     public var cores: Int = 1
     public var storageBudget: Int = 0

@@ -23,6 +23,8 @@ public enum WorldTheme: String, Sendable, CaseIterable {
     case clockSteps = "clock-steps"
     /// Scatter jobs, whose roots and leaves are replaced and whose data is lost and repaired: see `Scatter/World+Scatter.swift`.
     case scatter
+    /// Scatter jobs that reuse results and build on each other, under the same faults: see `Scatter/World+Chains.swift`.
+    case chains
 }
 
 extension WorldSettings {
@@ -50,6 +52,7 @@ extension WorldSettings {
             (chaos, faultPause, patience) = (.seconds(15), .seconds(6), .seconds(150))
         case .clockSteps: (wallClockSteps, partitions, nodes) = (true, true, max(nodes, 3))
         case .scatter: submitScatterJobs(seed)
+        case .chains: chainScatterJobs(seed)
         case .locks:
             self = withoutLaterFaults()
             (resignations, vanishing, clockDrift) = (true, 0.1, 20_000)
@@ -119,6 +122,15 @@ extension WorldSettings {
         var generator: SeededGenerator = SeededGenerator(seed: seed)
         cores = Int.random(in: 1...2, using: &generator)
         storageBudget = Int.random(in: 2_000...3_000, using: &generator)
+    }
+
+    /// Any eight seeds in a row have the faults of these worlds of the theme `scatter`.
+    private mutating func chainScatterJobs(_ seed: UInt64) {
+        let worlds: [UInt64] = [1, 3, 4, 14, 6, 5, 7, 8]
+        submitScatterJobs(seed &* 16 &+ worlds[Int(seed % 8)])
+        chainsJobs = true
+        cores = 2
+        storageBudget *= 4
     }
 
     private mutating func upgradeNodes(_ seed: UInt64) {

@@ -34,10 +34,12 @@ extension ScatterJobMachine {
 
     /// Whether the request would release anything, so that a node does not fill the log with useless ones.
     public func canReclaim(_ request: ScatterJobCommand.Reclaim, level: Int) -> Bool {
-        table.contains { job in
-            request.owner ?? job.owner == job.owner
-                && releasableBlobs(of: job, for: request, level: level).contains { $0.holders.contains(request.node) }
-        }
+        table.contains { canReclaim(request, from: $0, level: level) }
+    }
+
+    func canReclaim(_ request: ScatterJobCommand.Reclaim, from job: ScatterJob, level: Int) -> Bool {
+        request.owner ?? job.owner == job.owner
+            && releasableBlobs(of: job, for: request, level: level).contains { $0.holders.contains(request.node) }
     }
 
     private func releasableBlobs(of job: ScatterJob, for request: ScatterJobCommand.Reclaim, level: Int) -> [Blob] {

@@ -225,6 +225,13 @@ import Testing
         #expect(total.crashes > 5 && total.upgrades > 0 && total.snapshotsInstalled > 0, "\(total)")
     }
 
+    /// The cache gives only results of the same work, and a job gets all the data of its sources, whatever happens to them.
+    @Test func cachedAndChainedJobsGetTheRightData() {
+        let total = figures(of: .chains, 0..<4)
+        #expect(total.reusedShards > 20 && total.refreshedShards > 10, "\(total)")
+        #expect(total.chainedRoots > 5 && total.keptSources > 0 && total.reclaims > 5, "\(total)")
+    }
+
     /// If any number of nodes may be damaged, there may be no answer, but never a wrong one.
     @Test func damageToAnyNumberOfNodesNeverGivesAWrongAnswer() throws {
         var damages = 0

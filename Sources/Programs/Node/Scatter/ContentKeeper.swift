@@ -20,6 +20,7 @@ final class ContentKeeper {
     private let client: ClusterClient
     private let repairer: Repairer
     private var known: Set<UInt64> = []
+    private var search: ReclaimSearch = ReclaimSearch()
     private var planned: (revision: Int, living: Set<NodeID>, leaving: Set<NodeID>, at: MonotonicTime)?
     /// What the last plan has seen, and the jobs that it has left to the next.
     private var last: (jobs: ScatterJobMachine, members: Int, unsettled: Set<UInt64>) = (ScatterJobMachine(), 0, [])
@@ -95,7 +96,7 @@ final class ContentKeeper {
         }
         if !plan.removals.isEmpty {
             planned?.revision = -1
-        } else if let wish = wishes.first(where: { view.jobs.canReclaim($0, level: view.level) }) {
+        } else if let wish = search.first(of: wishes, in: view.jobs, level: view.level) {
             client.command(.scatter(ScatterJobCommand("", key: 0, .reclaim(wish)))) { _ in }
         } else if !copies.refused.isEmpty {
             for command in commandsForRefusedWrites(view.jobs) { client.command(.scatter(command)) { _ in } }

@@ -69,7 +69,7 @@ struct ScatterLedger {
                     guard jobs[id]?.results.updateValue((commit.epoch, value), forKey: shard) == nil else {
                         throw Violation("gather \(id): shard \(shard) has two results")
                     }
-                    try checkOrigin(of: value, for: shard, of: id)
+                    if batch.reused == 0 { try checkOrigin(of: value, for: shard, of: id) }
                     figures.committedShards += 1
                 }
             }
@@ -193,7 +193,11 @@ extension ClusterOracle {
         let scene = world.scatter
         for item in applied where !item.isReplay {
             try scene.ledger.executed(item, level: replica.level, values: scene.values, figures: &world.figures)
+            if world.settings.chainsJobs {
+                try scene.chains.executed(item, values: scene.values, figures: &world.figures)
+            }
         }
+        if world.settings.chainsJobs { try scene.chains.check(replica.scatterJobs, figures: &world.figures) }
         try scene.ledger.check(replica.scatterJobs, stores: scene.stores)
     }
 }

@@ -23,6 +23,9 @@ final class SimulatedContent {
     var life = 0
     var known: Set<UInt64> = []
     var lastAlive: [NodeID: MonotonicTime] = [:]
+    var search: ReclaimSearch = ReclaimSearch()
+    /// The index of each owner's cached results.
+    var indexes: [String: CacheIndex] = [:]
 
     func has(_ blob: Blob, of key: UInt64) -> Bool { files[key]?[blob.digest.digits] != nil }
     func wipe() { files = [:] }
@@ -94,6 +97,13 @@ extension World {
         return blob
     }
 
+    /// Makes a blob of another job a part of this one. Unlike a hard link, it takes room again. Nil if too few nodes have that.
+    func link(_ blob: Blob, to job: ScatterJob, through i: Int) throws -> Blob? {
+        try copy(blob, as: .next, of: job.key, from: i, count: 2, besides: []).map {
+            Blob(digest: blob.digest, size: blob.size, holders: $0)
+        }
+    }
+
     private func copy(
         _ blob: Blob, as contentClass: ContentClass, of key: UInt64, from i: Int, count: Int, besides holders: [NodeID],
         isRepair: Bool = false
@@ -143,7 +153,10 @@ extension World {
     func keepContent(of i: Int) throws {
         let (host, store) = (hosts[i], scatter.stores[i])
         guard isWorking(i), !host.isCopy, !host.isFlushScheduled, let view = host.core?.contentView else { return }
-        if store.life != host.life { (store.life, store.known, store.lastAlive) = (host.life, [], [:]) }
+        if store.life != host.life {
+            (store.life, store.known, store.lastAlive) = (host.life, [], [:])
+            store.indexes = [:]
+        }
         for peer in view.peers where peer.isAlive || store.lastAlive[peer.id] == nil { store.lastAlive[peer.id] = now }
         guard view.isCurrent else { return }
         view.jobs.checkInvariants()
@@ -187,9 +200,12 @@ extension World {
             }
             wish.streams = RoomPlan(node: host.id, jobs: view.jobs, refused: refused).streams
         }
-        if !waiting.isEmpty || chance(0.3), view.jobs.canReclaim(wish, level: view.level) {
-            tell(i, ScatterJobCommand("", key: 0, .reclaim(wish)))
+        guard !waiting.isEmpty || chance(0.3) else { return }
+        let isUseful: Bool = store.search.first(of: [wish], in: view.jobs, level: view.level) != nil
+        guard isUseful == view.jobs.canReclaim(wish, level: view.level) else {
+            throw Violation("node \(i) overlooks data that could be released")
         }
+        if isUseful { tell(i, ScatterJobCommand("", key: 0, .reclaim(wish))) }
     }
 
     private func remove(_ names: [String], of key: UInt64, at i: Int) throws {

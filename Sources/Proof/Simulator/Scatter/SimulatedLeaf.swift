@@ -337,6 +337,7 @@ extension World {
             let value: UInt64 = generator.next()
             leaf.tasks[id]?.value = value
             scatter.ledger.produced(value, for: shard, of: job)
+            scatter.chains.produced(value, for: shard, of: job)
         }
         if job.spec.streamLeaf { leaf.window = succeeded ? min(leaf.window + 1, SimulatedLeaf.largestStreamWindow) : 1 }
         if leaf.running.isEmpty { leaf.usesSlot = false } else { beginWork(at: leaf) }

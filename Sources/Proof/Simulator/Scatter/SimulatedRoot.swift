@@ -26,6 +26,12 @@ final class SimulatedRoot {
     /// The commit that is sent until it is answered, and the number of batches before it.
     var commit: ScatterJobCommand.Commit?
     var position = 0
+    /// A command with data of the sources or the cache, which is sent until it is answered. The next one needs a newer ``job``.
+    var step: ScatterJobCommand.Action?
+    var isBehind: Bool = false
+    /// The keys that come next, and the end of the shards whose results the cache has been asked for.
+    var keys: [(shard: Int, key: CacheKey)] = []
+    var lookedUp: Int = 0
     /// The shards that are settled in the record.
     var committed: ShardSet = ShardSet()
     var told: (status: RootStatus, at: MonotonicTime) = (RootStatus(), .zero)
@@ -83,6 +89,9 @@ extension World {
                 if result?.error != nil { root.isOver = true }
             }
         }
+        guard !root.isBehind, root.job.epoch == root.epoch else { return refresh(root) }
+        if root.step == nil, root.commit == nil { root.step = try takeFromSources(for: root) ?? lookUp(for: root) }
+        if let step = root.step { return send(step, of: root) }
         guard let dispatcher = root.dispatcher else { return refresh(root) }
         // New input must not wait until no result is left to commit.
         if now >= root.followAt, !root.job.inputEnded { return refresh(root) }
@@ -96,6 +105,18 @@ extension World {
             }
         } else if now >= root.followAt {
             refresh(root)
+        }
+    }
+
+    private func send(_ step: ScatterJobCommand.Action, of root: SimulatedRoot) {
+        ask(root.client, about: root.job, step) { result in
+            guard let result else { return }
+            guard result.error == nil else { return root.isOver = true }
+            root.step = nil
+            root.isBehind = true
+            guard case .commit(let commit) = step else { return }
+            root.position += commit.batches.count
+            for batch in commit.batches { root.committed.formUnion(batch.done) }
         }
     }
 
@@ -153,6 +174,8 @@ extension World {
             guard root.epoch > 0 else { return }
             guard job.epoch == root.epoch, !job.state.isTerminal else { return root.isOver = true }
             root.confirmedAt = sentAt
+            root.isBehind = false
+            guard !job.awaitsSourceFiles else { return }
             if let dispatcher = root.dispatcher { return dispatcher.machine.follow(job, now: time(at: root)) }
             root.dispatcher = SimulatedDispatcher(claiming: job, now: time(at: root))
             root.position = job.results.count

@@ -56,6 +56,16 @@ final class Submission {
         job.leafPod = PodSpec(name: "leaf", containers: containers, restartPolicy: .onFailure)
     }
 
+    /// For a job that is neither followed nor read as a reader does.
+    init(_ seed: ScatterJob, shards: Int) {
+        let containers: [ContainerSpec] = [ContainerSpec(name: "main", image: "localhost/host")]
+        self.shards = shards
+        isDetached = true
+        job = seed
+        job.rootPod = PodSpec(name: "root", containers: containers, restartPolicy: .never)
+        job.leafPod = PodSpec(name: "leaf", containers: containers, restartPolicy: .onFailure)
+    }
+
     /// Gives the job the option `here`. Only an operator can do that without an account.
     func shareDirectory() {
         job.owner = ""
@@ -80,6 +90,10 @@ extension World {
             scatter.ownerOfJob[submission.job.key] = submission.job.owner
             return
         }
+        try advance(submission, of: client)
+    }
+
+    func advance(_ submission: Submission, of client: SimulatedClient) throws {
         let job = submission.job
         switch submission.stage {
         case .creating:
@@ -91,10 +105,13 @@ extension World {
             if readsFirst { try attend(submission, of: client) } else { try feed(submission, of: client) }
         case .reading: try attend(submission, of: client)
         case .deleting:
-            ask(client, .scheduling(.forgetGather(id: job.id))) { [scatter] ending in
+            ask(client, .scheduling(.forgetGather(id: job.id))) { [scatter, settings] ending in
                 guard case .result(.scheduling(let result)) = ending else { return }
+                // A retry without an answer may have arrived after all.
+                if result.error?.code == .conflict, settings.chainsJobs { return submission.stage = .reading }
                 if result.error?.code == .conflict { throw Violation("gather \(job.id) has ended, and runs again") }
                 scatter.submissions[client.index] = nil
+                scatter.pipelines[client.index]?.removeAll { $0 === submission }
             }
         }
     }
@@ -118,7 +135,7 @@ extension World {
         if submission.feed == nil {
             var feed = ScatterJobCommand.Feed()
             (feed.position, feed.opens, feed.isLast) = (submission.fed.segments, true, true)
-            if submission.job.spec.sharder.fixedCount == nil {
+            if submission.job.spec.sharder.fixedCount == nil, submission.job.chain.input == nil {
                 // Segments end in the middle of shards.
                 let rest = submission.shards * ScatterScene.shardBytes - submission.fed.bytes
                 let size = min(rest, 1 + Int(client.generator.next() % 150))

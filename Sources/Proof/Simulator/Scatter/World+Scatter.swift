@@ -20,6 +20,11 @@ final class ScatterScene {
     var runs: RunLedger = RunLedger()
     /// Each submitter's present job, by the index of the client.
     var submissions: [Int: Submission] = [:]
+    /// In a world with chains, all jobs that each submitter keeps.
+    var pipelines: [Int: [Submission]] = [:]
+    var chains: ChainLedger = ChainLedger()
+    /// What each blob of cache keys holds.
+    var keyLists: [ContentDigest: [UInt8]] = [:]
     var roots: [SimulatedRoot] = []
     var leaves: [SimulatedLeaf] = []
     /// The pods whose process has been started.
@@ -37,6 +42,10 @@ final class ScatterScene {
     /// What waits for a linearizable read, by the id of the read. The ids are apart from those of pods and queues.
     var reads: [UInt64: (Bool) throws -> Void] = [:]
     var nextRead: UInt64 = 1 << 60
+
+    func openJobs(of client: SimulatedClient) -> [Submission] {
+        submissions[client.index].map { [$0] } ?? pipelines[client.index] ?? []
+    }
 }
 
 /// A pod in one life of its node's process.

@@ -1,0 +1,118 @@
+// How a root gets results from the cache. Replaces `CacheLookup` and `ResultCache` around the real ``CacheIndex``. The root's node
+// answers from its own state, which may be behind, and loses its indexes with its process.
+import Model
+import NodeCore
+import ScatterJobs
+
+extension World {
+    /// The most shards in one question, so that a job commits several lists of keys.
+    private static let questionShards: Int = 4
+
+    private func digest(_ first: UInt64, _ second: UInt64) -> ContentDigest {
+        ContentDigest(digits: String(repeating: hexadecimal(first) + hexadecimal(second), count: 2)) ?? .absent
+    }
+
+    /// The next command of a root with shards that have not been looked up: reused results, and then the keys. Nil if it must wait.
+    func lookUp(for root: SimulatedRoot) throws -> ScatterJobCommand.Action? {
+        let job: ScatterJob = root.job
+        guard !job.awaitsSourceFiles, job.runnableCount < job.shardCount, let view = view(of: root),
+            let inputs = scatter.chains.inputs[job.key],
+            let known = view.jobs.job(withKey: job.key)
+        else { return nil }
+        let files: UInt64 = scatter.chains.files[job.key] ?? 0
+        let isAnswered: Bool = root.lookedUp > job.runnableCount
+        let end: Int = isAnswered ? root.lookedUp : min(job.runnableCount + World.questionShards, job.shardCount)
+        if !isAnswered {
+            root.keys = (job.runnableCount..<end).filter { !job.isSettled($0) }.map {
+                ($0, CacheKey(digest(inputs[$0], files)))
+            }
+        }
+        let context: ContentDigest = digest(0, files)
+        let peers: [ScatterJob] = view.jobs.cachePeers(of: known, context: context)
+        let index: CacheIndex = try index(of: job.owner, reading: peers, at: root.place.host)
+        var commit: ScatterJobCommand.Commit = ScatterJobCommand.Commit()
+        commit.epoch = root.epoch
+        if job.spec.refresh {
+            commit.superseded = index.superseded(by: root.keys.map(\.key), among: peers)
+        } else if !isAnswered {
+            let places: [[CacheIndex.Place]] = index.places(of: root.keys.map(\.key), among: peers)
+            let refers: Bool = view.level >= CacheKeys.referenceLevel
+            guard try reuse(places, among: peers, refers: refers, for: root, in: &commit) else { return nil }
+        }
+        root.lookedUp = end
+        guard commit.batches.isEmpty else { return .commit(commit) }
+        let bytes: [UInt8] = CacheIndex.encode(root.keys, run: job.run, firstShard: job.runnableCount)
+        guard let blob = try store([:], size: bytes.count, as: .next, of: job, through: root.place.host) else {
+            return nil
+        }
+        scatter.keyLists[blob.digest] = bytes
+        commit.cacheKeys.blob = blob
+        commit.cacheKeys.context = context
+        commit.cacheKeys.endShard = end
+        return .commit(commit)
+    }
+
+    private func index(of owner: String, reading peers: [ScatterJob], at host: Int) throws -> CacheIndex {
+        let store: SimulatedContent = scatter.stores[host]
+        var index: CacheIndex = store.indexes[owner] ?? CacheIndex()
+        for (peer, blob) in index.missing(of: peers).reversed() {
+            guard canFetch(blob, of: peers[peer].key, through: host), isCalm || chance(0.9),
+                let bytes = scatter.keyLists[blob.digest]
+            else { continue }
+            index.add(try CacheIndex.decode(bytes), from: blob, of: peers[peer].key)
+        }
+        store.indexes[owner] = index
+        return index
+    }
+
+    /// Adds a batch of the results that can be read. Returns false if there is no room for it.
+    private func reuse(
+        _ places: [[CacheIndex.Place]], among peers: [ScatterJob], refers: Bool, for root: SimulatedRoot,
+        in commit: inout ScatterJobCommand.Commit
+    ) throws -> Bool {
+        let host: Int = root.place.host
+        var values: [Int: UInt64] = [:]
+        var bodies: [Int: ContentDigest] = [:]
+        for (shard, places) in zip(root.keys.map(\.shard), places) {
+            let hits = places.lazy.compactMap {
+                self.result(of: $0.shard, in: $0.batch, of: peers[$0.peer], through: host)
+            }
+            guard let hit = hits.first else { continue }
+            values[shard] = hit.value
+            guard refers else { continue }
+            bodies[shard] = hit.body.digest
+            guard !commit.referred.contains(where: { $0.digest == hit.body.digest }) else { continue }
+            guard let linked = try link(hit.body, to: root.job, through: host) else { return false }
+            commit.referred.append(linked)
+        }
+        guard !values.isEmpty else { return true }
+        let size: Int = SimulatedRoot.resultBytes * values.count
+        guard let blob = try store(values, size: size, as: .next, of: root.job, through: host) else { return false }
+        if refers { scatter.chains.bodies[blob.digest] = bodies }
+        var batch: ResultBatch = ResultBatch()
+        batch.blobs = [blob]
+        batch.done = ShardSet(values.keys.sorted())
+        batch.reused = values.count
+        batch.resolvedBytes = refers ? size : 0
+        commit.batches = [batch]
+        commit.position = root.position
+        commit.status = root.told.status
+        return true
+    }
+
+    /// A stored result, and the blob that has its body. Nil if it cannot be read.
+    func result(of shard: Int, in batch: Int, of job: ScatterJob, through host: Int) -> (value: UInt64, body: Blob)? {
+        let blob: Blob = job.results[batch].blobs[0]
+        let name: ContentDigest = scatter.chains.bodies[blob.digest]?[shard] ?? blob.digest
+        guard let body = ([blob] + job.referred).first(where: { $0.digest == name }),
+            [blob, body].allSatisfy({ !$0.isReleased && canFetch($0, of: job.key, through: host) })
+        else { return nil }
+        return scatter.values[blob.digest]?[shard].map { ($0, body) }
+    }
+
+    /// What the root's node knows, once that includes the root's claim.
+    func view(of root: SimulatedRoot) -> ContentView? {
+        guard isWorking(root.place.host), let view = hosts[root.place.host].core?.contentView else { return nil }
+        return view.jobs.job(withKey: root.job.key)?.epoch == root.epoch ? view : nil
+    }
+}
