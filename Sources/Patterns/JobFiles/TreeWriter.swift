@@ -9,7 +9,7 @@ import Wire
 /// Writes the entries of an archive below one directory of this machine. Owns the directory's descriptor.
 /// Calls block. Make them on any thread, one at a time.
 package final class TreeWriter: @unchecked Sendable {
-    struct Written {
+    struct Written: Sendable {
         var path: [String]
         var isDirectory: Bool
         var mode: mode_t
@@ -18,6 +18,15 @@ package final class TreeWriter: @unchecked Sendable {
         var name: String { path.last ?? "" }
         /// Bytes, because strings equate different spellings of one accent.
         var key: [UInt8] { Array(path.joined(separator: "/").utf8) }
+
+        /// A directory goes only if it is empty.
+        @discardableResult
+        func remove(below top: Int32) -> Bool {
+            let parent: Int32 = JobFiles.openDirectory(path.dropLast(), below: top)
+            guard parent >= 0 else { return false }
+            defer { close(parent) }
+            return unlinkat(parent, name, isDirectory ? AT_REMOVEDIR : 0) == 0
+        }
     }
 
     /// In the archive of a layer, an entry that hides what the layers below have at its path. No real link has such a target.
@@ -43,6 +52,13 @@ package final class TreeWriter: @unchecked Sendable {
     private var writtenIndexes: [[UInt8]: Int] = [:]
     private var setsTimes = false
     private var isLayer = false
+    /// The bytes that have been taken, and where the last entry ends among them.
+    private var taken: Int = 0
+    private var entryEnd: Int = 0
+    /// No entry so far has replaced another one, or is a second name of one.
+    private(set) var hasIndependentEntries: Bool = true
+    /// The directory has parts of an earlier version of the archive. No entry may replace one of its files.
+    var isRevising: Bool = false
     /// How ``finish()`` has dated shipped files.
     package private(set) var times = ArrivalTimes([])
 
@@ -85,15 +101,31 @@ package final class TreeWriter: @unchecked Sendable {
 
     package func take(_ bytes: [UInt8]) throws(CoterieError) {
         reader.feed(bytes)
+        taken += bytes.count
         while let event = try next() {
             switch event {
             case .content(let bytes):
                 if let code = writeAll(file, bytes) { throw writeFailure("cannot write", code: code) }
             case .entry(let entry):
                 endFile()
+                entryEnd = reader.position &+ entry.paddedBytes
                 try write(entry)
             }
         }
+    }
+
+    /// Whether the next bytes begin an entry.
+    var isBetweenEntries: Bool { taken == entryEnd && !reader.isComplete }
+
+    /// Counts what is there already as written, so that it is dated too. Returns false if an entry has written that path.
+    func adopt(_ item: Written) -> Bool {
+        guard writtenIndexes.updateValue(written.count, forKey: item.key) == nil else { return false }
+        written.append(item)
+        return true
+    }
+
+    func hasDirectory(_ path: [String]) -> Bool {
+        path.isEmpty || writtenIndexes[Array(path.joined(separator: "/").utf8)].map { written[$0].isDirectory } == true
     }
 
     private func next() throws(CoterieError) -> TarReader.Event? {
@@ -146,9 +178,10 @@ package final class TreeWriter: @unchecked Sendable {
                 directories.append((path, mode))
             } else if errno == EEXIST, fileKind(of: name, in: parent) == S_IFDIR {
                 status = 0
+                if isRevising { directories.append((path, mode)) }
             }
         case .file:
-            TreeWriter.remove(name, from: parent, ifOneOf: [S_IFREG])
+            if !isRevising { TreeWriter.remove(name, from: parent, ifOneOf: [S_IFREG]) }
             file = openat(parent, name, O_WRONLY | O_CREAT | O_EXCL | O_NOFOLLOW | O_CLOEXEC, 0o600)
             status = file
         case TreeWriter.removalKind where isLayer: status = mknodat(parent, name, S_IFCHR, 0)
@@ -157,9 +190,10 @@ package final class TreeWriter: @unchecked Sendable {
             guard isLayer || TreeWriter.staysInside(target, depth: path.count - (names == nil ? 1 : 2)) else {
                 return try leaveOut(entry, "the link leads out of the copy, to \(target.debugDescription)")
             }
-            TreeWriter.remove(name, from: parent, ifOneOf: [S_IFREG, S_IFLNK])
+            if !isRevising { TreeWriter.remove(name, from: parent, ifOneOf: [S_IFREG, S_IFLNK]) }
             status = symlinkat(target, parent, name)
         case .hardLink(let target):
+            hasIndependentEntries = false
             let other = try localPath(target)
             let otherParent = try openDirectory(other.dropLast())
             defer { close(otherParent) }
@@ -180,6 +214,7 @@ package final class TreeWriter: @unchecked Sendable {
         guard isForJob else { return }
         if let index = writtenIndexes[item.key] {
             written[index].modified = modified
+            hasIndependentEntries = false
         } else {
             writtenIndexes[item.key] = written.count
             written.append(item)
@@ -237,6 +272,14 @@ package final class TreeWriter: @unchecked Sendable {
         let parts = target.pathComponents().filter { $0 != "." }
         let climbs = parts.prefix { $0 == ".." }.count
         return !target.isAbsolutePath && climbs <= depth && !parts.dropFirst(climbs).contains("..")
+    }
+}
+
+extension TarEntry {
+    /// The bytes that follow its header in an archive.
+    package var paddedBytes: Int {
+        guard case .file(let size) = kind else { return 0 }
+        return Int(clamping: size) &+ TarEntry.padding(after: size)
     }
 }
 

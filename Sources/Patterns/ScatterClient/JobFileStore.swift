@@ -35,14 +35,24 @@ extension JobHandle {
     @discardableResult
     package func unpack(_ blobs: [Blob], into directory: String) async throws(CoterieError) -> ArrivalTimes {
         guard !blobs.isEmpty else { return ArrivalTimes([]) }
-        let writer = try TreeWriter(into: directory, label: "the shipped files")
-        for (number, blob) in blobs.enumerated() {
-            if number + 1 < blobs.count { prefetch(blobs[number + 1]) }
+        return try await unpack(blobs, into: directory, over: nil).times
+    }
+
+    /// - Parameter earlier: what the directory has. Only the blobs that differ from it are read.
+    package func unpack(_ blobs: [Blob], into directory: String, over earlier: TreeListing?) async throws(CoterieError)
+        -> TreeRevision.Outcome
+    {
+        let revision: TreeRevision = try await loop.blocking {
+            Result { () throws(CoterieError) in try TreeRevision(of: directory, to: blobs.map(\.digest), from: earlier)
+            }
+        }.get()
+        let wanted: [Blob] = revision.wanted.map { blobs[$0] }
+        for (number, blob) in wanted.enumerated() {
+            if number + 1 < wanted.count { prefetch(wanted[number + 1]) }
             let bytes = try await fetch(blob)
-            try await loop.blocking { Result { () throws(CoterieError) in try writer.take(bytes) } }.get()
+            try await loop.blocking { Result { () throws(CoterieError) in try revision.take(bytes) } }.get()
         }
-        try await loop.blocking { Result { () throws(CoterieError) in try writer.finish() } }.get()
-        return writer.times
+        return try await loop.blocking { Result { () throws(CoterieError) in try revision.finish() } }.get()
     }
 }
 

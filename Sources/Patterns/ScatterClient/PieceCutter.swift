@@ -1,5 +1,6 @@
 // Finds the pieces in what a client uploads: see ``Protocol/ContentPiece``. They depend only on the bytes, not on how those arrive.
 // A blob that ends at a boundary has only whole pieces.
+import JobFiles
 import Model
 import Protocol
 import ScatterCore
@@ -28,6 +29,10 @@ struct PieceCutter {
     /// The number of bytes so far, and the last boundary among them.
     private(set) var position = 0
     private(set) var boundary = 0
+    /// In an archive, the entry whose header has been completed by the last bytes, and where that begins.
+    private(set) var begun: (entry: TarEntry, start: Int)?
+    /// Where the last entry ends, with its content.
+    private var entryEnd: Int = 0
     private var state = State.plain
     private var pieceStart = 0
     private var pieces: [Range<Int>] = []
@@ -45,6 +50,7 @@ struct PieceCutter {
         case .plain: endPiece()
         default: (pieceStart, boundary) = (position, position)
         }
+        entryEnd = position
         state =
             switch format {
             case .plain: .plain
@@ -56,6 +62,7 @@ struct PieceCutter {
     /// Takes the first of these bytes, at most up to the next boundary. Returns their number.
     mutating func take(_ bytes: ArraySlice<UInt8>) -> Int {
         let (start, room): (Int, Int) = (position, min(bytes.count, pieceStart + ContentPiece.largestBytes - position))
+        begun = nil
         switch state {
         case .head(let left):
             let end: Int? = bytes.prefix(left).firstIndex(of: 0).map { $0 + 1 - bytes.startIndex }
@@ -70,7 +77,7 @@ struct PieceCutter {
             (position, pieceStart) = (start + count, start + count)
             reader.feed(Array(bytes.prefix(count)))
             if count == left { boundary = position }
-            state = count < left ? .header(reader, left: left - count) : PieceCutter.state(afterBlockOf: &reader)
+            state = count < left ? .header(reader, left: left - count) : state(afterBlockOf: &reader)
         case .content(let left, let padding):
             let count: Int = Int(min(left, UInt64(room)))
             position += count
@@ -86,14 +93,17 @@ struct PieceCutter {
     }
 
     /// What is no archive is somebody else's to refuse.
-    private static func state(afterBlockOf reader: inout TarReader) -> State {
+    private mutating func state(afterBlockOf reader: inout TarReader) -> State {
         do {
             while let event = try reader.next() {
-                guard case .entry(let entry) = event, case .file(let size) = entry.kind, size > 0 else { continue }
+                guard case .entry(let entry) = event else { continue }
+                begun = (entry, entryEnd)
+                entryEnd = position &+ entry.paddedBytes
+                guard case .file(let size) = entry.kind, size > 0 else { continue }
                 return .content(left: size, padding: TarEntry.padding(after: size))
             }
         } catch { return .plain }
-        return reader.isComplete ? .plain : .header(reader, left: block)
+        return reader.isComplete ? .plain : .header(reader, left: PieceCutter.block)
     }
 
     private mutating func endPiece() {

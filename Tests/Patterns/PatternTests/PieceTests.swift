@@ -17,6 +17,33 @@ import Wire
         return cutter.takePieces(in: 0..<bytes.count, at: 0)
     }
 
+    @Test func aFileThatGrowsChangesOnlyItsOwnBlob() {
+        func blobs(_ sizes: [Int], arrivingBy step: Int) -> [[UInt8]] {
+            var archive: [UInt8] = []
+            for (number, size) in sizes.enumerated() {
+                archive += TarEntry(path: "f\(number)", kind: .file(bytes: UInt64(size)), mode: 0o644).header
+                archive += [UInt8](repeating: 7, count: size + TarEntry.padding(after: UInt64(size)))
+            }
+            var (cutter, blobs): (ArchiveCutter, [OutgoingBlob]) = (ArchiveCutter(), [])
+            for start in stride(from: 0, to: archive.count, by: step) {
+                var rest: ArraySlice<UInt8> = archive[start...].prefix(step)
+                while !rest.isEmpty { blobs += cutter.take(&rest) }
+            }
+            let all: [[UInt8]] = (blobs + cutter.finish()).map(\.bytes)
+            #expect(all.reduce([], +) == archive)
+            return all
+        }
+        var sizes: [Int] = Array(repeating: 40_000, count: 200)
+        sizes[120] = 5 * mebibyte
+        let before: [[UInt8]] = blobs(sizes, arrivingBy: 70_001)
+        for edited in [3, 119, 121] {
+            var grown: [Int] = sizes
+            grown[edited] += 5_000
+            let changed: [[UInt8]] = blobs(grown, arrivingBy: mebibyte).filter { !before.contains($0) }
+            #expect(changed.count == 1 && !changed[0].suffix(1_024).contains(UInt8(ascii: "f")), "\(edited)")
+        }
+    }
+
     @Test(arguments: [511, 70_001, .max])
     func onlyTheContentOfFilesMakesPieces(step: Int) {
         var (archive, expected): ([UInt8], [Range<Int>]) = (

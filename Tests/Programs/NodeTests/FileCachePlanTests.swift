@@ -1,4 +1,6 @@
 // What a node's file cache evicts, and when a job's files fit.
+import Model
+import ScatterJobs
 import Testing
 
 @testable import Node
@@ -20,6 +22,17 @@ import Testing
         #expect(plan(["A": 20, "b": 10, "c": 10]).evictions(for: 25 * mebibyte) == ["b"])
         #expect(plan(["A": 20, "b": 10, "c": 10], stored: 80).evictions() == ["b", "c"])
         #expect(plan(["A": 20, "b": 10, "c": 10], room: 250).evictions() == ["b"])
+    }
+
+    @Test func onlyAnUnusedAndSimilarEntryOfTheSameOwnerIsRevised() {
+        func blobs(_ names: String) -> [Blob] {
+            names.map { Blob(digest: ContentDigest(digits: String(repeating: $0, count: 64))!, size: 1, holders: []) }
+        }
+        var cache: FileCachePlan = plan(["A": 1, "b": 1, "c": 1])
+        for (index, names) in ["1234", "1256", "1237"].enumerated() { cache.entries[index].blobs = blobs(names) }
+        #expect(cache.predecessor(of: blobs("1234f"), owner: "ann") == "c")
+        #expect(cache.predecessor(of: blobs("1234f"), owner: "bob") == nil)
+        #expect(cache.predecessor(of: blobs("1f"), owner: "ann") == nil)
     }
 
     @Test func aJobWaitsOnlyForRoomThatOtherJobsWillFree() {

@@ -1,5 +1,5 @@
-// A node's cache of shipped files and of the results of cached setups. It fetches and unpacks each archive once, and removes what
-// ``FileCachePlan`` says. Confined to a loop of its own.
+// A node's cache of shipped files and of the results of cached setups. It fetches and unpacks each archive once, if
+// possible over an earlier version, and removes what ``FileCachePlan`` says. Confined to a loop of its own.
 import Client
 import EventLoop
 import Glibc
@@ -110,7 +110,8 @@ final class FileCache: ReplicaStore {
             let key: String = FileCacheKeys.key(ofEntry: $0.key)
             return FileCachePlan.Entry(
                 name: $0.key, bytes: $0.value.info.bytes, owner: owners[key]?.owner ?? "",
-                isInUse: used.contains(key) || !view.isCurrent)
+                isInUse: used.contains(key) || !view.isCurrent,
+                blobs: $0.value.draft == nil && owners[key] != nil ? $0.value.info.blobs : [])
         }
         return FileCachePlan(
             entries: entries, budget: settings.budget ?? disk.totalBytes / 4,
@@ -150,7 +151,9 @@ final class FileCache: ReplicaStore {
         let missing: [(name: String, blobs: [Blob])] = zip(names, job.fileArchives).filter { disk.entries[$0.0] == nil }
         let verdict: FileCachePlan.Verdict = try makeRoom(for: missing.reduce(0) { $0 + $1.blobs.bytes }, of: job)
         for (name, blobs) in missing where verdict == .fits && disk.entries[name] == nil {
-            let layer: String = try disk.begin(name, bytes: blobs.bytes)
+            let earlier: String? = plan().predecessor(of: blobs, owner: job.owner)
+            let revised: String? = earlier.flatMap { names.contains($0) ? nil : disk.begin(name, from: $0) }
+            var layer: String = if let revised { revised } else { try disk.begin(name, bytes: blobs.bytes) }
             let handle = JobHandle(
                 loop: loop, id: job.id, backend: ClusterBackend(loop: loop, client: client, id: job.id), patience: nil)
             let end = LoopFuture<Void>(on: loop) { [self] () throws(CoterieError) in
@@ -162,14 +165,30 @@ final class FileCache: ReplicaStore {
                     changed.signal()
                 }
                 await disk.awaitRemovals()
-                let work: String = layer + "/" + FileCacheService.workDirectory
-                try makeDirectory(work, mode: 0o755)
-                chmod(work, 0o755)
-                try await disk.complete(name, movedTimes: handle.unpack(blobs, into: work).moved)
+                if revised != nil {
+                    if let listing = await disk.listing(of: name),
+                        (try? await unpack(blobs, of: handle, as: name, into: layer, over: listing)) != nil
+                    {
+                        return
+                    }
+                    try handle.checkOpen()
+                    disk.remove(name)
+                    layer = try disk.begin(name, bytes: blobs.bytes)
+                }
+                try await unpack(blobs, of: handle, as: name, into: layer, over: nil)
             }
             fetches[name] = (handle, end)
         }
         return (verdict, names.compactMap { fetches[$0]?.end })
+    }
+
+    private func unpack(
+        _ blobs: [Blob], of handle: JobHandle, as name: String, into layer: String, over earlier: TreeListing?
+    ) async throws(CoterieError) {
+        let work: String = layer + "/" + FileCacheService.workDirectory
+        try makeDirectory(work, mode: 0o755)
+        chmod(work, 0o755)
+        try await disk.complete(name, archive: (blobs, handle.unpack(blobs, into: work, over: earlier)))
     }
 
     var canMount: Bool { mountFailedAt.map { loop.now - $0 > FileCache.mountRetryInterval } ?? true }

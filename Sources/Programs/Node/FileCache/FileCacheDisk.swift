@@ -1,7 +1,9 @@
-// The entries of a node's file cache, in `files/NAME`: `tree` is a layer of an overlay, and `info` describes it. Confined to the cache's loop.
+// The entries of a node's file cache, in `files/NAME`: `tree` is a layer of an overlay, and `info` describes it. With a `listing`, the
+// entry can become that of a later version of its archive. Confined to the cache's loop.
 import Content
 import EventLoop
 import Glibc
+import JobFiles
 import Model
 import Pods
 import Replicas
@@ -14,6 +16,8 @@ final class FileCacheDisk {
         var movedTimes: [UInt64] = []
         /// Entries are not synced, so they last only until the host restarts.
         var boot = ""
+        /// Those of the archive, if the entry has a listing.
+        var blobs: [Blob] = []
 
         static var absent: Info { Info() }
 
@@ -21,6 +25,7 @@ final class FileCacheDisk {
             field(1, &bytes)
             field(2, &movedTimes)
             field(3, &boot)
+            field(4, &blobs)
         }
     }
 
@@ -30,6 +35,8 @@ final class FileCacheDisk {
         /// The directory in which it is being written; nil once it is complete.
         var draft: String?
     }
+
+    private static let listingBytes: Int = 256 << 20
 
     private(set) var entries: [String: Entry] = [:]
     private let loop: EventLoop
@@ -76,16 +83,52 @@ final class FileCacheDisk {
         return draft + "/tree"
     }
 
-    func complete(_ name: String, movedTimes: [UInt64] = []) async throws(CoterieError) {
-        guard let draft = entries[name]?.draft else { throw CoterieError(.failed, "the entry has been removed") }
-        let bytes: Int = await loop.blocking { Int(clamping: diskUsage(draft)) }
-        let info = Info(bytes: bytes, movedTimes: movedTimes, boot: boot)
-        let file: Int32 = open(draft + "/info", O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0o600)
-        defer { if file >= 0 { close(file) } }
-        guard file >= 0, writeAll(file, info.encoded) == nil, rename(draft, "\(directory)/\(name)") == 0 else {
+    /// Like ``begin(_:bytes:)``, but the new entry takes the files of one that no pod uses. Nil if that fails.
+    func begin(_ name: String, from earlier: String) -> String? {
+        let draft: String = temporaryPath()
+        guard rename("\(directory)/\(earlier)", draft) == 0, let entry = entries.removeValue(forKey: earlier) else {
+            return nil
+        }
+        entries[name] = Entry(info: entry.info, lastUsed: loop.now, draft: draft)
+        return draft + "/tree"
+    }
+
+    /// What the draft of this entry has from an earlier one.
+    func listing(of name: String) async -> TreeListing? {
+        guard let draft = entries[name]?.draft else { return nil }
+        return await loop.blocking {
+            try? TreeListing(encoded: readFile(draft + "/listing", limit: FileCacheDisk.listingBytes))
+        }
+    }
+
+    /// - Parameter archive: what has been unpacked, unless the entry is the result of a setup.
+    func complete(_ name: String, archive: (blobs: [Blob], outcome: TreeRevision.Outcome)? = nil)
+        async throws(CoterieError)
+    {
+        guard let entry = entries[name], let draft = entry.draft else {
+            throw CoterieError(.failed, "the entry has been removed")
+        }
+        var info = Info(movedTimes: archive?.outcome.times.moved ?? [], boot: boot)
+        // An archive of one blob has nothing that a later version could keep.
+        if let (blobs, outcome) = archive, blobs.count > 1, let listing = outcome.listing {
+            let isWritten: Bool = await loop.blocking { FileCacheDisk.write(listing.encoded, to: draft + "/listing") }
+            if isWritten { info.blobs = blobs }
+        }
+        if let growth = archive?.outcome.growth {
+            info.bytes = max(0, entry.info.bytes + growth)
+        } else {
+            info.bytes = await loop.blocking { Int(clamping: diskUsage(draft)) }
+        }
+        guard FileCacheDisk.write(info.encoded, to: draft + "/info"), rename(draft, "\(directory)/\(name)") == 0 else {
             throw writeFailure("cannot write \(draft)")
         }
         entries[name] = Entry(info: info, lastUsed: loop.now)
+    }
+
+    private static func write(_ bytes: [UInt8], to path: String) -> Bool {
+        let file: Int32 = open(path, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0o600)
+        defer { if file >= 0 { close(file) } }
+        return file >= 0 && writeAll(file, bytes) == nil
     }
 
     func remove(_ name: String) {

@@ -2,6 +2,7 @@
 //
 // Entries that pods use may take the node's budget for job data once more, like scratch space. Unused ones get only what the stored data
 // leaves of the room for input. So the cache never refuses or displaces stored data, and uncollected results never keep a job from its files.
+import Model
 import ScatterJobs
 
 struct FileCachePlan {
@@ -11,6 +12,8 @@ struct FileCachePlan {
         var owner: String
         /// A pod on this node needs it.
         var isInUse: Bool
+        /// Those of its archive, if it can become another version of that.
+        var blobs: [Blob] = []
     }
 
     enum Verdict: Equatable {
@@ -39,6 +42,17 @@ struct FileCachePlan {
             excess -= entry.bytes
         }
         return names
+    }
+
+    /// The entry that should become this archive: an unused one of the same owner, of which the most stays, and at least half.
+    func predecessor(of archive: [Blob], owner: String) -> String? {
+        let digests: Set<ContentDigest> = Set(archive.map(\.digest))
+        let candidates: [(name: String, shared: Int)] = entries.compactMap { entry in
+            guard !entry.isInUse, entry.owner == owner else { return nil }
+            let shared: Int = entry.blobs.filter { digests.contains($0.digest) }.bytes
+            return shared > 0 && 2 * shared >= entry.blobs.bytes ? (entry.name, shared) : nil
+        }
+        return candidates.max { $0.shared < $1.shared }?.name
     }
 
     /// Whether a job that has the entries `own` can get `incoming` more bytes.

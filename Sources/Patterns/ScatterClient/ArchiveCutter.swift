@@ -1,0 +1,68 @@
+// Cuts a tar archive into blobs, so that an edit changes only the blobs around it. Most cuts are between two entries, and the names
+// of the entries choose them, so they stay when an earlier file grows. Jobs then share the other blobs, and a node unpacks only the
+// changed ones. The content of a large file gets blobs of its own, which stay the same even if its time changes.
+import Model
+import ScatterJobs
+import Wire
+
+struct ArchiveCutter {
+    /// A stretch of whole entries has at least so many bytes, and then ends after so many more on average.
+    private static let stretchBytes: Int = 512 << 10
+    private static let meanGap: UInt64 = 384 << 10
+    /// Between large files each cut costs two small blobs, so they are rarer.
+    private static let largeStretchBytes: Int = 4 * Blob.largestBytes
+
+    private var cutter: PieceCutter = PieceCutter(.archive)
+    /// What is in no blob yet.
+    private var bytes: [UInt8] = []
+    private var blobCount: Int = 0
+    private var isInLargeFile: Bool = false
+    private var stretchStart: Int = 0
+    private var lastEntry: (start: Int, isLarge: Bool) = (0, false)
+
+    /// Takes the first of these bytes, and returns the blobs that they complete.
+    mutating func take(_ input: inout ArraySlice<UInt8>) -> [OutgoingBlob] {
+        let count: Int = cutter.take(input)
+        bytes += input.prefix(count)
+        input = input.dropFirst(count)
+        guard cutter.isAtBoundary else { return [] }
+        var blobs: [OutgoingBlob] = []
+        if let (entry, start) = cutter.begun {
+            let isLarge: Bool = cutter.restOfFile >= Blob.largestBytes
+            if beginsStretch(entry, at: start, isLarge: isLarge) {
+                stretchStart = start
+                blobs += seal(upTo: start)
+            }
+            lastEntry = (start, isLarge)
+        }
+        let wasInLargeFile: Bool = isInLargeFile
+        isInLargeFile = cutter.restOfFile >= (wasInLargeFile ? 1 : Blob.largestBytes)
+        if bytes.count >= Blob.usualBytes || isInLargeFile != wasInLargeFile { blobs += seal(upTo: cutter.position) }
+        return blobs
+    }
+
+    mutating func finish() -> [OutgoingBlob] {
+        cutter.begin(.plain)
+        return seal(upTo: cutter.position)
+    }
+
+    private func beginsStretch(_ entry: TarEntry, at start: Int, isLarge: Bool) -> Bool {
+        guard isLarge == lastEntry.isLarge else { return true }
+        let length: Int = start - stretchStart
+        guard !isLarge else { return length >= ArchiveCutter.largeStretchBytes }
+        guard length >= ArchiveCutter.stretchBytes else { return false }
+        // The chance of a cut grows with the size of the entry before it.
+        var generator = SeededGenerator(seed: entry.path.utf8.reduce(0) { $0 &* 257 &+ UInt64($1) })
+        return generator.next() % ArchiveCutter.meanGap < start - lastEntry.start
+    }
+
+    private mutating func seal(upTo end: Int) -> [OutgoingBlob] {
+        let start: Int = cutter.position - bytes.count
+        guard end > start else { return [] }
+        let rest: [UInt8] = Array(bytes.dropFirst(end - start))
+        bytes.removeLast(rest.count)
+        blobCount += 1
+        defer { bytes = rest }
+        return [OutgoingBlob(bytes: bytes, pieces: cutter.takePieces(in: start..<end, at: 0), stripe: blobCount)]
+    }
+}
