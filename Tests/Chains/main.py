@@ -7,6 +7,7 @@ import http.client
 import json
 import os
 import random
+import resource
 import subprocess
 import sys
 import time
@@ -16,6 +17,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "scripts/lib"))
 
 import hosts
 from cluster import TIMEOUT, Client, Cluster, note, run_script, until
+from distance import Relay
 
 ALIGN = 'bwa mem ref/genome.fa "$reads" | samtools sort --write-index -o "$COTERIE_OUT/$sample.bam"'
 CALL = 'for bam in *.bam; do echo $bam chr$1 $(samtools view $bam chr$1 | cksum); done\n'
@@ -263,6 +265,144 @@ def peak_memory(process):
     return max([int(line.split()[1]) for line in status.splitlines() if line.startswith("VmHWM")] + [peak_memory(child) for child in children] + [0])
 
 
+def one_edit(programs):
+    """The edits change the file's size, which moves all that follows it in the archive."""
+    rng = random.Random(1)
+    with Cluster(programs, 1) as cluster:
+        relay, project, sent = Relay(7700), cluster.directory / "project", []
+        client = Client(programs, cluster.directory, relay.address)
+        paths = [project / f"d{number // 100}/f{number}" for number in range(20_000)]
+        for path in paths:
+            path.parent.mkdir(parents=True, exist_ok=True)
+            path.write_text(rng.randbytes(rng.randrange(100, 1_000)).hex())
+
+        def run(path=paths[0]):
+            before = relay.sent
+            assert client.run("scatter", "--index", "1", "--workdir", "project", "--leaf", f"cat {path.relative_to(project)}") == path.read_text()
+            sent.append(relay.sent - before)
+
+        def edit():
+            (path := rng.choice(paths)).write_text(rng.randbytes(3_000).hex())
+            run(path)
+
+        first, unchanged, edited = cpu_of(cluster, run, 1), cpu_of(cluster, run), cpu_of(cluster, edit)
+        note(f"kB sent at first: {sent[0] // 1_000}, unchanged: {max(sent[1:6]) // 1_000}, after an edit: {max(sent[6:]) // 1_000}")
+        gate(f"agent's CPU after an edit ({edited:.2f} s) by that of an unchanged run ({unchanged:.2f} s; the first took {first:.2f})", edited / unchanged, 1.5)
+
+
+def edits(programs):
+    """A node changes its copy of a project in place, unless a job uses it. Each job finds what the client has."""
+    rng = random.Random(1)
+    listing = "find . -mindepth 1 -printf '%P %y %m %l %T@\\n' | sort; find . -type f | sort | xargs cksum"
+    with Cluster(programs, 1) as cluster:
+        client, node = cluster.client(), cluster.nodes[0]
+        for number in range(200):
+            (path := cluster.directory / f"project/d{number // 10}/f{number}").parent.mkdir(parents=True, exist_ok=True)
+            path.write_bytes(rng.randbytes(50_000))
+
+        def run(edit):
+            until("no pod is left", lambda: not list(hosts.pod_processes(node.data)))
+            expected = shell(client, f"cd project; {edit}; {listing}")
+            assert client.run("scatter", "--index", "1", "--workdir", "project", "--leaf", listing) == expected, edit
+            return expected
+
+        def copies_of(name):
+            return {(info := path.stat()).st_ino + info.st_ctime_ns for path in node.data.glob(f"files/[0-9a-f]*/tree/work/{name}")}
+
+        run("true")
+        untouched = copies_of("d9/f99")
+        for edit in ("seq 999 >> d0/f1", "rm -r d1; echo new > d1; chmod 700 d0"):
+            expected = run(edit)
+        assert copies_of("d9/f99") == untouched
+
+        client.run("scatter", "--detach", "--name", "slow", "--index", "1", "--workdir", "project", "--cpus", "0.1", "--leaf", "sleep infinity")
+        until("a shard of the slow job runs", lambda: client.json("gather", "show", "slow")["shards"]["running"])
+        shell(client, "echo changed > project/d1")
+        assert client.run("scatter", "--index", "1", "--workdir", "project", "--cpus", "0.1", "--leaf", "cat d1") == "changed\n"
+        assert len(copies_of("d9/f99")) == 2
+        client.run("gather", "cancel", "slow")
+        assert client.run("gather", "retry", "slow", "--leaf", listing) == expected
+
+
+def round_trips(programs):
+    """How much longer a job takes if each round trip does. A client that waits 300 ms for a ping would look for another node."""
+    near, far = 0.1, 0.28
+    with Cluster(programs, 1) as cluster:
+        relay = Relay(7700)
+        client, lines = Client(programs, cluster.directory, relay.address), "".join(f"{number}\n" for number in range(8))
+
+        def seconds(round_trip, flags):
+            relay.round_trip, began = round_trip, time.monotonic()
+            assert client.run("scatter", "--lines", "1", "--parallel", "2", "--leaf", "cat", "--env", f"NEW={began}", *flags, stdin=lines) == lines
+            return time.monotonic() - began
+
+        def count(*flags):
+            return (min(seconds(far, flags) for _ in range(5)) - min(seconds(near, flags) for _ in range(5))) / (far - near)
+
+        plain, missed = count(), count("--cache")
+        note(f"round trips of 8 shards: {plain:.1f}; if the cache has none of them: {missed:.1f}")
+        gate("round trips", round(max(plain, missed)), 8)
+
+
+def many_files(programs):
+    """What the files of 3,000 shards cost the client. One that is killed leaves only whole files."""
+    count, text = 3_000, "x" * 2_000
+    with Cluster(programs, 1) as cluster:
+        client = cluster.client()
+        job = client.run("scatter", "--detach", "--index", str(count), "--leaf", f"printf {text} > $COTERIE_OUT/$COTERIE_SHARD").strip()
+        client.run("gather", "wait", job, seconds=5 * TIMEOUT)
+
+        def cost(*flags):
+            before = resource.getrusage(resource.RUSAGE_CHILDREN)
+            client.run("gather", "result", job, *flags)
+            after = resource.getrusage(resource.RUSAGE_CHILDREN)
+            return after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime, after.ru_nvcsw - before.ru_nvcsw
+
+        seconds, waits = min(cost("--out", f"out{number}") for number in range(3))
+        assert [path.read_text() for path in (cluster.directory / "out0").iterdir()] == [text] * count
+        killed = client.start("killed", "gather", "result", job, "--out", "part")
+        until("a file has arrived", lambda: (cluster.directory / "part/0").exists())
+        killed.kill()
+        killed.wait()
+        assert {path.read_text() for path in (cluster.directory / "part").glob("[0-9]*")} == {text}
+        note(f"client's CPU for each file: {seconds / count * 1e6:.0f} µs")
+        gate("times that a thread of the client sleeps, for each file", waits / count, 0.5)
+
+
+def credentials(programs):
+    """No credential gets the results of another, from the cache or as a source. Every deletion names the jobs that keep the results."""
+    with Cluster(programs, 1) as cluster:
+        operator = cluster.client()
+
+        def user(name):
+            client = Client(programs, cluster.directory, cluster.nodes[0].address)
+            (key := cluster.directory / f"{name}.key").write_text(operator.json("credential", "create", "--name", name, "--allow", "jobs")["key"])
+            key.chmod(0o600)
+            client.environment["COTERIE_KEY_FILE"] = str(key)
+            return client
+
+        def draw(client, name, *flags):
+            return client.run("scatter", "--name", name, "--cache", "--index", "2", "--leaf", "od -An -N16 -x /dev/urandom | tee $COTERIE_OUT/$COTERIE_SHARD", *flags)
+
+        alice, bob = user("alice"), user("bob")
+        drawn = draw(alice, "a1")
+        assert len({drawn, draw(bob, "b1"), draw(operator, "o1")}) == 3
+        draw(bob, "b2", "--refresh")
+        assert draw(alice, "a2") == drawn
+        for flags in (["--from", "a1"], ["--from", "a1", "--files", "*"], ["--file-from", "a1", "--index", "1"], ["--from", "b1", "--file-from", "a1"]):
+            refused = bob.attempt("scatter", "--name", "taken", "--leaf", "cat", *flags)
+            assert refused.returncode != 0 and not refused.stdout and "a1" in refused.stderr and "somebody else's" in refused.stderr, refused
+        assert operator.attempt("gather", "show", "taken").returncode != 0
+        for client, name in ((operator, "o2"), (alice, "a3")):
+            assert client.run("scatter", "--name", name, "--cache", "--from", "a1", "--lines", "1", "--leaf", "cat") == drawn
+            assert ran(client, name) == 2
+
+        alice.run("scatter", "--detach", "--name", "held", "--index", "1", "--on", "none=such", "--leaf", "true")
+        alice.run("scatter", "--detach", "--name", "waits", "--from", "a1", "--file-from", "a2", "--file-from", "held", "--leaf", "cat")
+        assert alice.run("delete", "gather", "a1") == "gather/a1 deleted; its results are kept for: waits\n"
+        assert alice.json("delete", "gather", "a2")["deleted"] == [{"kind": "Gather", "name": "a2", "keptFor": ["waits"]}]
+
+
 def upgrade(programs):
     """Needs the programs of release 0.3.0 in $COTERIE_EARLIER. Its results are reused, and its client reads those that are referred to."""
     earlier = Path(os.environ["COTERIE_EARLIER"])
@@ -289,7 +429,7 @@ def upgrade(programs):
             gate("bytes newly stored", sum(map(stored, cluster.nodes)) - before, 10_000)
 
 
-CASES = (pipeline, link, one_changed, shuffled, copies, budget, new_row, kept_jobs, group_by_key, upgrade)
+CASES = (pipeline, link, one_changed, shuffled, copies, budget, new_row, kept_jobs, group_by_key, one_edit, edits, round_trips, many_files, credentials, upgrade)
 
 if __name__ == "__main__":
     sys.exit(run_script(lambda: {case.__name__: case for case in CASES}[sys.argv[2]](Path(sys.argv[1]).resolve())))

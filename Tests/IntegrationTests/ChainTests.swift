@@ -21,5 +21,7 @@ extension Integration {
         @Test func aRerunReadsOnceAndStoresLittle() async throws { try await run("shuffled") }
         @Test func reusedResultsHaveTheNewJobsCopies() async throws { try await run("copies") }
         @Test func aSourceSurvivesTheBudget() async throws { try await run("budget") }
+        @Test func credentialsShareNeitherCacheNorSources() async throws { try await run("credentials") }
+        @Test func anEditedProjectArrivesAsItIs() async throws { try await run("edits") }
     }
 }

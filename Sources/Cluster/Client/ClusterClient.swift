@@ -26,7 +26,10 @@ public final class ClusterClient {
     private var generator: SeededGenerator
     private var dials: [ObjectIdentifier: ServiceDial] = [:]
     private var listeners: [ObjectIdentifier: ServiceListener] = [:]
+    private var spare: SpareConnection?
     private var isClosed = false
+    /// The next command is the last of its session. The end of the session is sent right behind it, which saves a round trip.
+    package var endsSessionWithNextCommand: Bool = false
     /// How long each command took until its answer, in the order in which they were sent; nil for one without an answer. Nothing is
     /// noted while the whole list is nil.
     public var commandTimes: [TimeSpan?]?
@@ -63,6 +66,7 @@ public final class ClusterClient {
         guard !isClosed else { return }
         isClosed = true
         engine.close()
+        spare?.close()
         let (dials, listeners) = (dials.values, listeners.values)
         self.dials = [:]
         self.listeners = [:]
@@ -89,7 +93,7 @@ public final class ClusterClient {
     ) -> PendingRequest {
         let (place, began) = (commandTimes?.count, loop.now)
         commandTimes?.append(nil)
-        return engine.ask(.command(command, wait: wait), key: key, patience: deadline ?? timeout) {
+        let request = engine.ask(.command(command, wait: wait), key: key, patience: deadline ?? timeout) {
             [weak self] answer in
             if let self, let place { commandTimes?[place] = loop.now - began }
             switch answer {
@@ -98,6 +102,11 @@ public final class ClusterClient {
             case .failure(let error): then(.failure(error))
             }
         }
+        if endsSessionWithNextCommand, case .command(_, let ticket) = request.kind {
+            endsSessionWithNextCommand = false
+            engine.ask(.endSession(ticket.session), patience: .seconds(1)) { _ in }
+        }
+        return request
     }
 
     /// Sends an order to the node or to the cluster's membership: a document with a `verb`. Never sent again once a
@@ -138,6 +147,12 @@ public final class ClusterClient {
 
     // MARK: - Streams between services
 
+    /// Opens the connection for the next ``dial(_:timeout:then:)`` ahead of time, if the node is in the network.
+    package func prepareToDial() {
+        guard spare == nil, !isClosed, let address = book.inOrder.first, !address.isUnix else { return }
+        spare = SpareConnection(loop: loop, address: address, key: key, cluster: book.cluster)
+    }
+
     /// Opens a byte stream to a listener for `service` anywhere in the cluster.
     public func dial(_ service: String, timeout: TimeSpan, then: @escaping (Result<RawStream, CoterieError>) -> Void) {
         guard !isClosed else { return loop.beforeWaiting { then(.failure(RequestEngine.closedError)) } }
@@ -145,7 +160,9 @@ public final class ClusterClient {
             service: service, loop: loop, book: book, key: key, timeout: timeout, givesUpOnNobody: givesUpOnNobody,
             backOff: newBackOff())
         dials[ObjectIdentifier(dial)] = dial
-        dial.start { [weak self, weak dial] result in
+        // The client may have turned to another node meanwhile.
+        if spare?.address != book.inOrder.first { spare.take()?.close() }
+        dial.start(on: spare.take()) { [weak self, weak dial] result in
             if let dial { self?.dials[ObjectIdentifier(dial)] = nil }
             then(result)
         }

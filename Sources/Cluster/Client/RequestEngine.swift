@@ -238,7 +238,17 @@ final class RequestEngine {
             if case .idle = state, !unsent.isEmpty { search() }
         case .success(let connection):
             adopt(connection)
+            answerVersionQueries(from: connection.welcome)
             send()
+        }
+    }
+
+    private func answerVersionQueries(from welcome: Welcome) {
+        for request in unsent {
+            guard case .query(Query.version.path) = request.kind, request.isOpen,
+                let document = welcome.version.flatMap({ try? JSONValue(parsing: Array($0.utf8)) })
+            else { continue }
+            finish(request, .success(.document(document)))
         }
     }
 

@@ -25,6 +25,7 @@ final class ServiceDial {
     private let timer: LoopTimer
     private let retryTimer: LoopTimer
     private var finder: ConnectionFinder?
+    private var spare: SpareConnection?
     private var link: FrameLink?
     private var lastError: CoterieError?
     private var done: ((Result<RawStream, CoterieError>) -> Void)?
@@ -45,14 +46,20 @@ final class ServiceDial {
         retryTimer = LoopTimer(loop: loop)
     }
 
-    func start(_ done: @escaping (Result<RawStream, CoterieError>) -> Void) {
+    /// - Parameter connection: for the first attempt.
+    func start(on connection: SpareConnection?, _ done: @escaping (Result<RawStream, CoterieError>) -> Void) {
         self.done = done
         timer.start(after: timeout) { [weak self] in
             guard let self else { return }
             let nobody = finder.map { book.noCluster($0.failures) }
             fail(lastError ?? nobody ?? CoterieError(.deadline, "no stream to \(service) within \(timeout)"))
         }
-        search()
+        guard let connection else { return search() }
+        spare = connection
+        connection.take { [weak self] ready in
+            self?.spare = nil
+            if let ready { self?.opened(ready) } else { self?.search() }
+        }
     }
 
     func fail(_ error: CoterieError) { finish(.failure(error)) }
@@ -120,6 +127,7 @@ final class ServiceDial {
         retryTimer.close()
         finder?.cancel()
         finder = nil
+        spare.take()?.close()
         link?.close()
         link = nil
         done(result)

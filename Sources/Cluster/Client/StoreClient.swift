@@ -40,16 +40,19 @@ public final class StoreClient {
         lastHeard = loop.now
     }
 
+    /// Begins to open the stream, unless it is open. Every request does that too.
+    public func open() {
+        guard stream == nil, dialling == nil else { return }
+        dialling = LoopFuture(on: loop) { () throws(CoterieError) in try await self.dial() }
+    }
+
     /// Throws `unavailable` if the stream breaks; the request may then have been carried out.
     /// - Parameter isRedundant: the attachment is worth compressing on any link.
     nonisolated(nonsending) public func send(_ request: [UInt8], attachment: [UInt8] = [], isRedundant: Bool = false)
         async throws(CoterieError) -> [UInt8]
     {
-        if stream == nil {
-            let dialling = self.dialling ?? LoopFuture(on: loop) { () throws(CoterieError) in try await self.dial() }
-            self.dialling = dialling
-            try await dialling.value()
-        }
+        open()
+        try await dialling?.value()
         guard let stream else { throw broken("is closed") }
         let isSlow: Bool = streams.compresses && speed?.isSlow == true
         let packed: [UInt8]? =

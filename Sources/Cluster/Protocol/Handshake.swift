@@ -138,6 +138,8 @@ public struct Welcome: Hashable, Sendable {
     public var process: ProcessIdentity?
     /// The name of the node's cluster. Nil from earlier releases; sent only together with `process`.
     public var cluster: String?
+    /// The answer to ``Query/version``, which saves a client in the network a round trip. Sent only together with `cluster`.
+    public var version: String?
 
     public init(agreedProtocol: UInt8, node: NodeID, name: String, process: ProcessIdentity? = nil) {
         self.agreedProtocol = agreedProtocol
@@ -152,7 +154,9 @@ public struct Welcome: Hashable, Sendable {
         writer.nodeID(node)
         writer.string(name)
         process?.encode(into: &writer)
-        if process != nil, let cluster { writer.string(cluster) }
+        guard process != nil, let cluster else { return writer.bytes }
+        writer.string(cluster)
+        if let version { writer.string(version) }
         return writer.bytes
     }
 
@@ -163,6 +167,7 @@ public struct Welcome: Hashable, Sendable {
         name = try reader.string(max: Limits.nameBytes)
         process = try ProcessIdentity.ifPresent(in: &reader)
         if !reader.isAtEnd { cluster = try reader.string(max: Limits.nameBytes) }
+        if !reader.isAtEnd { version = try reader.string(max: bytes.count) }
     }
 }
 

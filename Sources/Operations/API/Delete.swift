@@ -4,6 +4,7 @@ import EventLoop
 import Manifests
 import Model
 import Scheduling
+import Wire
 
 public struct DeleteRequest: Hashable, Sendable {
     public var objects: [ObjectName]
@@ -25,6 +26,17 @@ public struct DeleteRequest: Hashable, Sendable {
 public struct DeleteResponse: Hashable, Sendable {
     /// In the order in which they were deleted.
     public var deleted: [ObjectName]
+    /// For each deleted job whose results stay, the jobs that have yet to read them.
+    public var keptFor: [ObjectName: [String]] = [:]
+
+    /// One item for each object.
+    package var documents: [JSONValue] {
+        deleted.map { object in
+            let keepers: [JSONValue.Member] =
+                keptFor[object].map { [.init("keptFor", .array($0.map { .string($0) }))] } ?? []
+            return .object([.init("kind", .string(object.kind)), .init("name", .string(object.name))] + keepers)
+        }
+    }
 }
 
 private enum Deletion {
@@ -58,6 +70,14 @@ extension ClusterAPI {
     public func delete(_ request: DeleteRequest, onDeleted: (ObjectName) -> Void)
         async throws(CoterieError) -> DeleteResponse
     {
+        try await delete(request, onDeletedWithKeepers: { object, _ in onDeleted(object) })
+    }
+
+    /// - Parameter onDeleted: also gets the jobs for which the results of a deleted job are kept.
+    package func delete(_ request: DeleteRequest, onDeletedWithKeepers onDeleted: (ObjectName, [String]) -> Void)
+        async throws(CoterieError) -> DeleteResponse
+    {
+        var keptFor: [ObjectName: [String]] = [:]
         var steps: [(object: ObjectName, deletion: Deletion)] = []
         for object in request.objects { steps.append((object, try Deletion(object))) }
         // The pods end first, because they use the claims.
@@ -68,16 +88,19 @@ extension ClusterAPI {
             case .command(let command): try await client.schedule(command, key: api.key)
             case .claim: try await deleteClaim(object.name, within: request.claimTimeout)
             case .scatterGather:
-                do { try await api.deleteScatterGather(object.name) } catch {
+                do {
+                    let keepers: [String] = try await api.deleteScatterGather(object.name)
+                    if !keepers.isEmpty { keptFor[object] = keepers }
+                } catch {
                     guard error.code == .notFound, object.kind == "ScatterGather",
                         (try? await standingRoots(object.name)) != nil
                     else { throw error }
                     try await deleteStandingService(object.name)
                 }
             }
-            onDeleted(object)
+            onDeleted(object, keptFor[object] ?? [])
         }
-        return DeleteResponse(deleted: steps.map(\.object))
+        return DeleteResponse(deleted: steps.map(\.object), keptFor: keptFor)
     }
 
     private func deleteStandingService(_ name: String) async throws(CoterieError) {

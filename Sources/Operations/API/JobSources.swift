@@ -11,7 +11,7 @@ extension ClusterAPI {
         let spec: ScatterGatherSpec = request.spec
         var chain: JobChain = JobChain()
         guard spec.fromJob != nil || !spec.fileFrom.isEmpty else { return chain }
-        let support: ScatterSupport = try await scatterSupport()
+        let support: ScatterSupport = try await scatterSupport(for: request)
         guard !support.isPool else {
             throw CoterieError(
                 .badInput, "a pool may forget its jobs, so none can take data from another", hint: "use a cluster")

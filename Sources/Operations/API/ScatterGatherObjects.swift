@@ -48,7 +48,7 @@ extension ClusterAPI {
             for warning in try await job.upload.value() { warn("\(warning)") }
         } catch {
             // A manifest is applied as a whole or not at all.
-            if obstacle != nil { try? await withoutKey.deleteScatterGather(spec.name) }
+            if obstacle != nil { _ = try? await withoutKey.deleteScatterGather(spec.name) }
             throw error
         }
         return .created
@@ -77,10 +77,12 @@ extension ClusterAPI {
         return (service["status"]?["endpoints"]?.arrayValue ?? []).compactMap { $0["pod"]?.stringValue }
     }
 
-    /// Cancels the job and then deletes its record, so that the name is free again.
-    func deleteScatterGather(_ name: String) async throws(CoterieError) {
+    /// Cancels the job and then deletes its record, so that the name is free again. Returns the jobs that keep its results.
+    func deleteScatterGather(_ name: String) async throws(CoterieError) -> [String] {
         try await client.schedule(.cancelGather(id: name), key: key)
-        try await client.schedule(.forgetGather(id: name), key: key?.advanced(by: 1))
+        var next: ClusterAPI = self
+        next.key = key?.advanced(by: 1)
+        return try await next.forget(name)
     }
 }
 

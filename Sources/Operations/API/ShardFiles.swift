@@ -12,7 +12,7 @@ extension ClusterAPI {
     func preparingShardFiles(of request: SubmitRequest) async throws(CoterieError) -> SubmitRequest {
         let spec: ScatterGatherSpec = request.spec
         guard spec.shardsAreFiles || spec.cache else { return request }
-        let support: ScatterSupport = try await scatterSupport()
+        let support: ScatterSupport = try await scatterSupport(for: request)
         guard !spec.cache || !support.isPool else {
             throw CoterieError(
                 .badInput, "a pool has no result cache, because it cannot tell what its leaves run in",

@@ -35,6 +35,13 @@ package struct SubmitRequest {
     package var directoryIdentity: DirectoryIdentity?
     /// The root chooses the size of the shards, once it knows that of its source's output.
     package var leavesSharderOpen: Bool = false
+    /// The input may be read before the nodes have admitted the job, which saves a round trip.
+    package var readsAhead: Bool = false
+    /// The stream for the job's data is dialled while the job is created. Needs ``ScatterSupport/holdsEarlyStreams``, and an id that
+    /// no job has had.
+    package var dialsAhead: Bool = false
+    /// What the cluster has said when this request was made, which saves asking again.
+    var support: ScatterSupport?
 
     package init(_ spec: ScatterGatherSpec, input: Input) { (self.spec, self.input) = (spec, input) }
 
@@ -85,6 +92,9 @@ package struct ScatterSupport {
         return "no node can enforce \(flags.joined(separator: " and ")), so shards reserve that much, and may use more"
     }
 
+    /// Whether a stream to the data of a job may arrive before that job.
+    package var holdsEarlyStreams: Bool { level >= 4 }
+
     /// False below feature level 2, as during an upgrade.
     package var isDurable: Bool { level >= 2 }
 }
@@ -92,6 +102,10 @@ package struct ScatterSupport {
 extension ClusterAPI {
     /// How long a client of a job waits for a cluster that does not answer.
     private static let patience = TimeSpan.seconds(120)
+
+    func scatterSupport(for request: SubmitRequest) async throws(CoterieError) -> ScatterSupport {
+        if let known = request.support { known } else { try await scatterSupport() }
+    }
 
     package func scatterSupport() async throws(CoterieError) -> ScatterSupport {
         let version = try await client.query(.version)
@@ -101,10 +115,10 @@ extension ClusterAPI {
             unenforced: (version["unenforced"]?["cpu"] == true, version["unenforced"]?["memory"] == true))
     }
 
-    func handle(_ id: String) -> JobHandle {
-        JobHandle(
-            loop: loop, id: id, backend: ClusterBackend(loop: loop, client: client, id: id),
-            patience: ClusterAPI.patience)
+    func handle(_ id: String, dialsAtOnce: Bool = false) -> JobHandle {
+        let backend: ClusterBackend = ClusterBackend(loop: loop, client: client, id: id)
+        if dialsAtOnce { backend.dial() }
+        return JobHandle(loop: loop, id: id, backend: backend, patience: ClusterAPI.patience)
     }
 
     func jobDocument(_ id: String) async throws(CoterieError) -> JSONValue {
@@ -122,6 +136,7 @@ extension ClusterAPI {
                 hint: "run the newest release on every node; see: coterie status")
         }
         var request = SubmitRequest(spec, input: .inline)
+        request.support = support
         if support.isPool {
             guard file == nil else {
                 throw CoterieError(
@@ -169,18 +184,29 @@ extension ClusterAPI {
             request.spec, template: request.template, directory: request.directoryIdentity)
         (seed.client, seed.skipped) = (caller, request.skipped)
         seed.chain = try await chain(of: request)
-        let handle = handle(id)
-        if let key {
-            try await client.schedule(.scatter(ScatterJobCommand(id, key: 0, .create(seed))), key: key)
-            try await handle.refresh()
-        } else {
-            try await handle.create(seed)
+        let handle = handle(id, dialsAtOnce: request.dialsAhead)
+        do throws(CoterieError) {
+            if let key {
+                try await client.schedule(.scatter(ScatterJobCommand(id, key: 0, .create(seed))), key: key)
+                try await handle.refresh()
+            } else {
+                try await handle.create(seed)
+            }
+        } catch {
+            handle.close()
+            throw error
         }
         handle.keepFeeding()
+        let admission = LoopFuture(on: loop) { () throws(CoterieError) in try await requireRoom(handle) }
+        handle.admission = admission
+        let sending = LoopFuture(on: loop) { () throws(CoterieError) -> [InputWarning] in
+            if !request.readsAhead { try await admission.value() }
+            return try await ClusterAPI.upload(request, to: handle, isReplay: key != nil)
+        }
         let upload = LoopFuture(on: loop) { () throws(CoterieError) -> [InputWarning] in
             do throws(CoterieError) {
-                try await requireRoom(handle)
-                return try await ClusterAPI.upload(request, to: handle, isReplay: key != nil)
+                try await admission.value()
+                return try await sending.value()
             } catch {
                 try handle.checkOpen()
                 if error.code != .notFound { _ = try? await client.schedule(.cancelGather(id: id)) }
@@ -202,7 +228,7 @@ extension ClusterAPI {
                 guard loop.now < until else {
                     let refusal = CoterieError(.busy, error.message, hint: error.hint)
                     handle.deletionReason = refusal
-                    try? await withoutKey.deleteScatterGather(handle.id)
+                    _ = try? await withoutKey.deleteScatterGather(handle.id)
                     throw refusal
                 }
                 await loop.sleep(.milliseconds(200))

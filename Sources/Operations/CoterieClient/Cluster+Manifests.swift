@@ -1,5 +1,6 @@
 // Applies and deletes manifests.
 import API
+import EventLoop
 import Model
 
 /// What ``Cluster/apply(_:named:skippingUnsupported:)`` did.
@@ -54,13 +55,20 @@ extension Cluster {
     ) async throws {
         let file = ManifestFile(name: name, text: Array(manifest.utf8), skipsUnsupported: skippingUnsupported)
         let parsed = Result { try DeleteRequest(files: [file], claimTimeout: operations.timeout) }
-        _ = try await operations.run { try await $0.delete(parsed.get()) { _ in } }
+        _ = try await operations.run { try await $0.delete(parsed.get()) { warn(of: $0, keptFor: $1) } }
     }
 
-    /// Deletes one object with its pods. Throws `notFound` if there is none.
+    /// Deletes one object with its pods. Throws `notFound` if there is none. If other jobs have yet to read the results of a
+    /// deleted job, a warning on standard error names them.
     /// - Parameter kind: as in a manifest, such as `Deployment`.
     public nonisolated func delete(kind: String, name: String) async throws {
         let request = DeleteRequest(objects: [ObjectName(kind: kind, name: name)], claimTimeout: operations.timeout)
-        _ = try await operations.run { try await $0.delete(request) { _ in } }
+        _ = try await operations.run { try await $0.delete(request) { warn(of: $0, keptFor: $1) } }
     }
+}
+
+private func warn(of deleted: ObjectName, keptFor keepers: [String]) {
+    guard !keepers.isEmpty else { return }
+    let text: String = "gather \(deleted.name) is deleted; its results are kept for: \(keepers.joined(separator: ", "))"
+    _ = writeAll(2, Array("coterie: warning: \(text)\n".utf8))
 }

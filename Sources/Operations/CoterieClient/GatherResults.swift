@@ -153,9 +153,9 @@ final class ResultReading {
     /// Waits for the job's end, and installs the files of its shards and its merge.
     func installFiles(in folder: OutputFolder, onWarning: (String) -> Void) async throws(CoterieError) {
         let notes = ResultReader(handle, follows: true, onlyNotes: true)
-        while let result = try await notes.next() {
-            try await result.installFiles(in: folder, isMerge: false, on: handle.loop)
-        }
+        let delivery: FileDelivery = FileDelivery(to: folder, on: handle.loop)
+        while let result = try await notes.next(beforeWaiting: delivery.flush) { try await delivery.add(result) }
+        try await delivery.flush()
         if notes.releasedCount > 0 { throw removed }
         let failure: CoterieError? = await failure()
         if failure == nil { try await notes.merged()?.installFiles(in: folder, isMerge: true, on: handle.loop) }

@@ -41,7 +41,19 @@ package final class OutputFolder: @unchecked Sendable {
     deinit { close(top) }
 
     /// Starts to receive a shard's archive. Installing a shard again only replaces its files.
-    package func begin(shard: Int) throws(CoterieError) -> Installation { try Installation(self, shard: shard) }
+    package func begin(shard: Int) throws(CoterieError) -> Installation {
+        try Installation(in: Staging(self), shard: shard)
+    }
+
+    /// Installs whole archives, one after another, through one hidden directory.
+    package func install(_ archives: [(shard: Int, bytes: [UInt8])]) throws(CoterieError) {
+        let staging: Staging = try Staging(self)
+        for (shard, bytes) in archives {
+            let installation: Installation = try Installation(in: staging, shard: shard)
+            try installation.take(bytes)
+            try installation.finish()
+        }
+    }
 
     /// For a strict job that has delivered all: an error if it has returned no file, or the directory has others.
     package func doubt() -> CoterieError? {
@@ -80,46 +92,67 @@ package final class OutputFolder: @unchecked Sendable {
         return "\(path) also has \(count) that this job did not write: \(names.joined(separator: ", "))"
     }
 
-    /// Releasing it before ``finish()`` discards what it has taken.
-    package final class Installation: @unchecked Sendable {
-        private let folder: OutputFolder
-        private let shard: Int
-        private let stagingName = ".coterie-" + hexadecimal(UInt64.random(in: 0 ... .max))
-        private let writer: TreeWriter
+    /// A hidden directory, which goes with the last installation that uses it.
+    fileprivate final class Staging {
+        let folder: OutputFolder
+        let name: String = ".coterie-" + hexadecimal(UInt64.random(in: 0 ... .max))
+        let descriptor: Int32
+        /// The permissions that the user's umask allows.
+        let modes: UInt32
 
-        fileprivate init(_ folder: OutputFolder, shard: Int) throws(CoterieError) {
-            (self.folder, self.shard) = (folder, shard)
+        init(_ folder: OutputFolder) throws(CoterieError) {
             var info = stat()
-            guard mkdirat(folder.top, stagingName, 0o777) == 0,
-                case let staging = openDirectory([stagingName], below: folder.top), fstat(staging, &info) == 0
-            else { throw CoterieError(.failed, "cannot write into \(folder.path): \(errnoText())") }
-            // The new directory shows which permissions the user's umask allows.
-            writer = TreeWriter(
-                into: staging, label: "the archive of \(folder.describe(shard))", modes: info.permissions)
+            guard mkdirat(folder.top, name, 0o777) == 0,
+                case let opened = openDirectory([name], below: folder.top), fstat(opened, &info) == 0
+            else { throw folder.cannotWrite }
+            self.folder = folder
+            descriptor = opened
+            modes = info.permissions
         }
 
-        deinit { discard() }
+        deinit {
+            close(descriptor)
+            unlinkat(folder.top, name, AT_REMOVEDIR)
+        }
+    }
+
+    private var cannotWrite: CoterieError { CoterieError(.failed, "cannot write into \(path): \(errnoText())") }
+
+    /// Releasing it before ``finish()`` discards what it has taken.
+    package final class Installation: @unchecked Sendable {
+        /// Nil once the installation has ended.
+        private var staging: Staging?
+        private let shard: Int
+        private let writer: TreeWriter
+
+        fileprivate init(in staging: Staging, shard: Int) throws(CoterieError) {
+            let place: Int32 = fcntl(staging.descriptor, F_DUPFD_CLOEXEC, 0)
+            guard place >= 0 else { throw staging.folder.cannotWrite }
+            self.staging = staging
+            self.shard = shard
+            writer = TreeWriter(
+                into: place, label: "the archive of \(staging.folder.describe(shard))", modes: staging.modes)
+        }
+
+        deinit { discard(writer.written) }
 
         package func take(_ bytes: [UInt8]) throws(CoterieError) { try writer.take(bytes) }
 
         /// Call it once, after the last bytes.
         package func finish() throws(CoterieError) {
-            defer { discard() }
+            guard let staging else { preconditionFailure("an installation is finished once") }
+            var left: [TreeWriter.Written] = writer.written
+            defer { discard(left) }
             try writer.finish()
-            let items: [TreeWriter.Written] = folder.withoutClashes(writer.written, of: shard)
-            for item in items { try folder.check(item, of: shard) }
-            for item in items { try folder.move(item, of: shard, from: stagingName) }
+            let items: [TreeWriter.Written] = staging.folder.withoutClashes(left, of: shard)
+            for item in items { try staging.folder.check(item, of: shard) }
+            for item in items { try staging.folder.move(item, of: shard, from: staging.descriptor) }
+            if items.count == left.count { left = left.filter(\.isDirectory) }
         }
 
-        private func discard() {
-            guard fileKind(of: stagingName, in: folder.top) != nil else { return }
-            for item in writer.written.reversed() {
-                let parent: Int32 = openDirectory([stagingName] + item.path.dropLast(), below: folder.top)
-                guard parent >= 0 else { continue }
-                unlinkat(parent, item.name, item.isDirectory ? AT_REMOVEDIR : 0)
-                close(parent)
-            }
-            unlinkat(folder.top, stagingName, AT_REMOVEDIR)
+        private func discard(_ items: [TreeWriter.Written]) {
+            guard let staging = staging.take() else { return }
+            for item in items.reversed() { item.remove(below: staging.descriptor) }
         }
     }
 
@@ -149,7 +182,7 @@ package final class OutputFolder: @unchecked Sendable {
             hint: "remove it, or choose another --out")
     }
 
-    private func move(_ item: TreeWriter.Written, of shard: Int, from staging: String) throws(CoterieError) {
+    private func move(_ item: TreeWriter.Written, of shard: Int, from staging: Int32) throws(CoterieError) {
         func failure() -> CoterieError {
             let reason: String = errnoText()
             return CoterieError(.failed, "cannot install \(shown(item)) of \(describe(shard)): \(reason)")
@@ -160,7 +193,7 @@ package final class OutputFolder: @unchecked Sendable {
         if item.isDirectory {
             guard mkdirat(target, item.name, item.mode) == 0 || errno == EEXIST else { throw failure() }
         } else {
-            let source: Int32 = openDirectory([staging] + item.path.dropLast(), below: top)
+            let source: Int32 = openDirectory(item.path.dropLast(), below: staging)
             guard source >= 0 else { throw failure() }
             defer { close(source) }
             guard renameat(source, item.name, target, item.name) == 0 else { throw failure() }

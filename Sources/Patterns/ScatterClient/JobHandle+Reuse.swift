@@ -44,7 +44,10 @@ extension JobHandle {
         guard let put = await loop.blocking({ try? blob.request() }) else {
             throw CoterieError(.failed, "cannot compute hashes")
         }
+        // Behind a blob that was known, the next one usually is too, and the digests of its pieces would be sent in vain.
+        if wasLastBlobKnown, let stored = try await adopt(put.blob) { return stored }
         let answer: OfferAnswer = try await offer(put.blob, pieces: put.pieces)
+        wasLastBlobKnown = answer.blob != nil
         if let stored = answer.blob { return stored }
         if answer.known.count == put.pieces.count, answer.known.contains(true) {
             var rest: ContentRequest = put

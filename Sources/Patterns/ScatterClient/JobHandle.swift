@@ -11,6 +11,8 @@ import Wire
 public final class JobHandle {
     /// Fetched blobs are kept up to this size.
     static let cacheBytes = 16 << 20
+    /// A node sends the whole record at most so many times, and only while its lists have at most so many items.
+    private static let sentRecordLimit: Int = 32
 
     public let loop: EventLoop
     public let id: String
@@ -29,6 +31,8 @@ public final class JobHandle {
     public var onLoss: ((CoterieError) -> Void)?
     /// Set before the job's own client deletes it. Calls then throw this instead of reporting an unknown job.
     public var deletionReason: CoterieError?
+    /// Ends when the nodes have shown that they have room for this new job. Until then no input is committed, and no write is repeated.
+    package var admission: LoopFuture<Void>?
     /// Signalled when ``job`` has changed, or the handle has failed.
     public let changed = LoopCondition()
 
@@ -41,6 +45,8 @@ public final class JobHandle {
     private var announced = 0
     /// The node has refused a request that only nodes of feature level 3 can read.
     private(set) var hasOldNode = false
+    /// The owner's jobs had the last blob that was offered with its pieces.
+    var wasLastBlobKnown: Bool = false
     /// When a write has last found no room.
     private(set) var refusedAt: MonotonicTime?
     private var cache: [(blob: Blob, bytes: LoopFuture<[UInt8]>)] = []
@@ -100,6 +106,7 @@ public final class JobHandle {
 
     @discardableResult
     public func send(_ action: ScatterJobCommand.Action) async throws(CoterieError) -> SchedulingResult {
+        if case .feed = action { try await admission?.value() }
         let result = try await repeating(within: patience) { () throws(CoterieError) in
             try await backend.command(ScatterJobCommand(id, key: job.key, action))
         }
@@ -152,11 +159,9 @@ public final class JobHandle {
     }
 
     /// Keeps ``job`` up to date from now on. If that fails, the handle closes with the reason.
-    public func follow() {
-        backend.watch { [weak self] revision in
-            self?.announced = revision ?? .max
-            self?.isStale.signal()
-        }
+    /// - Parameter beginsWithRecords: while the job is small and young, the node sends its record instead of announcing a change.
+    public func follow(beginsWithRecords: Bool = false) {
+        if beginsWithRecords { watchRecord() } else { watchRevision() }
         loop.spawn { [self] in
             do throws(CoterieError) {
                 while true {
@@ -168,7 +173,32 @@ public final class JobHandle {
         }
     }
 
-    /// Returns when the record has changed. Needs ``follow()``.
+    private func watchRevision() {
+        backend.watch { [weak self] revision in
+            self?.announced = revision ?? .max
+            self?.isStale.signal()
+        }
+    }
+
+    private func watchRecord() {
+        var count: Int = 0
+        backend.watchRecord { [weak self] update in
+            guard let self, update.key == job.key, !update.isPartial else { return false }
+            // The node may be behind what a read has returned.
+            if update.revision > job.revision {
+                job = .absent
+                update.apply(to: &job)
+                clock = (update.now, loop.now)
+                changed.signal()
+            }
+            count += 1
+            return max(count, update.segmentCount + update.batchCount) < JobHandle.sentRecordLimit
+        } onEnd: { [weak self] in
+            self?.watchRevision()
+        }
+    }
+
+    /// Returns when the record has changed. Needs ``follow(beginsWithRecords:)``.
     public func nextChange() async throws(CoterieError) {
         try checkOpen()
         await changed.wait()
@@ -223,6 +253,7 @@ public final class JobHandle {
                 note(nil)
                 return blob
             } catch {
+                try await admission?.value()
                 if error.cause == .inputNeverFits {
                     throw CoterieError(.tooLarge, error.message, hint: error.hint)
                 }

@@ -66,6 +66,10 @@ public struct StoredResult {
 }
 
 public final class ResultReader {
+    /// Beyond two windows, further ones are downloaded while all have fewer bytes than this.
+    private static let smallWindowBytes: Int = 256 << 10
+    private static let smallWindowLimit: Int = 16
+
     /// The number of results that were passed over because they had been released.
     public private(set) var releasedCount = 0
     /// See ``ResultCursor/position``.
@@ -78,6 +82,8 @@ public final class ResultReader {
     private var windows: [ResultWindow] = []
     /// Taken from the cursor, and not in a window yet.
     private var unplanned: ResultWindow.Step?
+    private var isDownloading: Bool = false
+    private var plansAhead: Bool = false
 
     /// - Parameter follows: wait for results while the job runs, instead of passing over what is missing now.
     public init(_ handle: JobHandle, from position: Int = 0, follows: Bool, onlyNotes: Bool = false) {
@@ -109,6 +115,9 @@ public final class ResultReader {
                 continue
             }
             position = step.position
+            if !isComplete, !download.isReady { planDuringDownloads() }
+            isDownloading = true
+            defer { isDownloading = false }
             do {
                 let index: ResultIndex = try await download.value()
                 return try result(of: step.shard, in: handle.job.results[step.batch].blobs, index: index)
@@ -122,13 +131,29 @@ public final class ResultReader {
         }
     }
 
+    /// A batch that is committed during a download need not wait for its end.
+    private func planDuringDownloads() {
+        guard !plansAhead else { return }
+        plansAhead = true
+        handle.loop.spawn { [weak self, handle] in
+            while (try? await handle.nextChange()) != nil, let self {
+                if isDownloading, hasOnlySmallWindows { planWindows(isComplete: false) }
+            }
+        }
+    }
+
+    private var hasOnlySmallWindows: Bool {
+        windows.count < ResultReader.smallWindowLimit
+            && windows.reduce(0) { $0 + $1.bytes } < ResultReader.smallWindowBytes
+    }
+
     private func planWindows(isComplete: Bool) {
         func nextStep() -> ResultWindow.Step? {
             guard case .result(let shard, let batch) = cursor.next(handle.job, isOver: isComplete) else { return nil }
             return ResultWindow.Step(shard: shard, batch: batch, position: cursor.position)
         }
-        if windows.first?.steps.isEmpty == true { windows.removeFirst() }
-        while windows.count < 2 {
+        if !isDownloading, windows.first?.steps.isEmpty == true { windows.removeFirst() }
+        while windows.count < 2 || hasOnlySmallWindows {
             var window = ResultWindow()
             unplanned = unplanned ?? nextStep()
             while let step = unplanned, window.add(step, of: handle.job) { unplanned = nextStep() }

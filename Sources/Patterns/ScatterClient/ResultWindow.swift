@@ -28,7 +28,7 @@ struct ResultWindow {
 
     private(set) var steps = FIFO<Step>()
     private var shards: [Int: Range<Int>] = [:]
-    private var bytes = 0
+    private(set) var bytes = 0
     private var downloads: [Int: LoopFuture<ResultIndex>] = [:]
 
     /// False if the step belongs into the next window.

@@ -15,7 +15,13 @@ public protocol ScatterBackend: AnyObject {
     func content(_ request: ContentRequest) async throws(CoterieError) -> [UInt8]
     /// Calls back with the record's revision soon after it changes. Changes may be missed.
     func watch(_ onChange: @escaping (Int?) -> Void)
+    /// Calls back with the whole record soon after it changes, until `onUpdate` returns false or that fails. Then calls `onEnd`.
+    func watchRecord(_ onUpdate: @escaping (ScatterJobUpdate) -> Bool, onEnd: @escaping () -> Void)
     func close()
+}
+
+extension ScatterBackend {
+    public func watchRecord(_ onUpdate: @escaping (ScatterJobUpdate) -> Bool, onEnd: @escaping () -> Void) { onEnd() }
 }
 
 public final class ClusterBackend: ScatterBackend {
@@ -67,6 +73,20 @@ public final class ClusterBackend: ScatterBackend {
                 timer.start(after: .milliseconds(100)) { [weak self] in self?.watch(onChange) }
             })
     }
+
+    public func watchRecord(_ onUpdate: @escaping (ScatterJobUpdate) -> Bool, onEnd: @escaping () -> Void) {
+        guard !isClosed else { return }
+        watching = client.startWatch(
+            .scatterRecord(id, segments: 0, batches: 0),
+            onItem: { [weak self] document in
+                guard ScatterJobUpdate(document: document).map(onUpdate) != true else { return }
+                self?.watching?.cancel()
+                onEnd()
+            }, onEnd: { _ in onEnd() })
+    }
+
+    /// Opens the stream for the job's data now. A node of feature level 4 holds it until the job exists.
+    package func dial() { store.open() }
 
     public func close() {
         isClosed = true

@@ -235,6 +235,7 @@ public final class Agent {
         clients.admit = { [weak self] credential, issuer, done in self?.admit(credential, issuer: issuer, done) }
         keys.onChange = { [weak self] keyring in self?.use(keyring) }
         keys.onLog = { [weak self] level, text in self?.log(level, text) }
+        clients.versionDocument = { [weak self] in try? self?.core.document(.version).get().text() }
         clients.levelRefusal = { [weak self] level in self?.core.refusal(ofNodeAtLevel: level) }
         clients.consoleProcess = { [weak self] in self?.console?.processID }
         knownPeers.onFailure = { [weak self] text in self?.log(.warning, text) }
@@ -481,6 +482,7 @@ public final class Agent {
         case .audit(let fact, let source): audit.note(fact, from: address(of: source))
         case .changed(let topics):
             watches.changed(topics)
+            if topics.contains(.scatterRecords) { scatter.earlyStreams.resume { core.scatterJobs[$0] != nil } }
             if topics.contains(.pods) { pods.clusterChanged() }
             if topics.contains(.elections) { pods.electionsChanged() }
             if topics.contains(.credentials) { followAccess() }

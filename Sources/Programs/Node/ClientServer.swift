@@ -72,6 +72,8 @@ final class ClientServer {
     /// Decides whether a credential, whose key an issuing key of this name made, opens the door. Calls back with the reason if it
     /// does not.
     var admit: ((CredentialID, _ issuer: String, @escaping (CoterieError?) -> Void) -> Void)?
+    /// The answer to the query `version`, for the welcome of a client in the network.
+    var versionDocument: (() -> String?)?
     /// Why a node whose release knows feature levels up to this one can not take part; nil if it can.
     var levelRefusal: (Int) -> CoterieError? = { _ in nil }
     /// The process id of the console that this agent runs.
@@ -251,6 +253,7 @@ final class ClientServer {
         switch hello.role {
         case .client:
             if connection.authority != .pool { answer.cluster = clusterName }
+            if mayBeNode { answer.version = versionDocument?() }
             guard !mayBeNode || !isFull else {
                 return refuse(CoterieError(.busy, "this node has too many clients", hint: "ask another node"))
             }

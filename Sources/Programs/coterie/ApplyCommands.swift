@@ -118,11 +118,10 @@ struct DeleteCommand: ParsableCommand {
             var request = request
             if let selection { request.objects = try await selection.objects(client) }
             if request.objects.isEmpty, selection != nil { writeError("coterie: no object has these labels") }
-            let response = try await ClusterAPI(client, loop).delete(request) {
-                if !isJSON { writeOut("\($0) deleted\n") }
+            let response = try await ClusterAPI(client, loop).delete(request) { object, keepers in
+                if !isJSON { writeOut("\(object) deleted\(keepersNote(keepers))\n") }
             }
-            let done: [JSONValue] = response.deleted.map { ["kind": .string($0.kind), "name": .string($0.name)] }
-            if isJSON { Invocation.print(["deleted": .array(done)]) }
+            if isJSON { Invocation.print(["deleted": .array(response.documents)]) }
         }
     }
 }

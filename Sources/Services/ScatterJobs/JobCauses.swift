@@ -83,10 +83,12 @@ extension ScatterJobUpdate {
         (plain.job.status.stoppedAttempts, plain.job.status.unfitNodes) = (.absent, [])
         plain.job.status.directShards = 0
         plain.job.end.setupOutput = ""
+        plain.job.cacheDifference = ""
         var members: [JSONValue.Member] = [.init("update", .string(Base64.encode(plain.encoded)))]
         if withCauses { members.append(.init("causes", .array(causes))) }
         members += job.status.explanations
         if !job.end.setupOutput.isEmpty { members.append(.init("setupOutput", .string(job.end.setupOutput))) }
+        if !job.cacheDifference.isEmpty { members.append(.init("cacheDifference", .string(job.cacheDifference))) }
         return .object(members)
     }
 
@@ -101,5 +103,6 @@ extension ScatterJobUpdate {
         job.status.stoppedAttempts = StoppedAttempts(document: document["stoppedAttempts"])
         job.status.unfitNodes = document["unfitNodes"]?.arrayValue?.map(UnfitNode.init(document:)) ?? []
         job.end.setupOutput = document["setupOutput"]?.stringValue ?? ""
+        job.cacheDifference = document["cacheDifference"]?.stringValue ?? ""
     }
 }

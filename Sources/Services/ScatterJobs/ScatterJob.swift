@@ -42,7 +42,7 @@ public struct ScatterJob: TaggedRecord, Sendable {
     /// The shards whose results must not be reused, because a later job has refreshed them.
     public internal(set) var superseded: ShardSet = ShardSet()
     /// Why the first shards were not in the cache.
-    var cacheDifference: String = ""
+    public internal(set) var cacheDifference: String = ""
     /// The number of roots so far. Only the last one may commit.
     public internal(set) var epoch = 0
     /// The number of retries, and the first batch of the last one. Failures in earlier batches no longer count.
@@ -210,7 +210,6 @@ public struct ScatterJobUpdate: TaggedRecord, Sendable {
         // Nodes resolve references, so followers of every release see plain results.
         job.referred = []
         job.superseded = ShardSet()
-        job.cacheDifference = ""
         job.input = Array(whole.input.dropFirst(segments).prefix(ScatterJobUpdate.pageItems))
         var blobs = 0
         job.results = Array(

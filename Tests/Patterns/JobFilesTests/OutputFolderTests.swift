@@ -51,6 +51,18 @@ extension OutputFolder {
         }
     }
 
+    @Test func aBatchEndsAtItsFirstDamagedArchiveAndLeavesNothingHidden() throws {
+        let box = try Sandbox()
+        let folder = try OutputFolder(path: box.path)
+        let archives: [[UInt8]] = try [
+            archive([file("d/a", "first")]), archive([file("d/a", "second"), file("b")]), archive([file("d/c")]),
+            Array(archive([file("whole"), file("half", "text")]).prefix(1_538)), archive([file("later")]),
+        ]
+        #expect(throws: CoterieError.self) { try folder.install(archives.enumerated().map { ($0, $1) }) }
+        #expect(try box.sh(Self.listing) == "b f 1\nd d\nd/a f 5\nd/c f 1\n")
+        #expect(folder.clashes.error != nil)
+    }
+
     @Test func nothingAppearsBeforeTheArchiveIsWhole() throws {
         let box = try Sandbox("echo old >a")
         let folder = try OutputFolder(path: box.path)

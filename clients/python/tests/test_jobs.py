@@ -23,6 +23,16 @@ def test_another_process_fetches_the_result(cluster: coterie.Cluster, local: Loc
     assert caught.value.code == "notFound"
 
 
+def test_deleting_a_source_names_the_jobs_that_keep_it(cluster: coterie.Cluster) -> None:
+    source = cluster.submit("echo > $COTERIE_OUT/x")
+    source.wait()
+    held = cluster.submit("true", on={"none": "such"})
+    user = cluster.submit("true", file_from=[source.id, held.id])
+    assert source.delete() == [user.id]
+    held.cancel()
+    assert held.delete() == []
+
+
 def test_binary_input_and_large_files(cluster: coterie.Cluster, tmp_path: Path) -> None:
     """The second job uses the archive of the first."""
     data = random.Random(1).randbytes(2 << 20)

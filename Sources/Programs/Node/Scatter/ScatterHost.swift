@@ -20,11 +20,13 @@ final class ScatterHost {
     var content: ContentHost?
     var files: StoreThread<FileCache>?
     let slots = SlotBroker()
+    let earlyStreams: EarlyStreams = EarlyStreams()
     var pool: PoolRuntime?
     /// The content store has seen the jobs that this node had at its start, so it can tell a deleted one from an unknown one.
     var hasSeenJobs: Bool = false
 
     func stop() {
+        earlyStreams.stop()
         files?.stop()
         files = nil
         content?.stop()
@@ -55,11 +57,21 @@ extension Agent {
             try serveContent(link, authority, .replicas, job: nil)
         } else if service.hasPrefix(ContentService.jobPrefix) {
             let id = String(service.dropFirst(ContentService.jobPrefix.count))
+            if core.scatterJobs[id] == nil, holdUntilKnown(id, link, authority) { return true }
             try serveContent(link, authority, .content(gather: id), job: id)
         } else {
             return false
         }
         return true
+    }
+
+    private func holdUntilKnown(_ id: String, _ link: FrameLink, _ authority: Authority) -> Bool {
+        scatter.earlyStreams.hold(link, for: id, on: loop) { [weak self] in
+            do throws(CoterieError) { try self?.serveContent(link, authority, .content(gather: id), job: id) } catch {
+                link.send(kind: FrameKind.refused.rawValue, payload: error.encoded)
+                link.close()
+            }
+        }
     }
 
     private func serveContent(_ link: FrameLink, _ authority: Authority, _ request: AccessRequest, job id: String?)

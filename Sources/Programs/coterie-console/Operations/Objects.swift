@@ -7,7 +7,9 @@ import Wire
 extension Operation {
     private static let manifest = Content.bytes("application/yaml")
     private static let name: [Field] = [.required("kind", .string), .required("name", .string)]
-    private static let deleted = Content.json(.object([.required("objects", .list(.object(name), limit: .max))]))
+    private static let deletedObject: [Field] = name + [.optional("keptFor", .list(.string, limit: .max))]
+    private static let deleted = Content.json(
+        .object([.required("objects", .list(.object(deletedObject), limit: .max))]))
 
     static let manifests: [Operation] = [
         Operation(
@@ -59,7 +61,6 @@ extension Call {
     }
 
     fileprivate func delete(_ request: DeleteRequest) async throws -> JSONValue {
-        let deleted = try await api.delete(request) { _ in }.deleted
-        return ["objects": .array(deleted.map { ["kind": .string($0.kind), "name": .string($0.name)] })]
+        ["objects": .array(try await api.delete(request) { _ in }.documents)]
     }
 }

@@ -238,6 +238,11 @@ struct GatherCancel: ParsableCommand {
     }
 }
 
+/// What follows the news of a deletion, if other jobs have yet to read the deleted job's results.
+func keepersNote(_ keepers: [String]) -> String {
+    keepers.isEmpty ? "" : "; its results are kept for: \(keepers.joined(separator: ", "))"
+}
+
 struct GatherDelete: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "delete", abstract: "Remove jobs that have ended, with their input and results.",
@@ -252,9 +257,7 @@ struct GatherDelete: ParsableCommand {
             for id in ids {
                 let keepers: [String] = try await ClusterAPI(client, loop).forget(id)
                 if !keepers.isEmpty { kept.append(.init(id, .array(keepers.map { .string($0) }))) }
-                let note: String =
-                    keepers.isEmpty ? "" : "; its results are kept for: \(keepers.joined(separator: ", "))"
-                if !Invocation.options.json { writeOut("\(id) is deleted\(note)\n") }
+                if !Invocation.options.json { writeOut("\(id) is deleted\(keepersNote(keepers))\n") }
             }
             guard Invocation.options.json else { return }
             let deleted: JSONValue.Member = .init("deleted", .array(ids.map { .string($0) }))

@@ -85,7 +85,7 @@ final class JobRun {
         do throws(CoterieError) {
             if detaches { return try await uploaded.value() }
             try await handle.refresh()
-            if display.follows { handle.follow() }
+            if display.follows { handle.follow(beginsWithRecords: true) }
             if display.follows, !handle.job.state.isTerminal {
                 loop.spawn { [self] in await showProgress(handle, notices) }
             }
@@ -128,11 +128,7 @@ final class JobRun {
             deadlinePassed: job.end.deadlinePassed,
             message: job.state == .failed ? job.end.failure?.error : nil)
         if let reused = progress.reused { say("reused \(reused) of \(progress.total) shards from the cache") }
-        if progress.reused == 0,
-            let text = try? await display.client.query(.gather(job.id))["cacheDifference"]?.stringValue
-        {
-            say("nothing is reused: \(text)")
-        }
+        if progress.reused == 0, !job.cacheDifference.isEmpty { say("nothing is reused: \(job.cacheDifference)") }
         // What /bin/sh did not find is then a word of bash, which the warning at the submission has named.
         let needsBash: Bool = job.spec.foreignConstruct(in: job.spec.leaf) != nil
         func applies(_ text: String) -> Bool { !needsBash && job.spec.here == nil || text != GatherReport.shippingHint }

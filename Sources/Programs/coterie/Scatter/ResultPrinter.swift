@@ -31,16 +31,22 @@ final class ResultPrinter {
     private var isWriting = false
     private var isWidened = false
     private var isStopped = false
+    /// The acknowledgement of the whole result has been sent, so no other may follow.
+    private var isAcknowledged: Bool = false
     private var failuresSeen = 0
     private var headerWarning: String?
     private var folderWarning: String?
     private var files = FileNotes()
+    private let delivery: FileDelivery?
     /// A copy, because the folder belongs to another thread while it installs.
     private var hasClash = false
     /// The shell of a shard did not find a program, perhaps within a pipeline that succeeded.
     private var hasMissingProgram = false
 
-    init(_ display: JobDisplay, line: ProgressLine) { (self.display, self.line) = (display, line) }
+    init(_ display: JobDisplay, line: ProgressLine) {
+        (self.display, self.line) = (display, line)
+        delivery = display.folder.map { FileDelivery(to: $0, on: display.loop) }
+    }
 
     /// Two shards have written one name, so the delivery has failed.
     var clash: CoterieError? { display.folder?.clashes.error }
@@ -61,7 +67,7 @@ final class ResultPrinter {
         if display.acknowledgesParts, handle.job.spec.merge == nil {
             handle.loop.spawn { [self] in await acknowledgeParts(handle) }
         }
-        while let result = try await reader.next(beforeWaiting: flush) {
+        while let result = try await next(of: reader) {
             try await showNotes(of: result)
             if !isMerged {
                 if joined == nil {
@@ -72,8 +78,9 @@ final class ResultPrinter {
                 if result.head.state == .done { delivered.insert(result.head.shard..<result.head.shard + 1) }
             }
             position.buffered = reader.position
-            if buffer.isEmpty { position.written = position.buffered }
+            if buffer.isEmpty, delivery?.hasPending != true { position.written = position.buffered }
         }
+        try await flush()
         headerWarning = joined?.warning
         if isMerged, let merged = try await reader.merged() {
             headerWarning = merged.head.warning
@@ -99,9 +106,19 @@ final class ResultPrinter {
         isIncomplete = reader.releasedCount > 0 && !isMerged && !display.resumes
         let isWhole = handle.job.state == .succeeded && !display.isUnmerged && !lacksFiles && doubt == nil
         if isWhole, !isIncomplete, !handle.job.isCollected {
+            isAcknowledged = true
+            display.client.endsSessionWithNextCommand = true
             _ = try? await handle.send(.deliver(position: isMerged ? 0 : position.written, isWhole: true, run: run))
         } else if display.acknowledgesParts {
             await acknowledge(handle)
+        }
+    }
+
+    /// If a result cannot be read, the files of those before it are still installed.
+    private func next(of reader: ResultReader) async throws(CoterieError) -> StoredResult? {
+        do { return try await reader.next(beforeWaiting: flush) } catch {
+            try? await delivery?.flush()
+            throw error
         }
     }
 
@@ -142,7 +159,9 @@ final class ResultPrinter {
 
     /// Files that nobody has fetched must not be released with their shard's output.
     private func acknowledge(_ handle: JobHandle) async {
-        guard handle.job.spec.merge == nil, position.written > handle.job.delivered, !lacksFiles else { return }
+        guard handle.job.spec.merge == nil, position.written > handle.job.delivered, !lacksFiles, !isAcknowledged else {
+            return
+        }
         _ = try? await handle.send(.deliver(position: position.written, isWhole: false, run: run))
     }
 
@@ -172,8 +191,8 @@ final class ResultPrinter {
             hasMissingProgram = hasMissingProgram || ResultDoubt(standardError: text) == .missingProgram
         }
         files.add(head)
-        guard let folder = display.folder else { return }
-        try await result.installFiles(in: folder, isMerge: false, on: display.loop)
+        guard let delivery else { return }
+        try await delivery.add(result)
         hasClash = clash != nil
     }
 
@@ -205,10 +224,16 @@ final class ResultPrinter {
         }
     }
 
-    /// Writes on another thread, because the reader of the output may be slow.
+    /// Writes on another thread, because the reader of the output may be slow. A shard's files appear before its output.
     func flush() async throws(CoterieError) {
         while isStopped { await display.loop.sleep(.seconds(1)) }
-        guard !buffer.isEmpty else { return }
+        if let delivery, delivery.hasPending {
+            isWriting = true
+            defer { isWriting = false }
+            try await delivery.flush()
+            hasClash = clash != nil
+        }
+        guard !buffer.isEmpty else { return position.written = position.buffered }
         let (bytes, reached) = (buffer, position.buffered)
         (buffer, isWriting) = ([], true)
         line.output(isAtLineStart: false)

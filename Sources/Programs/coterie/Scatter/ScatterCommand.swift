@@ -83,6 +83,7 @@ struct ScatterCommand: ParsableCommand {
         async throws
     {
         let api = ClusterAPI(client, loop)
+        client.prepareToDial()
         let support = try await api.scatterSupport()
         // No input is read before a cluster has answered.
         var (spec, begun): (ScatterGatherSpec, [UInt8]) = (spec, [])
@@ -99,6 +100,8 @@ struct ScatterCommand: ParsableCommand {
         let keepsCopy = support.isPool && !plan.isRegularFile
         (request.input, request.files) = (try plan.open(spec, begun: begun, keepsCopy: keepsCopy, on: loop), files)
         request.leavesSharderOpen = plan.sharder == nil
+        request.readsAhead = true
+        request.dialsAhead = support.holdsEarlyStreams && submission.name == nil
         var display = try JobDisplay(output, client: client, loop: loop)
         display.cancelsOnSignal = true
         let run = JobRun(display)

@@ -272,9 +272,9 @@ class Job(Retrier):
         for warning in self._transport.call("POST", f"{self._path}/retry", body, once=True).get("warnings", []):
             warnings.warn(f"job {self.id}: {warning}", JobWarning, stacklevel=3)
 
-    def delete(self) -> None:
-        """Removes a job that has ended, with its results."""
-        self._transport.call("DELETE", self._path, once=True)
+    def delete(self) -> list[str]:
+        """Removes a job that has ended, with its results. Returns the ids of the jobs for which those are kept."""
+        return list(self._transport.call("DELETE", self._path, once=True).get("keptFor", []))
 
 
 def _is_strict(status: dict[str, Any]) -> bool:
