@@ -102,8 +102,13 @@ def test_work_that_outlives_its_call_is_named(local: LocalCluster, tmp_path: Pat
                 print(function.__name__)
     """
     assert local.script(tmp_path, script).splitlines() == [
-        "tidy", "tidy", "a thread is still running after its call", "leave_thread", "leave_thread",
-        "a worker has registered a Finalize handler", "leave_handler",
+        "tidy",
+        "tidy",
+        "a thread is still running after its call",
+        "leave_thread",
+        "leave_thread",
+        "a worker has registered a Finalize handler",
+        "leave_handler",
     ]
 
 
