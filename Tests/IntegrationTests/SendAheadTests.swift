@@ -45,18 +45,20 @@ extension Integration {
         /// programs record what they have answered.
         @Test func onlyLinesThatHaveReachedTheProgramWaitBehindOneThatDoesNotEnd() async throws {
             try await withCluster(1) { cluster in
+                // Each pod has a user id of its own.
+                #expect(try await cluster.shell("mkdir -m 777 seen").code == 0)
                 let template = try cluster.file(
                     "leaf.yaml",
                     """
                     spec:
                       containers: [{name: leaf, image: localhost/host, volumeMounts: [{name: seen, mountPath: /var/seen}]}]
-                      volumes: [{name: seen, hostPath: {path: \(cluster.directory)/seen, type: DirectoryOrCreate}}]
+                      volumes: [{name: seen, hostPath: {path: \(cluster.directory)/seen}}]
 
                     """)
                 let leaf = """
                     while read line; do
                         [ $line != 4000 ] || sleep 1000
-                        echo $line >>/var/seen/lines; echo $line
+                        echo $line >>/var/seen/$HOSTNAME; echo $line
                     done
                     """
                 let flags = ["--name", "j", "--stream-leaf", "--lines", "1", "--parallel", "2", "--detach"]
@@ -64,7 +66,7 @@ extension Integration {
                     ["scatter", "--template", template] + flags + ["--leaf", leaf],
                     input: (0..<6_000).map { "\($0)\n" }.joined())
                 try await eventually("at most 32 lines are unanswered", within: 60) {
-                    let answered = try await cluster.shell("sort -u seen/lines | wc -l").lines.first.flatMap { Int($0) }
+                    let answered = try await cluster.shell("sort -u seen/* | wc -l").lines.first.flatMap { Int($0) }
                     return answered ?? 0 >= 6_000 - 32
                 }
                 try await eventually("one shard runs") {
