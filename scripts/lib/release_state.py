@@ -109,8 +109,9 @@ def add_level_3(client: Client) -> None:
         "cached": (0, "a\nb\n", "--cache", "--args", "--leaf", "echo $1 $(od -An -N8 -tu8 /dev/urandom)"),
         "sheet": (7, "", "--rows", "sheet.csv", "--shell", "bash", "--output-header", "0", "--setup", "true", "--cache-setup",
                   "--leaf", 'echo "$name"; exit "$code"'),
+        # Slow answers are checked and delivered one by one. Quick ones might all be held, and the job would have no result.
         "misaligned": (7, "1\n2\n3\n", "--stream-leaf", "--parallel", "1", "--cache",
-                       "--leaf", "while read -r n; do if [ $n = 3 ]; then printf 'note\\n3\\n'; else echo $n; fi; done"),
+                       "--leaf", "while read -r n; do sleep 0.5; if [ $n = 3 ]; then printf 'note\\n3\\n'; else echo $n; fi; done"),
     }
     for name, (code, text, *words) in jobs.items():
         client.run("scatter", "--name", name, "--keep", "3650d", "--detach", *words, stdin=text)
