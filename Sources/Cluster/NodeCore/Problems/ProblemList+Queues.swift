@@ -87,7 +87,7 @@ extension ProblemList {
         if let job = tube.longestRunning, let reason = slowness(of: job, longestRun: tube.longestRun) {
             var slow: Problem = problem(
                 .slowJob, "a job that may have hung: job \(job.id)", since: job.since, job: nil,
-                "look at its worker; cancel the job, give the workers a time limit, or give such jobs a longer TTR",
+                "end it with coterie queue cancel \(job.id), give the workers a time limit, or give such jobs a longer TTR",
                 ["jobs", tube.name, "--state", "reserved"])
             slow.lastError = reason
             problems.append(slow)

@@ -8,7 +8,7 @@ import Wire
 
 struct TopCommand: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "top", abstract: "Watch members, queues, gathers and pods.",
+        commandName: "top", abstract: "Watch members, queues, gathers and pods, with CPU and memory.",
         discussion: """
             On a terminal: tables with rates and small graphs, which the keys sort, search and open; ? lists them, q ends it. Elsewhere \
             it prints once what there is.
