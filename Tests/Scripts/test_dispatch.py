@@ -2,6 +2,8 @@
 
 import contextlib
 import io
+import os
+import signal
 import subprocess
 import sys
 import tempfile
@@ -38,9 +40,9 @@ class Dispatch(unittest.TestCase):
 
 
 class ReleaseCheck(unittest.TestCase):
-    def run_steps(self, steps):
+    def run_steps(self, steps, jobs=1):
         with tempfile.TemporaryDirectory() as directory, contextlib.chdir(directory), contextlib.redirect_stdout(io.StringIO()) as output:
-            code = release.run_steps(steps)
+            code = release.run_steps(steps, jobs)
         return code, [line.split(maxsplit=2)[2].partition(",")[0] for line in output.getvalue().splitlines()[-len(steps):]]
 
     def test_it_continues_after_failures(self):
@@ -50,6 +52,17 @@ class ReleaseCheck(unittest.TestCase):
 
     def test_it_passes_if_all_steps_do(self):
         self.assertEqual(self.run_steps({"one": ("true", 1)}), (0, ["passed"]))
+
+    def test_steps_run_at_once_after_the_package(self):
+        steps = {"package": ("mkfifo pipe", 1), "reads": ("cat pipe", 1), "writes": ("sh -c 'test -p pipe && echo > pipe'", 1)}
+        self.assertEqual(self.run_steps(steps, jobs=2), (0, ["passed"] * 3))
+
+    def test_an_interrupt_stops_the_running_steps_and_starts_no_other(self):
+        steps = {"waits": (f"sh -c 'trap \"touch stopped; exit\" TERM; sleep 600 & kill -INT {os.getpid()}; wait'", 1), "later": ("touch later", 1)}
+        self.addCleanup(signal.signal, signal.SIGINT, signal.signal(signal.SIGINT, signal.default_int_handler))
+        with tempfile.TemporaryDirectory() as directory, contextlib.chdir(directory), contextlib.redirect_stdout(io.StringIO()):
+            self.assertRaises(KeyboardInterrupt, release.run_steps, steps)
+            self.assertEqual(sorted(os.listdir()), [".build", "stopped"])
 
 
 if __name__ == "__main__":

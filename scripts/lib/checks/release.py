@@ -9,7 +9,9 @@ import random
 import shlex
 import signal
 import subprocess
+import threading
 import time
+from concurrent.futures import Future, ThreadPoolExecutor, wait
 from pathlib import Path
 
 from cluster import REPOSITORY, install_packages, new_parser, require_root
@@ -20,24 +22,27 @@ FIRST_SEED = random.randrange(10**6, 10**9)
 #: Each step's command, in the repository, and the minutes after which it is stopped. A word with * names a file of scripts/package.
 STEPS = {
     "package": ("scripts/package", 60),
+    "swift-driver": ("swift build --product differential-driver", 30),
+    "engine": ("scripts/check engine", 30),
+    "vm": ("scripts/check vm --package .build/package/*.deb", 180),
     "installations": ("scripts/fresh installations", 30),
     "ssh-hosts": ("scripts/check ssh-hosts", 40),
     "upgrade": ("scripts/check upgrade --binaries .build/release", 90),
-    "swift-driver": ("swift build --product differential-driver", 30),
-    "differential": (
-        f"scripts/check differential --seed {FIRST_SEED} --cases 2000 --programs .build/release --swift-driver .build/debug/differential-driver", 60),
+    "shop": ("scripts/check shop", 45),
+    "problems": ("scripts/check problems", 45),
     "chaos": ("scripts/check chaos", 30),
     "chaos-scatter": ("scripts/check chaos-scatter", 30),
     "grace": ("scripts/check grace", 20),
     "standing": ("scripts/check standing", 20),
-    "shop": ("scripts/check shop", 45),
-    "problems": ("scripts/check problems", 45),
-    "engine": ("scripts/check engine", 30),
     "python": ("scripts/check python", 30),
     "kubernetes": ("scripts/check kubernetes --image .build/package/coterie-image_*.tar", 60),
-    "vm": ("scripts/check vm --package .build/package/*.deb", 180),
+    "differential": (
+        f"scripts/check differential --seed {FIRST_SEED} --cases 2000 --programs .build/release --swift-driver .build/debug/differential-driver", 60),
     "fuzz": ("scripts/fuzz", 90),
 }
+#: No other step runs beside these. Two make what later steps need, and one measures.
+ALONE = {"package", "swift-driver", "engine"}
+POLL_SECONDS = 0.1
 STOP_SECONDS = 180
 TAIL_LINES = 20
 
@@ -52,7 +57,7 @@ def stop_group(process: subprocess.Popen[bytes]) -> None:
         process.wait()
 
 
-def run_step(words: list[str], minutes: float, log: Path) -> str:
+def run_step(words: list[str], minutes: float, log: Path, interrupted: threading.Event) -> str:
     """Returns `passed`, or why not."""
     for index, word in enumerate(words):
         if "*" in word:
@@ -61,36 +66,52 @@ def run_step(words: list[str], minutes: float, log: Path) -> str:
             words[index] = str(found[0].resolve())
     with log.open("wb") as output:
         process = subprocess.Popen(words, stdin=subprocess.DEVNULL, stdout=output, stderr=output, start_new_session=True)
-    try:
-        code = process.wait(60 * minutes)
-    except subprocess.TimeoutExpired:
-        return f"FAILED: no end within {minutes} minutes"
-    finally:
-        if process.poll() is None:
+    deadline = time.monotonic() + 60 * minutes
+    while (code := process.poll()) is None:
+        if time.monotonic() >= deadline or interrupted.wait(POLL_SECONDS):
             stop_group(process)
+            return "FAILED: interrupted" if interrupted.is_set() else f"FAILED: no end within {minutes} minutes"
     return "passed" if code == 0 else f"FAILED: exit code {code}"
 
 
-def run_steps(steps: dict[str, tuple[str, int]]) -> int:
+def report_step(name: str, command: str, minutes: int, interrupted: threading.Event) -> tuple[int, str]:
+    """Runs a step, and prints its start and its end. Returns its seconds and its result."""
+    print(f"== {name}: {command}\n", end="", flush=True)
+    log, began = LOGS / f"{name}.log", time.monotonic()
+    log.write_text("")
+    try:
+        result = run_step(shlex.split(command), minutes, log, interrupted)
+    except OSError as error:
+        result = f"FAILED: {error}"
+    tail: list[str] = []
+    if result != "passed":
+        tail = log.read_text(errors="replace").splitlines()[-TAIL_LINES:]
+        result += f", see {log}"
+    # One write, so that the lines of two steps do not mix.
+    print("".join(f"{line}\n" for line in [*tail, f"   {name}: {result}"]), end="", flush=True)
+    return round(time.monotonic() - began), result
+
+
+def run_steps(steps: dict[str, tuple[str, int]], jobs: int = 1) -> int:
     LOGS.mkdir(parents=True, exist_ok=True)
-    rows = []
-    for name, (command, minutes) in steps.items():
-        print(f"== {name}: {command}", flush=True)
-        log, began = LOGS / f"{name}.log", time.monotonic()
-        log.write_text("")
-        try:
-            result = run_step(shlex.split(command), minutes, log)
-        except OSError as error:
-            result = f"FAILED: {error}"
-        if result != "passed":
-            print(*log.read_text(errors="replace").splitlines()[-TAIL_LINES:], sep="\n")
-            result += f", see {log}"
-        print(f"   {result}", flush=True)
-        rows.append((name, round(time.monotonic() - began), result))
+    runs: dict[str, Future[tuple[int, str]]] = {}
+    interrupted, pool = threading.Event(), ThreadPoolExecutor(jobs)
+    try:
+        for name, (command, minutes) in steps.items():
+            if name in ALONE:
+                wait(runs.values())
+            runs[name] = pool.submit(report_step, name, command, minutes, interrupted)
+            if name in ALONE:
+                wait(runs.values())
+        rows = {name: run.result() for name, run in runs.items()}
+    finally:
+        pool.shutdown(wait=False, cancel_futures=True)
+        interrupted.set()
+        pool.shutdown()
     print(f"\n{'step':15}{'time':>7}  result")
-    for name, seconds, result in rows:
+    for name, (seconds, result) in rows.items():
         print(f"{name:15}{seconds // 60:4}:{seconds % 60:02}  {result}")
-    return 0 if all(result == "passed" for _, _, result in rows) else 1
+    return 0 if all(result == "passed" for _, result in rows.values()) else 1
 
 
 def main() -> int:
@@ -99,7 +120,10 @@ def main() -> int:
     parser.add_argument("--skip", nargs="+", choices=STEPS, default=[], metavar="STEP")
     parser.add_argument("--with", nargs="+", default=[], dest="additions", metavar="STEP=WORDS",
                         help="more arguments for a step, such as 'fuzz=--seconds 600'")
+    parser.add_argument("--jobs", type=int, default=1, metavar="N", help="how many steps run at once (default: 1)")
     options = parser.parse_args()
+    if options.jobs < 1:
+        parser.error("--jobs must be at least 1")
     steps = dict(STEPS)
     for name, _, words in (text.partition("=") for text in options.additions):
         if name not in steps:
@@ -113,7 +137,7 @@ def main() -> int:
     os.chdir(REPOSITORY)
     # Every step tests the programs that the packages hold.
     os.environ["COTERIE_BINARIES"] = str(REPOSITORY / ".build/release")
-    code = run_steps(steps)
+    code = run_steps(steps, options.jobs)
     if left_out := [name for name in STEPS if name not in steps]:
         print(f"not run: {', '.join(left_out)}")
     return code
