@@ -17,6 +17,7 @@ extension Integration {
 
         @Test func aClusterGrowsRestartsAndIsDeleted() async throws { try await run("life") }
         @Test func aRemovedHostIsForgotten() async throws { try await run("removed") }
+        @Test func aRemovedHostReturnsWhenItIsNamed() async throws { try await run("returning") }
         @Test func twoUsersShareHostsButNothingElse() async throws { try await run("two_users") }
         @Test func aFailedStartNamesItsCauseAndLeavesNothing() async throws { try await run("failures") }
         @Test func initAndJoinAreSafeInASharedHome() async throws { try await run("by_hand") }

@@ -107,6 +107,38 @@ def removed(desk, *hosts):
     nothing_runs(hosts)
 
 
+def returning(desk, *hosts):
+    """A removed host that has its directory returns when it is named, whether it was removed running or stopped, or has left."""
+    desk.run(UP)
+    desk.run("echo kept | coterie queue put mail")
+    data = f"{USUAL}/coterie/data"
+
+    def kill_and_remove():
+        hosts[2].run(f"kill -KILL $(cat {data}/lock)")
+        until("lab3 is down", lambda: "lab3" not in members(desk))
+        desk.run("coterie remove lab3")
+
+    departures = [lambda: desk.run("coterie remove lab3"), kill_and_remove,
+                  lambda: hosts[2].run(f"coterie leave --address unix:{data}/agent.sock")]
+    for number, depart in enumerate(departures, 1):
+        until("all vote", lambda: len(desk.json("coterie status")["voters"]) == 3)
+        depart()
+        nothing_runs(hosts[2:])
+        desk.run("coterie up --detach --hosts lab3", says=["lab3 was removed, and joins as a new node", f"before-reset-{number}"])
+        hosts[2].run(f"test -f {data}/before-reset-{number}/identity")
+        expect(desk.run("coterie scatter --on kubernetes.io/hostname=lab3 --index 1 --leaf 'echo $COTERIE_NODE'"), "lab3\n")
+    assert "kept" in desk.run("coterie queue reserve mail")
+
+    # A member that cannot start keeps its state.
+    hosts[2].run(f"kill -KILL $(cat {data}/lock)")
+    nothing_runs(hosts[2:])
+    hosts[2].run(f"echo damaged >{data}/lineage")
+    desk.run("coterie up --detach --hosts lab3", code=1, says=["lineage is damaged"])
+    hosts[2].run(f"test ! -e {data}/before-reset-4")
+    desk.run("coterie down --delete-data")
+    nothing_is_left(hosts)
+
+
 def two_users(desk, *hosts):
     """Neither can use or read the other's cluster, also not through a port."""
     up = "coterie up --detach --hosts lab1 --workers lab2"

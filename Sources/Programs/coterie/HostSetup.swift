@@ -339,9 +339,7 @@ struct HostSetup: Sendable {
 
     /// Waits until the node is a member with a leader, and returns its status. Tells each obstacle as it appears.
     /// - Parameter isOnTrial: the caller stops the agent after a failure.
-    func untilMember(
-        _ client: ClusterClient, _ loop: EventLoop, logHint: String = AgentService.logHint, isOnTrial: Bool = false
-    )
+    func untilMember(_ client: ClusterClient, _ loop: EventLoop, isOnTrial: Bool = false)
         async throws(CoterieError) -> JSONValue
     {
         let deadline = loop.now + Invocation.options.timeout
@@ -358,7 +356,7 @@ struct HostSetup: Sendable {
                     obstacle = found
                 }
             } else if !isRunning {
-                throw CoterieError(.failed, "the agent of \(data) has ended", hint: logHint)
+                throw CoterieError(.failed, "the agent of \(data) has ended", hint: AgentService.logHint)
             }
             guard loop.now < deadline else {
                 let why = obstacle?.message ?? "there is no leader"

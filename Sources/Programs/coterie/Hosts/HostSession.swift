@@ -33,6 +33,7 @@ struct HostSessionCommand: ParsableCommand {
 final class HostSession {
     enum Verb: String {
         case look, start, awaitMembership, probe, joinToken, loginToken, renewLogin, remove, keep, status, settle, stop
+        case reset
     }
 
     private static let tokenLifetime: TimeSpan = .seconds(600)
@@ -86,7 +87,13 @@ final class HostSession {
             leavesAfterTrial = order["founding"] != true
             return try await start(order)
         case .awaitMembership:
-            return try await node.setup().untilMember(client, loop, logHint: node.logHint, isOnTrial: isOnTrial)
+            let setup: HostSetup = try node.setup()
+            do { return try await setup.untilMember(client, loop, isOnTrial: isOnTrial) } catch {
+                throw setup.isRunning ? error : node.endOfAgent
+            }
+        case .reset:
+            _ = try node.stop()
+            return ["previous": .string(try NodeReset.run(in: try node.setup().data))]
         case .probe:
             return ["silent": .array(await HostSession.silent(order.texts("addresses"), loop).map { .string($0) })]
         case .joinToken:
@@ -144,7 +151,7 @@ final class HostSession {
         }
         return [
             "directory": .string(node.directory), "mark": setup.hasNode ? .string(node.mark) : .null,
-            "running": .bool(setup.isRunning), "worker": .bool(setup.isWorker),
+            "name": .string(setup.name), "running": .bool(setup.isRunning), "worker": .bool(setup.isWorker),
             "left": JSONValue(LeftFile.refusal(in: setup.data)?.description),
             "address": JSONValue(setup.hasNode ? try node.address(seeds: []).description : nil),
             "notes": .array(notes.map { .string($0) }),

@@ -46,7 +46,9 @@ struct HostedNode {
     var isInUsualPlace: Bool { directory.hasPrefix(usualParent + "/") }
     var mark: String { stored.string("mark") }
     var flags: [String] { stored.texts("flags") }
-    var logHint: String { "see \(log) there" }
+    var endOfAgent: CoterieError {
+        CoterieError(.failed, "its agent has ended: \(lastLogLine(log))", hint: "see \(log) there")
+    }
 
     var runsThisProgram: Bool {
         NodeProcess.running(in: data).flatMap { realPath("/proc/\($0)/exe") } == AgentOptions.Programs.ownProgram

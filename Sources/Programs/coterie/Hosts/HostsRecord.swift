@@ -97,10 +97,14 @@ struct HostsRecord: Sendable {
 
     /// The hosts whose nodes are no members, by the cluster's status.
     func removedHosts(by status: JSONValue) -> [SSHHost] {
+        entries.filter { HostsRecord.isNoMember($0.node, by: status) }.map(\.host)
+    }
+
+    /// False if the status leaves a doubt.
+    static func isNoMember(_ node: String, by status: JSONValue) -> Bool {
         let members: [String] = status.texts("voters") + status.texts("learners")
         // A member that gossip has forgotten is listed by its id, and could be any of them.
-        guard !members.isEmpty, members.allSatisfy({ NodeID(text: $0) == nil }) else { return [] }
-        return entries.filter { !members.contains($0.node) }.map(\.host)
+        return !members.isEmpty && members.allSatisfy { $0 != node && NodeID(text: $0) == nil }
     }
 
     /// Says what stays behind, because `down --delete-data` will no longer look there.

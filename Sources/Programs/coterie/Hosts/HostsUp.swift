@@ -127,7 +127,11 @@ final class HostsUp {
                 .noLeader, "the cluster \(record.cluster) has no leader",
                 hint: "run this command again when most of its voters can start")
         }
-        if !isFounding { try await forgetRemoved(try await contact.ask(.status)) }
+        if !isFounding {
+            let status: JSONValue = try await contact.ask(.status)
+            try await forgetRemoved(status)
+            await resetRemoved(status)
+        }
         let added: [Host] = sound.filter { $0.node.isNull }
         if !added.isEmpty { await start(added, token: try await contact.ask(.joinToken).string("token")) }
         await checkReach()
@@ -232,6 +236,20 @@ final class HostsUp {
         await each(gone) { await $0.link.close() }
         hosts.removeAll { host in gone.contains { $0 === host } }
         try record.forget(gone.map(\.link.host))
+    }
+
+    /// The node of a removed host cannot run again. If the command names the host, it gets a new one.
+    private func resetRemoved(_ status: JSONValue) async {
+        let returning: [Host] = hosts.filter {
+            $0.isNamed && $0.failure != nil && $0.facts["mark"]?.stringValue == record.mark
+                && HostsRecord.isNoMember($0.facts.string("name"), by: status)
+        }
+        await each(returning) { [self] host throws(CoterieError) in
+            let previous: String = try await host.link.ask(.reset).string("previous")
+            writeError("coterie: \(host.name) was removed, and joins as a new node; its old state is in \(previous)")
+            (host.failure, host.node) = (nil, .null)
+            host.facts = try await host.link.ask(.look, ["flags": flags(of: host), "worker": .bool(host.isWorker)])
+        }
     }
 
     /// Ends the connections, and finds the nodes that end with them.
