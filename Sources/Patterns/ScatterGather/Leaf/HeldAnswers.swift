@@ -23,6 +23,7 @@ final class HeldAnswers {
     private var rules: AnswerCheck = AnswerCheck()
     private var tasks: [ShardTask] = []
     private var isInputClosed: Bool = false
+    private var wantsLook: Bool = false
 
     init(loop: EventLoop, spec: ScatterGatherSpec, hasMore: @escaping () -> Bool) {
         self.loop = loop
@@ -38,7 +39,7 @@ final class HeldAnswers {
     private var hasLines: Bool { !spec.streamFrames }
 
     func sent() {
-        timer.stop()
+        cancelLook()
         if rules.sent(now: loop.now) || !hasLines { confirm(keepingLast: spec.strict) }
     }
 
@@ -51,15 +52,21 @@ final class HeldAnswers {
         return true
     }
 
-    /// Call it when no request is open. The leaf may still send the next one in this turn of the loop.
+    /// Call it when no request is open. A look costs as much as many quick shards, so it waits for the end of the loop's turn, when
+    /// the leaf sends its next requests. A timer alone would fire before that.
     func check(_ process: StreamProcess) {
         guard !tasks.isEmpty else { return }
-        timer.start(after: .zero) { [weak self] in self?.look(at: process) }
+        wantsLook = true
+        loop.beforeWaiting { [weak self] in
+            guard let self, wantsLook else { return }
+            wantsLook = false
+            timer.start(after: .zero) { [weak self] in self?.look(at: process) }
+        }
     }
 
     /// The program has ended without breaking the protocol.
     func ended(hasAnsweredAll: Bool) {
-        timer.stop()
+        cancelLook()
         isInputClosed = false
         rules = AnswerCheck()
         // Crashes are ordinary, so only the cache needs to know.
@@ -68,10 +75,16 @@ final class HeldAnswers {
     }
 
     func close() {
+        wantsLook = false
         timer.close()
         onConfirm = nil
         onRoom = nil
         isInputClosed = true
+    }
+
+    private func cancelLook() {
+        wantsLook = false
+        timer.stop()
     }
 
     private func look(at process: StreamProcess) {
