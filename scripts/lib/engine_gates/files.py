@@ -47,10 +47,11 @@ def gate_shipped_file(binaries: Path) -> list[Row]:
 
 def gate_remote_client(binaries: Path) -> list[Row]:
     """A shipped file from a client that is not on a node. Its node receives the upload, and then the stripes that it did not keep."""
-    with Cluster(binaries, 4, hosts=True) as cluster, laptop(cluster) as client:
+    with Cluster(binaries, 4, "--cores", "2", hosts=True) as cluster, laptop(cluster) as client:
         (cluster.directory / "model").write_bytes(os.urandom(SIZE))
         before = {name: traffic(cluster, name)[0] for name in cluster.names}
-        shell(client, "coterie scatter --name j --detach --file model --index 4 --parallel 4 --leaf 'cksum model > /tmp/read; sleep 1000'")
+        # The root counts when the job's pods are spread, so four leaves can miss its host.
+        shell(client, "coterie scatter --name j --detach --file model --index 8 --parallel 8 --leaf 'cksum model > /tmp/read; sleep 1000'")
         until("all hosts have read the file", lambda: all(list(node.data.glob("pods/*/containers/leaf/tmp/read")) for node in cluster.nodes))
         own, *others = ((traffic(cluster, name)[0] - before[name]) / SIZE for name in cluster.names)
     return [
