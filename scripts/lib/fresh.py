@@ -25,7 +25,7 @@ from tally import Tally
 
 CLONE = "/root/coterie"
 # The longest that one command may take: on a page, and in a clone, where it may build and test everything.
-ON_A_PAGE, IN_A_CLONE = 300, 3600
+ON_A_PAGE, IN_A_CLONE = 300, 4800
 # Its build is not sensitive to load, so the package and the pages are checked meanwhile.
 TESTS = "scripts/test"
 BEGUN = time.monotonic()
