@@ -1,0 +1,10 @@
+// Keeps OpenSSL from freeing its state at exit, which can crash a process whose other threads still use it or are just ending.
+// The option counts only before the first use of OpenSSL, so it is set before main.
+#include <openssl/crypto.h>
+
+// Not every program that has this target links OpenSSL.
+#pragma weak OPENSSL_init_crypto
+
+__attribute__((constructor)) static void keep_openssl_at_exit(void) {
+    if (OPENSSL_init_crypto) OPENSSL_init_crypto(OPENSSL_INIT_NO_ATEXIT, NULL);
+}
