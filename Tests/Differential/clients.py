@@ -61,6 +61,8 @@ class Client:
         self.used = set()
         #: The shards that waited at a gate when a fault struck, with their nodes.
         self.held = {}
+        #: The lines about attempts that a later root gave while the job ran.
+        self.seen = []
         first = rng.randrange(len(self.ports))
         self.ports = self.ports[first:] + self.ports[:first]
         self.input_file = project.parent / "input"

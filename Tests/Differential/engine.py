@@ -45,13 +45,15 @@ def adoptions(site, name, held, lines):
     return sum(MARK.encode() in site.request("GET", f"/v1/gathers/{name}/shards/{shard}/stderr")[0] for shard in shards)
 
 
-def count(site, name, held, has_lost_leaves):
-    """The events of a job that has ended. `held`: the shards that waited at a gate when a fault struck."""
+def count(site, name, held, has_lost_leaves, seen):
+    """The events of a job that has ended. `held`: the shards that waited at a gate when a fault struck.
+
+    `seen`: lines that a later root gave while the job ran. If it ends right after its root has moved, the first root's record may be served."""
     try:
         document = site.get(name)
     except Refusal:
         return Counter()
-    lines = attempts(site, name) if document["state"] == "succeeded" else []
+    lines = attempts(site, name) + seen if document["state"] == "succeeded" else []
     return Counter({
         "recalls": 0 if has_lost_leaves else recalls(document, lines), "hedges": document["hedged"], "cache hits": document.get("reused", 0),
         "adoptions": adoptions(site, name, held, lines),
@@ -91,10 +93,14 @@ def lost_root(client, nodes):
         def places(lines):
             return {(line["shard"], line["pod"]) for line in lines if line["shard"] in client.held}
 
+        def later_lines():
+            client.seen = by_later_root(attempts(site, name))
+            return client.seen
+
         client.held = gates.until("a shard waits", gates.held)
         before = gates.until("its attempt is listed", lambda: places(attempts(site, name)))
         gates.open("struck")
         site.kill_root(name)
-        return bool(gates.until("a new root adopts it", lambda: before & places(by_later_root(attempts(site, name)))))
+        return bool(gates.until("a new root adopts it", lambda: before & places(later_lines())))
 
     return direct(site, name, lambda: client.run(client.job.leaf), script)

@@ -103,7 +103,7 @@ class Trial:
             own_site = replace(site, key_name=ACCOUNT_KEY) if job.has_second_credential else site
             client = CLIENTS[self.client](own_site, random.Random(manner), name, job, project)
             self.conclude(expected, self.submit(client, fault, nodes), job.options.get("unordered", False))
-            events = engine.count(site, name, client.held, has_lost_leaves=fault in faults.CLUSTER_WIDE)
+            events = engine.count(site, name, client.held, has_lost_leaves=fault in faults.CLUSTER_WIDE, seen=client.seen)
             if not self.oddity and (problem := judge.reuse_verdict(job, Counter(expected.keys), earlier_keys, events["cache hits"], fault == "none")):
                 raise Failure(problem)
             earlier_keys |= Counter(expected.keys)
