@@ -24,6 +24,8 @@ extension Integration {
 
         @Test func aFailureBesideTheTestsFailsCI() async throws { try await run("test_fresh.py") }
 
+        @Test func aReleaseBuildIsNotRepeatedOnATerminal() async throws { try await run("test_swift_build.py") }
+
         @Test func theWheelAndTheExamplesHaveTheProgramsVersion() async throws {
             try await withBench { bench in
                 let outcome = try await bench.run(

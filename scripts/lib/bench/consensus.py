@@ -502,7 +502,7 @@ def main():
     install_packages("bench")
     if options.build:
         subprocess.run([REPOSITORY / "scripts/build-release"], stdout=sys.stderr, check=True)
-        subprocess.run("swift build -c release --static-swift-stdlib -debug-info-format none --product consensus-rate".split(),
+        subprocess.run("scripts/lib/swift-build -c release --static-swift-stdlib -debug-info-format none --product consensus-rate".split(),
                        cwd=REPOSITORY, stdout=sys.stderr, check=True)
 
     def ended(number, _):

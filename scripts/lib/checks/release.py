@@ -22,7 +22,7 @@ FIRST_SEED = random.randrange(10**6, 10**9)
 #: Each step's command, in the repository, and the minutes after which it is stopped. A word with * names a file of scripts/package.
 STEPS = {
     "package": ("scripts/package", 60),
-    "swift-driver": ("swift build --product differential-driver", 30),
+    "swift-driver": ("scripts/lib/swift-build --product differential-driver", 30),
     "engine": ("scripts/check engine", 30),
     "vm": ("scripts/check vm --package .build/package/*.deb", 180),
     "installations": ("scripts/fresh installations", 30),
