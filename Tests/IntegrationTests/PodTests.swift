@@ -328,6 +328,14 @@ extension Integration {
                     }
                     return true
                 }
+                // After the first sync, Redis may hold back further writes for a second. Reads then rightly go to the master.
+                _ = try await redis(ports[0], "incr", "ready")
+                try await eventually("both replicas get new writes", within: 30) {
+                    for port in ports.dropFirst() where !(try await redis(port, "exists", "ready")).contains("1") {
+                        return false
+                    }
+                    return true
+                }
                 let manifest = try cluster.file(
                     "redis.yaml",
                     """
@@ -353,7 +361,8 @@ extension Integration {
                             - -c
                             - |
                               c="redis-cli -h 127.0.0.1 -p 6379"
-                              for i in $(seq 20); do $c set key$i value$i; done
+                              for i in $(seq 19); do $c set key$i value$i; done
+                              { echo set key20 value20; echo wait 2 30000; } | $c
                               for i in $(seq 20); do until [ "$($c get key$i)" = value$i ]; do sleep 0.05; done; done
                               for i in $(seq 40); do $c get key1 >/dev/null; done
                               echo all read
