@@ -34,7 +34,9 @@ def make_images(directory: Path, server_layers: list[str]) -> None:
     try:
         for name in ("bin", "etc", "tmp"):
             (busybox / name).mkdir()
-        program = shutil.copy2(Path(server_layers[-1], "usr/bin/busybox"), busybox / "bin")
+        # Not the copy: it cannot run while a process that another thread has just forked still has it open for writing.
+        program = Path(server_layers[-1], "usr/bin/busybox")
+        shutil.copy2(program, busybox / "bin")
         for applet in set(subprocess.check_output([program, "--list"], text=True, timeout=60).split()) - {"busybox"}:
             (busybox / "bin" / applet).symlink_to("busybox")
         # Names must resolve even if the image asks for an NSS module, which a static program cannot load safely.
