@@ -52,6 +52,20 @@ struct LayerTests {
         return targets
     }
 
+    /// A regular expression takes a minute to search all sources, so it gets only the lines that can match.
+    private static func lines(of file: URL, withOneOf words: [String]) throws -> String {
+        let stream = try #require(fopen(file.path, "r"))
+        var (line, capacity, found): (UnsafeMutablePointer<CChar>?, Int, String) = (nil, 0, "")
+        defer {
+            free(line)
+            fclose(stream)
+        }
+        while getline(&line, &capacity, stream) > 0, let line {
+            if words.contains(where: { strstr(line, $0) != nil }) { found += String(cString: line) }
+        }
+        return found
+    }
+
     /// Modules that the Swift files of a target import, with one file as the witness of each.
     static func imports(of target: String) throws -> [String: String] {
         let folder = root.appendingPathComponent("Sources/\(try targets()[target] ?? "")/\(target)")
@@ -59,7 +73,7 @@ struct LayerTests {
         let files = FileManager.default.enumerator(at: folder, includingPropertiesForKeys: nil)
         while let file = files?.nextObject() as? URL {
             guard ["swift", "c"].contains(file.pathExtension) else { continue }
-            let text = try String(contentsOf: file, encoding: .utf8)
+            let text = try lines(of: file, withOneOf: ["import ", "#include "])
             // The header of a C target has the target's name.
             for match in text.matches(of: /(?m)^#include "(C\w+)\.h"/) where match.1 != target {
                 found[String(match.1)] = file.lastPathComponent
