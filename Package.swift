@@ -320,9 +320,18 @@ let simulated: Set = [
     "NodeCore",
     "ScatterCore", "Linearizability", "Simulator", "ConsensusTests", "ScatterJobs",
 ]
+/// CI builds once, from nothing. Whole modules then compile and run faster; after an edit, each would compile again whole.
+let wholeModules: Set<String> =
+    Context.environment["COTERIE_WHOLE_MODULES"] == "1" ? simulated.union(tests.joined().map(\.name)) : []
 for target in sources + [benchmark] + tests.flatMap({ $0 }) where !isDependency {
     var settings: [SwiftSetting] = []
     if simulated.contains(target.name) { settings.append(.unsafeFlags(["-O"], .when(configuration: .debug))) }
+    if wholeModules.contains(target.name) {
+        let flags: [String] = [
+            "-whole-module-optimization", "-disable-batch-mode", "-no-emit-module-separately-wmo", "-num-threads", "2",
+        ]
+        settings.append(.unsafeFlags(flags, .when(configuration: .debug)))
+    }
     if [.regular, .executable].contains(target.type) {
         // Release builds optimise across modules, because the targets exist for people, and all call the codec in Wire.
         let flags = ["-cross-module-optimization"] + (small.contains(target.name) ? ["-Osize"] : [])
