@@ -225,6 +225,8 @@ def make_package(work, place=None):
             clone(place)
     note("== scripts/package, on a fresh Debian 12 with the Swift toolchain")
     with System(swift_system(), [*swift_binds(), ("rw", place, CLONE)]) as system:
+        # These packages are only tested, and the default level takes minutes beside a build.
+        system.environment.update(XZ_OPT="-0", DPKG_DEB_COMPRESSOR_LEVEL="1")
         system.check("scripts/package" + (" --no-build" if built else ""), CLONE)
     return glob.glob(place + "/.build/package/*.deb") + glob.glob(place + "/.build/package/*.tar.xz")
 
