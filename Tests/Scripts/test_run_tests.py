@@ -13,6 +13,7 @@ PROGRAM = """#!/bin/sh
 while [ $# -gt 0 ]; do
     case $1 in
     --list-tests) echo 'A.Suite/test0()'; exit 0 ;;
+    --skip) if echo 'A.Suite/test0()' | grep -Eq "$2"; then sed -i /test0/d events; fi ;;
     --event-stream-output-path) cat events > "$2" ;;
     esac
     shift
@@ -33,7 +34,7 @@ exit 1
 PASS, FAIL, SKIP, CRASH = ["testEnded"], ["issueRecorded", "issueRecorded", "testEnded"], ["testSkipped"], ["testStarted"]
 
 
-def run(tests, code=0, strict=False, expected_skips="", arguments=()):
+def run(tests, code=0, strict=False, expected_skips="", arguments=(), soaks="1"):
     records = []
     for number, events in enumerate(tests):
         name = f"A.Suite/test{number}()/File.swift:1:1"
@@ -44,12 +45,13 @@ def run(tests, code=0, strict=False, expected_skips="", arguments=()):
         for name in ("Tests", ".build", "scripts"):
             (root / name).mkdir()
         (root / "Tests/expected-skips.txt").write_text(expected_skips)
+        (root / "Tests/soaks.txt").write_text("A.Suite/test0\n")
         (root / "events").write_text("".join(json.dumps({"payload": record}) + "\n" for record in records))
         for name, text in (("program", PROGRAM), ("scripts/test-python", PYTEST), ("scripts/check", DIFFERENTIAL)):
             (root / name).write_text(text)
             (root / name).chmod(0o755)
         done = subprocess.run([sys.executable, RUNNER, "./program", *arguments], cwd=root, stdout=subprocess.PIPE, text=True,
-                              env=dict(os.environ, CODE=str(code), COTERIE_TEST_STRICT=str(int(strict))))
+                              env=dict(os.environ, CODE=str(code), COTERIE_TEST_SOAKS=soaks, COTERIE_TEST_STRICT=str(int(strict))))
     return done.returncode, done.stdout.splitlines()[-1]
 
 
@@ -71,6 +73,10 @@ class Summary(unittest.TestCase):
 
     def test_the_tests_in_python_count_too(self):
         self.assertEqual(run([PASS], arguments=["--python"]), (1, "2 passed, 4 failed, 1 skipped"))
+
+    def test_soaks_are_left_out_only_on_request(self):
+        self.assertEqual(run([PASS, PASS]), (0, "2 passed, 0 failed, 0 skipped"))
+        self.assertEqual(run([PASS, PASS], soaks="0"), (0, "1 passed, 0 failed, 0 skipped"))
 
     def test_a_filter_must_match(self):
         self.assertEqual(run([], arguments=["--filter", "typo"]), (1, "0 passed, 1 failed, 0 skipped"))

@@ -29,6 +29,7 @@ CORPUS = "Corpus of ordinary jobs"
 LOG = Path(".build/test.log")
 EXPECTED_SKIPS = Path("Tests/expected-skips.txt")
 QUICK = Path("Tests/quick.txt")
+SOAKS = Path("Tests/soaks.txt")
 QUICK_SEEDS = {"SIMULATE_SEEDS": "5", "COTERIE_SEEDS": "1"}
 REASON_LINES = 40
 
@@ -62,6 +63,14 @@ def quick_groups() -> dict[str, list[str]]:
     lines = entries(QUICK)
     skips = [word for line in lines if line.startswith("!") for word in ("--skip", "^" + re.escape(line[1:]))]
     return {line: ["--filter", rf"^{re.escape(line)}\W", *skips] for line in lines if not line.startswith("!")}
+
+
+def soak_skips() -> list[str]:
+    """The arguments that leave out the soaks, if the environment asks for that."""
+    if os.environ.get("COTERIE_TEST_SOAKS") != "0":
+        return []
+    print(f"== Leaving out the tests in {SOAKS}. scripts/check release runs them.", flush=True)
+    return [word for name in entries(SOAKS) for word in ("--skip", rf"^{re.escape(name)}\(")]
 
 
 def reject_unexpected_skip(outcome: Outcome) -> Outcome:
@@ -152,7 +161,8 @@ def run_selection(options: argparse.Namespace) -> list[Report]:
         # Two cases at a time, because other groups run beside it.
         commands[DIFFERENTIAL] = ["scripts/check", "differential", "--programs", programs, "--parallel", "2"]
         commands[CORPUS] = ["scripts/check", "corpus", "--binaries", programs]
-    commands |= {group: program + words for group, words in all_groups(program).items()}
+    skips = soak_skips()
+    commands |= {group: program + words + skips for group, words in all_groups(program).items()}
     prefix = OWN_NETWORK if is_isolated else []
     return run_groups({group: prefix + command for group, command in commands.items()}, 2 * processors if is_isolated else 1)
 

@@ -38,6 +38,7 @@ STEPS = {
     "kubernetes": ("scripts/check kubernetes --image .build/package/coterie-image_*.tar", 60),
     "differential": (
         f"scripts/check differential --seed {FIRST_SEED} --cases 2000 --programs .build/release --swift-driver .build/debug/differential-driver", 60),
+    "simulation": ("scripts/test --only NodeCore --filter NodeCoreTests.SimulationTests", 60),
     "fuzz": ("scripts/fuzz", 90),
 }
 #: No other step runs beside these. Two make what later steps need, and one measures.
