@@ -93,3 +93,15 @@ def gate_short_commands(binaries: Path) -> list[Row]:
     with Cluster(binaries) as cluster:
         ours, xargs = (costs(cluster, long)[1] - costs(cluster, short)[1] for short, long in zip(commands(few), commands(many), strict=True))
     return [Row("CPU ms for a short command, beyond xargs'", 1000 * (ours - xargs) / (many - few), most=0.5, required=False)]
+
+
+def gate_strict(binaries: Path) -> list[Row]:
+    """the CPU time that --strict adds to a short command in bash"""
+    count = 2_000
+    cpu_seconds()
+    with Cluster(binaries) as cluster:
+        def cpu(flags: str) -> float:
+            return costs(cluster, f"{commands(count)[0]} {flags}")[1]
+
+        added = statistics.median(cpu("--strict") - cpu("--shell bash") for _ in range(3))
+    return [Row("CPU ms that --strict adds to a short command in bash", 1000 * added / count, most=1.5, required=False)]
