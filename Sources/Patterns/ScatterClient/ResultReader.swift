@@ -84,6 +84,8 @@ public final class ResultReader {
     private var unplanned: ResultWindow.Step?
     private var isDownloading: Bool = false
     private var plansAhead: Bool = false
+    /// How many batches the job had at the last planning. Within a window, only a new one is a reason to plan again.
+    private var plannedBatches: Int = 0
 
     /// - Parameter follows: wait for results while the job runs, instead of passing over what is missing now.
     public init(_ handle: JobHandle, from position: Int = 0, follows: Bool, onlyNotes: Bool = false) {
@@ -106,7 +108,9 @@ public final class ResultReader {
         var isIdle = false
         while true {
             let isComplete: Bool = isOver || !follows || handle.job.state.isTerminal
-            planWindows(isComplete: isComplete)
+            if windows.first?.steps.isEmpty != false || handle.job.results.count != plannedBatches {
+                planWindows(isComplete: isComplete)
+            }
             guard !windows.isEmpty, let (step, download) = windows[0].next() else {
                 position = cursor.position
                 guard !isComplete else { return nil }
@@ -148,15 +152,17 @@ public final class ResultReader {
     }
 
     private func planWindows(isComplete: Bool) {
+        let job: ScatterJob = handle.job
+        plannedBatches = job.results.count
         func nextStep() -> ResultWindow.Step? {
-            guard case .result(let shard, let batch) = cursor.next(handle.job, isOver: isComplete) else { return nil }
+            guard case .result(let shard, let batch) = cursor.next(job, isOver: isComplete) else { return nil }
             return ResultWindow.Step(shard: shard, batch: batch, position: cursor.position)
         }
         if !isDownloading, windows.first?.steps.isEmpty == true { windows.removeFirst() }
         while windows.count < 2 || hasOnlySmallWindows {
             var window = ResultWindow()
             unplanned = unplanned ?? nextStep()
-            while let step = unplanned, window.add(step, of: handle.job) { unplanned = nextStep() }
+            while let step = unplanned, window.add(step, of: job) { unplanned = nextStep() }
             guard !window.steps.isEmpty else { return }
             window.startDownloads(from: handle)
             windows.append(window)

@@ -129,7 +129,7 @@ public enum GatherMessage: Hashable, Sendable {
     case progress(GatherProgress)
     /// What each node does. Only for a client that has asked for it when it created the job: earlier releases do not know it.
     case nodes([GatherNodeShare])
-    case final(GatherEnd)
+    indirect case final(GatherEnd)
 
     // Leaf to root.
     case leafHello(name: String, node: String)

@@ -220,7 +220,7 @@ public enum GatherEffect: Hashable, Sendable {
     /// The attempt's bytes are worthless.
     case discard(AttemptID)
     /// The shard has failed for good, with the outcome of its last attempt.
-    case gaveUp(GatherFailure, AttemptOutcome)
+    indirect case gaveUp(GatherFailure, AttemptOutcome)
     /// The setup has failed on every node that was tried, so the driver fails the job.
     case setupFailed
     /// The shard is final: its input is not needed any more. After ``accept(shard:_:)``, if there is a result.

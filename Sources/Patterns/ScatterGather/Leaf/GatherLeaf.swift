@@ -59,7 +59,9 @@ public final class GatherLeaf: SuppliedContainer {
     // MARK: - What the machine decides
 
     private var conditions: LeafConditions {
-        LeafConditions(
+        let runner: (any ShardRunner)? = runner
+        let channel: GatherChannel? = channel
+        return LeafConditions(
             window: runner?.window ?? 1, hasRoom: runner?.hasRoom ?? false, isIdle: runner?.isIdle ?? true,
             isCongested: channel?.isCongested ?? false, lastHeard: channel?.lastHeard ?? .zero)
     }

@@ -9,8 +9,9 @@ import ScatterJobs
 import Wire
 
 final class Dispatcher {
-    private struct Attempt {
-        var leaf: LeafID
+    /// A class, because a table of thousands of such large values is slow.
+    private final class Attempt {
+        let leaf: LeafID
         var head: ShardResult
         var body: ResultBuffer
         /// The leaf has reported a failure, so the body has no result.
@@ -20,6 +21,13 @@ final class Dispatcher {
         /// Until the attempt starts.
         var grant: ShardGrant?
         var inputBytes: UInt64 = 0
+
+        init(leaf: LeafID, head: ShardResult, body: ResultBuffer, grant: ShardGrant?) {
+            self.leaf = leaf
+            self.head = head
+            self.body = body
+            self.grant = grant
+        }
     }
 
     /// A root dispatches only this long after the cluster last confirmed its epoch. Gossip needs longer to declare a silent
@@ -259,7 +267,7 @@ final class Dispatcher {
 
     func started(_ id: AttemptID, at leaf: LeafID) {
         guard let attempt = attempts[id], attempt.leaf == leaf, let grant = attempt.grant else { return }
-        attempts[id]?.grant = nil
+        attempt.grant = nil
         recorder.record.began(grant, node: attempt.head.node, pod: leaves[leaf]?.pod ?? "", now: loop.now)
         recorder.record.sized(id, bytes: attempt.inputBytes)
         change { $0.started(id, now: $1) }
@@ -305,13 +313,13 @@ final class Dispatcher {
         guard let known = attempts[attempt], known.leaf == leaf, known.blobs.count <= ResultWriter.blobLimit else {
             return
         }
-        attempts[attempt]?.blobs += blobs
+        known.blobs += blobs
     }
 
     /// - Parameter facts: nil from an older leaf, which sends either the result or the end of the standard error.
     func ended(_ id: AttemptID, _ outcome: AttemptOutcome, _ facts: AttemptFacts?, from leaf: LeafID) {
         started(id, at: leaf)
-        guard var attempt = attempts[id], attempt.leaf == leaf else { return }
+        guard let attempt = attempts[id], attempt.leaf == leaf else { return }
         var outcome = outcome
         // Stored content begins with a head.
         let stored: Int = attempt.blobs.reduce(0) { $0 + $1.size - ResultBlob.prefixBytes }
@@ -333,7 +341,6 @@ final class Dispatcher {
             (attempt.head.facts, attempt.body) = (AttemptFacts(), ResultBuffer(directory: scratch))
         }
         attempt.hasFailed = outcome.verdict != .done
-        attempts[id] = attempt
         var standardError = ""
         if attempt.head.facts.errorBytes > 0, outcome != .cancelled {
             let (limit, count) = (GatherFailure.standardErrorBytes, attempt.head.facts.errorBytes)
@@ -448,7 +455,7 @@ final class Dispatcher {
             }
         case .discard(let id):
             recorder.record.ended(id, now: loop.now)
-            guard var attempt = attempts.removeValue(forKey: id), attempt.grant == nil else { return }
+            guard let attempt = attempts.removeValue(forKey: id), attempt.grant == nil else { return }
             // Nothing is kept of an attempt that was cut off, or that came too late.
             if !attempt.hasFailed || attempt.head.facts.bodyBytes != attempt.body.count {
                 (attempt.head.facts, attempt.body) = (AttemptFacts(), ResultBuffer(directory: scratch))
