@@ -191,10 +191,11 @@ final class ContentCopies {
                 hint: remedies.joined(separator: ", or ")
             ).caused(by: .noRoom)
         }
-        let usable: Int = nodes.count - placed.failed.count
+        let needed: Int = holders.count + copies
+        let usable: Int = holders.count + nodes.count - placed.failed.count
         throw CoterieError(
             .unavailable,
-            "the job's data needs \(copies) copies, and \(usable) \(usable == 1 ? "node" : "nodes") can take one"
+            "the job's data needs \(needed) copies, and \(usable) \(usable == 1 ? "node" : "nodes") can take one"
                 + (placed.failed.first.map { " (\($0.error.message))" } ?? ""),
             hint: usable == 0
                 ? "start a node without --worker, because worker nodes keep no data"
