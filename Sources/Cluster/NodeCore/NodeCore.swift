@@ -155,7 +155,9 @@ public struct NodeCore: Sendable {
             raftInput(.timer)
         case .datagram(let bytes, let from): receive(datagram: bytes, from: from)
         case .refusedDatagram(let address): membership.handle(.refused(address), now: now)
-        case .join(let seeds): membership.handle(.join(seeds), now: now)
+        case .join(let seeds):
+            // A seed that answers late must not bring back a node that is stopping.
+            if membership.member(options.id)?.state != .left { membership.handle(.join(seeds), now: now) }
         case .seedAnswers(let answers): seedAnswers = answers
         case .addressLost(let isLost): isAddressLost = isLost
         case .ailment(let ailment): health.observed = ailment

@@ -1,5 +1,6 @@
 // How commands travel while leadership passes from one node to another.
 import Consensus
+import Membership
 import Model
 import Protocol
 import Queues
@@ -31,6 +32,20 @@ import Wire
         for id in asked { #expect(trio.isDone(id)) }
         #expect(trio.batches.contains([.noop, .command]), "the first entry of the term has commands with it")
         for node in 0..<3 { #expect(trio.cores[node].softState.isQuiet) }
+    }
+
+    @Test(arguments: [TimeSpan.milliseconds(100), .seconds(3)])
+    func aStoppingNodeDoesNotJoinAgain(after delay: TimeSpan) throws {
+        var trio = try Trio()
+        let leader = try #require(trio.leader)
+        let stopping = (leader + 1) % 3
+        let seed = try #require(trio.cores[stopping].membership.address(of: Trio.id(leader)))
+        trio.cores[stopping].handle(.shutdown, now: trio.now)
+        trio.run(delay)
+        trio.cores[stopping].handle(.join([seed]), now: trio.now)
+        trio.run(.seconds(1))
+        let states = trio.cores.map { $0.membership.member(Trio.id(stopping))?.state }
+        #expect(states == [.left, .left, .left])
     }
 
     /// Followers hear of a new leader before it has committed anything. The leader accepts their commands at once, and
