@@ -27,7 +27,6 @@ STEPS = {
     "vm": ("scripts/check vm --package .build/package/*.deb", 180),
     "installations": ("scripts/fresh installations", 30),
     "ssh-hosts": ("scripts/check ssh-hosts", 40),
-    "upgrade": ("scripts/check upgrade --binaries .build/release", 90),
     "shop": ("scripts/check shop", 45),
     "problems": ("scripts/check problems", 45),
     "chaos": ("scripts/check chaos", 30),
@@ -35,6 +34,7 @@ STEPS = {
     "grace": ("scripts/check grace", 20),
     "standing": ("scripts/check standing", 20),
     "python": ("scripts/check python", 30),
+    "upgrade": ("scripts/check upgrade --binaries .build/release", 90),
     "kubernetes": ("scripts/check kubernetes --image .build/package/coterie-image_*.tar", 60),
     "differential": (
         f"scripts/check differential --seed {FIRST_SEED} --cases 2000 --programs .build/release --swift-driver .build/debug/differential-driver", 60),
