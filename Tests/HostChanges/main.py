@@ -195,6 +195,46 @@ def become_worker(programs):
         expect(client.run("gather", "result", "kept"), SQUARED)
 
 
+def brief_return(programs):
+    """A worker is known as one before the log reaches it. A node that has been a member since must hand over again."""
+    cluster = Cluster(programs, 2, "--dead-voter-grace", "3s", hosts=True)
+    (laptop,) = founded_by(cluster, 1)
+    with cluster:
+        client = cluster.client(["h1"])
+
+        def await_state(state):
+            until(f"h2 is {state}", lambda: [member["state"] for member in client.json("members")["members"] if member["name"] == "h2"] == [state])
+
+        def problems_after_brief_return():
+            # Too large for a datagram, so h2 stays behind the log.
+            client.run("queue", "put", "q", stdin="x" * 10_000)
+            hosts.run(cluster.inside("h2", "iptables", "-A", "INPUT", "-i", "eth0", "-p", "tcp", "--syn", "-j", "DROP"))
+            laptop.start()
+            await_state("alive")
+            cluster.kill(["h2"])
+            await_state("dead")
+            hosts.run(cluster.inside("h2", "iptables", "-F"))
+            return problems(client)
+
+        def run_shard_and_stop():
+            expect(client.run("scatter", "--index", "1", "--on", "kubernetes.io/hostname=h2", "--leaf", "echo $COTERIE_NODE"), "h2\n")
+            cluster.kill(["h2"], signal.SIGTERM)
+            await_state("left")
+
+        laptop.flags.append("--worker")
+        add(cluster, [laptop])
+        run_shard_and_stop()
+        until("the log forgets it", lambda: not client.json("status")["learners"])
+        # The leader drops the role in its next round, which no command shows.
+        time.sleep(1)
+        expect(problems_after_brief_return(), [])
+        laptop.flags.remove("--worker")
+        cluster.start(["h2"])
+        run_shard_and_stop()
+        laptop.flags.append("--worker")
+        assert ("nodeDown", "h2") in problems_after_brief_return()
+
+
 def firewall(programs):
     """A host that takes no connections gets no work, and every node names it."""
     cluster = Cluster(programs, 3, hosts=True)
@@ -375,7 +415,8 @@ def slow_link(programs):
         note(str(times | {"off": [seconds() for _ in range(3)]}))
 
 
-CASES = (replace_all, no_home, workers, many_absences, become_worker, firewall, late_firewall, unfit, finish, equal_disks, late_boot, full_disk, slow_link)
+CASES = (replace_all, no_home, workers, many_absences, become_worker, brief_return, firewall, late_firewall, unfit, finish,
+         equal_disks, late_boot, full_disk, slow_link)
 
 if __name__ == "__main__":
     sys.exit(run_script(lambda: {case.__name__: case for case in CASES}[sys.argv[2]](Path(sys.argv[1]))))

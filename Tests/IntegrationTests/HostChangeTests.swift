@@ -19,6 +19,7 @@ extension Integration {
         @Test func aRemovalThatLosesDataNeedsForce() async throws { try await run("no_home") }
         @Test func workersComeAndGo() async throws { try await run("workers") }
         @Test func aMemberBecomesAWorker() async throws { try await run("become_worker") }
+        @Test func aWorkerThatReturnsBrieflyIsNoProblem() async throws { try await run("brief_return") }
         @Test func aFirewalledHostIsNamedAndGetsNoWork() async throws { try await run("firewall") }
         @Test func soIsOneWhoseFirewallComesLater() async throws { try await run("late_firewall") }
         @Test func anUnfitNodeIsLeftOut() async throws { try await run("unfit") }

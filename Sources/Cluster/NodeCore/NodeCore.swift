@@ -108,7 +108,9 @@ public struct NodeCore: Sendable {
             queueMemory: UInt64(options.queueMemory ?? 0), connectionRun: options.connectionHolders?.run ?? 0,
             level: options.highestLevel, keepsPods: options.keepsPods, capacity: options.capacity)
         // A new node has nothing to hand over.
-        if options.isWorker { gossipMeta.role = recovery.hasNeverBelonged ? .worker : .becomingWorker }
+        if options.isWorker {
+            gossipMeta.role = recovery.hasNeverBelonged || options.wasWorker ? .worker : .becomingWorker
+        }
         health.capacity = options.capacity
         queueMemory = QueueMemory(limit: options.queueMemory)
         membership = Membership(

@@ -37,6 +37,8 @@ public struct NodeOptions: Sendable {
     public var capacity = ResourceAmounts()
     /// The node runs pods, but neither votes nor keeps copies.
     public var isWorker: Bool = false
+    /// The last run was that of a worker node with nothing left to hand over.
+    public var wasWorker: Bool = false
     /// The most pods on a node. The same on all nodes.
     public var podLimit: Int = Limits.podsPerNode
     /// The node's pods go on when its process ends, and the next process takes them over.

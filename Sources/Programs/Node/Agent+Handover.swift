@@ -18,11 +18,12 @@ extension Agent {
     func followHandover() {
         guard core.givesUpCopies(directory.id), core.isCurrent else { return }
         askStores { [weak self] stores in
-            if stores.logBytes == 0, stores.images.isEmpty, self?.hasHandedOver == false, self?.options.isWorker == true
-            {
-                self?.hasHandedOver = true
-                self?.input(.handedOver)
+            guard let self, stores.logBytes == 0, stores.images.isEmpty, !hasHandedOver, options.isWorker else {
+                return
             }
+            hasHandedOver = true
+            do { try WorkerFile.write(in: directory.path) } catch { log(.warning, "\(error)") }
+            input(.handedOver)
         }
     }
 

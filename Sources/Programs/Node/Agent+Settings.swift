@@ -28,6 +28,7 @@ extension Agent {
         settings.dataDirectory = absolutePath(options.dataDirectory)
         settings.deadVoterGrace = options.deadVoterGrace
         settings.isWorker = options.isWorker
+        settings.wasWorker = WorkerFile.exists(in: directory.path)
         settings.podLimit = options.podLimit
         settings.silentNodeGrace = options.silentNodeGrace
         settings.podNetwork = (options.podNetwork ?? HostRoutes().freeRange, isChosen: options.podNetwork != nil)

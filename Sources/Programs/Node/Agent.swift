@@ -110,6 +110,11 @@ public final class Agent {
                 .badInput, "a worker node cannot found a cluster", hint: "give it --join with a member, and no --expect"
             )
         }
+        if !options.isWorker {
+            try WorkerFile.remove(in: directory.path)
+        } else if opened.recovery.hasNeverBelonged {
+            try WorkerFile.write(in: directory.path)
+        }
         var settings = Agent.settings(
             options, directory, expect: expect, address: advertise, queuePort: bound.queueAddress?.port ?? 0)
         var system = SystemRandomNumberGenerator()

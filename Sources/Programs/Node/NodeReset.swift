@@ -9,7 +9,8 @@ import Transport
 public enum NodeReset {
     /// The node's identity, and all that it knows or has promised under it.
     private static let parts = [
-        "journal", "snapshots", "journal-made", "promise", "fence", "left", "lineage", "refounding", "identity",
+        "journal", "snapshots", "journal-made", "promise", "fence", "left", "lineage", "refounding", "worker",
+        "identity",
     ]
 
     private static func staging(_ directory: String) -> String { directory + "/resetting" }
