@@ -5,34 +5,39 @@
 import Model
 
 struct LeafBacklog<Item> {
+    private typealias Entry = (item: Item, shard: Int)
+
     private static var spacing: Int { 32 }
 
     /// False keeps the order of arrival.
     var spreads = false
     /// How many shards may be with the program during this round.
     private(set) var depth = Int.max
-    private var round = FIFO<Item>()
-    private var arrived: [Item] = []
+    private var round: FIFO<Entry> = FIFO()
+    private var arrived: [Entry] = []
 
     var isEmpty: Bool { round.isEmpty && arrived.isEmpty }
-    var first: Item? { round.first ?? arrived.first }
+    var first: Item? { (round.first ?? arrived.first)?.item }
 
-    mutating func append(_ item: Item) { arrived.append(item) }
+    mutating func append(_ item: Item, shard: Int) { arrived.append((item, shard)) }
 
     mutating func removeFirst() {
-        if round.isEmpty {
-            let rows: Int = spreads ? max(1, arrived.count / LeafBacklog.spacing) : 1
-            let columns: Int = arrived.count / rows
-            for column in 0..<columns {
-                for at in stride(from: column, to: arrived.count, by: columns) { round.append(arrived[at]) }
+        guard round.popFirst() == nil, !arrived.isEmpty else { return }
+        let rows: Int = spreads ? max(1, arrived.count / LeafBacklog.spacing) : 1
+        let columns: Int = arrived.count / rows
+        // Shards that another leaf has returned, and those of an unfinished round, are out of order.
+        let order: [Int] =
+            rows > 1 ? arrived.indices.sorted { arrived[$0].shard < arrived[$1].shard } : Array(arrived.indices)
+        for column in 0..<columns {
+            for at in stride(from: column, to: order.count, by: columns) where order[at] != 0 {
+                round.append(arrived[order[at]])
             }
-            (depth, arrived) = (spreads ? rows : .max, [])
         }
-        round.popFirst()
+        (depth, arrived) = (spreads ? rows : .max, [])
     }
 
     /// What stays begins a new round.
     mutating func removeAll(where isGone: (Item) -> Bool) {
-        arrived = (round.takeAll() + arrived).filter { !isGone($0) }
+        arrived = (round.takeAll() + arrived).filter { !isGone($0.item) }
     }
 }

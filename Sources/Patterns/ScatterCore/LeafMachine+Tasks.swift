@@ -62,9 +62,10 @@ extension LeafMachine {
     }
 
     private mutating func enqueue(_ id: LeafTaskID, now: MonotonicTime) {
+        guard let at = tasks.index(forKey: id) else { return }
         if !hasWorkAtHand { lookahead.progressedAt = now }
-        tasks[id]?.stage = .waiting
-        waiting.append(id)
+        tasks.values[at].stage = .waiting
+        waiting.append(id, shard: tasks.values[at].shard)
     }
 
     // MARK: - Results
