@@ -118,3 +118,28 @@ def test_a_named_path_may_lead_through_a_shipped_link(tmp_path: Path, monkeypatc
     (tmp_path / "latest").symlink_to("v2")
     monkeypatch.chdir(tmp_path)
     assert set(project_tree(".", ["latest/model.bin", "v2"])) == {".gitignore", "latest", "v2", "v2/model.bin"}
+
+
+IGNORE_RULES = [
+    "*\n!*/\n!*.py",
+    "out/**\n!out/*.py",
+    "out/*\n!out/deep/",
+    "*.log\n!src",
+    "deep/ ",
+    "**/deep/*.log",
+    "src/**/",
+    "/*\n!/src/",
+    "#a/\n\n/\n!",
+]
+
+
+@pytest.mark.parametrize("first", IGNORE_RULES)
+def test_ignore_rules_outside_a_repository_agree_with_git(tmp_path: Path, first: str) -> None:
+    project = tmp_path / "project"
+    folders = ["", "src/", "src/deep/", "src/src/", "out/", "out/deep/"]
+    write(project, {folder + name: "" for folder in folders for name in ("a.py", "b.log")} | {"deep": ""})
+    subprocess.run(["git", "init", "-q", tmp_path / "other"], check=True, timeout=TIMEOUT)
+    listing = ["git", f"--git-dir={tmp_path}/other/.git", "--work-tree=.", "ls-files", "-o", "--exclude-per-directory=.gitignore"]
+    for second in IGNORE_RULES:
+        write(project, {".gitignore": f"{first}\n{second}\n"})
+        assert shipped(project) == set(subprocess.check_output(listing, cwd=project, text=True, timeout=TIMEOUT).split()), second

@@ -12,14 +12,12 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from decimal import Decimal
 from pathlib import Path
-from typing import IO, TYPE_CHECKING
+from typing import IO
 
 from ._doubts import doubt
 from ._errors import log
 from ._git import listed_paths
-
-if TYPE_CHECKING:
-    from pathspec import GitIgnoreSpec
+from ._ignore_rules import IgnoreRule, parse_rules
 
 StrPath = str | os.PathLike[str]
 
@@ -112,14 +110,12 @@ def add_file(tree: Tree, name: str, source: Source) -> None:
         raise ValueError(f"two shipped files are named {name}: rename one, or ship their folders")
 
 
-_Rules = list[tuple[Path, "GitIgnoreSpec"]]
+_Rules = list[tuple[Path, list[IgnoreRule]]]
 
 
 def _rules_in(directory: Path) -> _Rules:
-    from pathspec import GitIgnoreSpec  # Workers do not have it.
-
     files = [file for file in (directory / ".git/info/exclude", directory / ".gitignore") if os.path.isfile(file)]
-    return [(directory, GitIgnoreSpec.from_lines(file.read_text("utf-8-sig", "replace").splitlines())) for file in files]
+    return [(directory, list(parse_rules(file.read_text("utf-8-sig", "replace")))) for file in files]
 
 
 def _outer_rules(root: Path) -> _Rules:
@@ -133,10 +129,12 @@ def _outer_rules(root: Path) -> _Rules:
 
 
 def _is_ignored(path: Path, rules: _Rules) -> bool:
-    suffix = "/" if path.is_dir() and not path.is_symlink() else ""
-    for directory, spec in reversed(rules):
-        if (verdict := spec.check_file(path.relative_to(directory).as_posix() + suffix).include) is not None:
-            return verdict
+    is_directory = path.is_dir() and not path.is_symlink()
+    for directory, of_file in reversed(rules):
+        name = path.relative_to(directory).as_posix()
+        for rule in reversed(of_file):
+            if rule.matches(name, is_directory):
+                return rule.ignores
     return False
 
 
