@@ -1,4 +1,4 @@
-"""The lines of a .gitignore, for a walk that skips ignored directories. As in git, a rule applies to an entry itself, not to what is below it."""
+"""The lines of a .gitignore, for a walk that skips ignored directories. As in git, a rule applies only to the entry that it names."""
 
 from __future__ import annotations
 
