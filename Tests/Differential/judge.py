@@ -23,8 +23,6 @@ class Ambiguity:
     repeated_header: bytes = b""
     #: Whether results may come before the failure.
     may_print: bool = True
-    #: A strict job may also fail with this message.
-    strict_error: str = ""
 
 
 def is_cut_as_text(job, decompresses):
@@ -60,18 +58,15 @@ def ambiguity(job, fault, decompresses, reference):
         return Ambiguity("the compressed input is truncated", "truncated", REFUSAL)
     if source and source.damage:
         return Ambiguity("the last record is incomplete", "last record", doubt)
-    results = [result for result in reference.results if result]
-    has_unstated_header = source and source.header and "outputHeader" not in options
-    begins_alike = has_unstated_header and not job.result_header and can_begin_alike(job, results)
-    strict_error = "may be a repeated header" if begins_alike and "strict" in options else ""
     if reference.discarded:
-        return Ambiguity("the leaf writes a file that is discarded", "|".join(map(re.escape, reference.discarded)), WARNING, strict_error=strict_error)
-    if has_unstated_header:
+        return Ambiguity("the leaf writes a file that is discarded", "|".join(map(re.escape, reference.discarded)), WARNING)
+    if source and source.header and "outputHeader" not in options:
+        results = [result for result in reference.results if result]
         if job.has_new_columns and results and (len(results) > 1 or not job.has_exact_cuts):
             header = b"".join(line + b"\n" for line in results[0].split(b"\n")[:job.result_header])
             return Ambiguity("the results have a new header, and the job does not say so", "--output-header", SUCCESS, header)
-        if begins_alike:
-            return Ambiguity("all results begin with the same row of data", "--output-header", SUCCESS, strict_error=strict_error)
+        if not job.result_header and can_begin_alike(job, results):
+            return Ambiguity("all results begin with the same row of data", "--output-header", SUCCESS)
     return None
 
 
@@ -131,10 +126,9 @@ def ordinary_verdict(reference, actual, is_unordered):
 
 
 def refusal_verdict(reference, actual, ambiguous):
-    is_strict_error = ambiguous.strict_error and names_cause(actual, ambiguous.strict_error)
-    if ambiguous.allows not in (REFUSAL, REFUSAL_OR_SUCCESS) and not is_strict_error:
+    if ambiguous.allows not in (REFUSAL, REFUSAL_OR_SUCCESS):
         return f"{actual.state}, but the manual promises {ambiguous.allows}"
-    if not is_strict_error and not names_cause(actual, ambiguous.cause):
+    if not names_cause(actual, ambiguous.cause):
         return f"{actual.state} without saying that {ambiguous.reason}"
     if actual.output and not ambiguous.may_print:
         return "failed, but printed answers that belong to other shards"
