@@ -143,3 +143,8 @@ def test_ignore_rules_outside_a_repository_agree_with_git(tmp_path: Path, first:
     for second in IGNORE_RULES:
         write(project, {".gitignore": f"{first}\n{second}\n"})
         assert shipped(project) == set(subprocess.check_output(listing, cwd=project, text=True, timeout=TIMEOUT).split()), second
+
+
+def test_a_project_below_an_ignored_directory_is_shipped_whole(tmp_path: Path) -> None:
+    write(tmp_path, {".git": "gitdir: gone", ".gitignore": "build/\n*.log\n", "build/project/a.log": ""})
+    assert shipped(tmp_path / "build/project") == {"a.log"}

@@ -124,7 +124,10 @@ def _outer_rules(root: Path) -> _Rules:
     for directory in [] if (root / ".git").exists() else root.parents:
         rules = _rules_in(directory) + rules
         if (directory / ".git").exists():
-            return [] if _is_ignored(root, rules) else rules
+            for path in (root, *root.parents):
+                if _is_ignored(path, [of_file for of_file in rules if of_file[0] in path.parents]):
+                    return []
+            return rules
     return []
 
 
