@@ -36,7 +36,7 @@ ODDITIES = (
     "memory", "deadline", "numbers in the cache", "stray line",
 )
 #: With these, a job may be strict.
-STRICT_ODDITIES = ("", "undeclared compression", "truncated", "archive", "incomplete", "utf-16", "discarded file", "name clash")
+STRICT_ODDITIES = ("", "undeclared compression", "truncated", "equal rows", "archive", "incomplete", "utf-16", "discarded file", "name clash")
 #: The share of the small jobs that are strict.
 STRICT_SHARE = float(os.environ.get("COTERIE_STRICT_SHARE", "0.2"))
 
@@ -139,7 +139,7 @@ def large_job(rng):
 
 def record_job(rng, kind, oddity):
     columns = {"new columns": "new", "equal rows": "none"}.get(oddity) or pick(rng, {"same": 3, "fewer": 2, "new": 2, "none": 4})
-    states_header = not oddity and (columns == "new" or rng.random() < 0.25)
+    states_header = oddity not in ("new columns", "equal rows") and (columns == "new" or rng.random() < 0.25)
     if kind == "table":
         source = inputs.table(rng, repeats_header=(states_header or columns == "same") and rng.random() < 0.2)
     elif kind == "sequences":

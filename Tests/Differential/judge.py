@@ -58,6 +58,8 @@ def ambiguity(job, fault, decompresses, reference):
         return Ambiguity("the compressed input is truncated", "truncated", REFUSAL)
     if source and source.damage:
         return Ambiguity("the last record is incomplete", "last record", doubt)
+    if may_refuse_header(job, reference) and has_apparent_header(reference.results):
+        return Ambiguity("all results of a strict job begin with the same words", "may be a repeated header", REFUSAL)
     if reference.discarded:
         return Ambiguity("the leaf writes a file that is discarded", "|".join(map(re.escape, reference.discarded)), WARNING)
     if source and source.header and "outputHeader" not in options:
@@ -68,6 +70,19 @@ def ambiguity(job, fault, decompresses, reference):
         if not job.result_header and can_begin_alike(job, results):
             return Ambiguity("all results begin with the same row of data", "--output-header", SUCCESS)
     return None
+
+
+def may_refuse_header(job, reference):
+    """Whether the job is strict, and its results can all begin with the same row of data."""
+    has_unstated_header = job.input and job.input.header and "outputHeader" not in job.options
+    results = [result for result in reference.results if result]
+    return "strict" in job.options and has_unstated_header and not job.result_header and can_begin_alike(job, results)
+
+
+def has_apparent_header(results):
+    """A row without letters is no header, nor is one that no other row follows."""
+    lines = [result.splitlines() for result in results if result]
+    return re.search(rb"[A-Za-z\x80-\xff]", lines[0][0]) and any(len(own) > 1 for own in lines)
 
 
 def can_begin_alike(job, results):

@@ -151,6 +151,9 @@ class Trial:
         decompresses = CLIENTS[self.client].decompresses(job)
         is_cut_as_text = judge.is_cut_as_text(job, decompresses) and has_plain_lines(job)
         expected = reference.run(replace(job, input=inputs.as_text(job.input)) if is_cut_as_text else job, project, scratch, site.environment)
+        if judge.may_refuse_header(job, expected) and not job.has_exact_cuts:
+            # The cuts decide whether the job must fail, and the manual leaves them open.
+            return None
         self.ambiguity = judge.ambiguity(job, self.fault, decompresses, expected)
         has_work = expected.results or self.fault not in generator.NODE_FAULTS and not self.oddity and self.plan.shape == "small"
         return (job, project, expected) if has_work and bool(self.ambiguity) == bool(self.oddity) else None
