@@ -26,6 +26,7 @@ quiet() { same "$@"; [ ! -s "$T/err" ] || fail "$*: said something"; }
 says() { local want=$1 text=$2; shift 2; run "$@"; [ $code = "$want" ] && grep -qE -- "$text" "$T/err" || fail "$*: wanted $want and $text"; }
 printed() { [ "$(xargs <"$T/out")" = "$1" ] || fail "wanted the output $1"; }
 said() { grep -qE -- "$1" "$T/err" || fail "wanted the message $1"; }
+never_said() { ! grep -qE -- "$1" "$T/err" || fail "did not want the message $1"; }
 py() { PYTHONPATH=$CLIENT "$PYTHON" -c "import coterie, os; cluster = coterie.connect(os.environ['URL'], token=os.environ['TOKEN']); $1"; }
 """
 

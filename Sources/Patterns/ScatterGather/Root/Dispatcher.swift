@@ -169,10 +169,12 @@ final class Dispatcher {
     }
 
     /// Fails the job as a whole. What is finished is still committed.
-    func fail(_ why: String, on node: String? = nil, standardError: String = "", cancels: Bool = false) {
+    func fail(
+        _ why: String, on node: String? = nil, standardError: String = "", cause: Cause? = nil, cancels: Bool = false
+    ) {
         guard machine.state == .running else { return }
         failure = GatherFailure(
-            shard: nil, node: node ?? options.node, attempts: 1, error: why, standardError: standardError)
+            shard: nil, node: node ?? options.node, attempts: 1, error: why, standardError: standardError, cause: cause)
         isCancelled = cancels
         endEarly()
     }

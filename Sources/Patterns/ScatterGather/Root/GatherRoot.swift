@@ -72,7 +72,8 @@ public final class GatherRoot: SuppliedContainer, ProgressSource {
             transport.backend(for: handle.id)
         }
         if handle.job.awaitsSourceFiles, let failure = try await sources.storeFiles() {
-            try await handle.send(.finish(epoch: epoch, JobEnd(.failed, because: "\(failure)")))
+            let end: JobEnd = JobEnd(.failed, because: "\(failure)", cause: SourceFeed.cause(of: failure))
+            try await handle.send(.finish(epoch: epoch, end))
             return
         }
         let job = handle.job
@@ -87,7 +88,9 @@ public final class GatherRoot: SuppliedContainer, ProgressSource {
         }
         if job.chain.input != nil, !job.inputEnded {
             loop.spawn { [weak dispatcher] in
-                do throws(CoterieError) { try await sources.feedInput() } catch { dispatcher?.fail("\(error)") }
+                do throws(CoterieError) { try await sources.feedInput() } catch {
+                    dispatcher?.fail("\(error)", cause: SourceFeed.cause(of: error))
+                }
             }
         }
         handle.onLoss = { [weak dispatcher] in dispatcher?.fail("\($0)") }

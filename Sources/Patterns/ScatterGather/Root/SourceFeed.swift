@@ -24,6 +24,11 @@ final class SourceFeed {
         feed.epoch = epoch
     }
 
+    /// Marks the errors that the sources' data causes, which an unchanged retry would meet again.
+    static func cause(of error: CoterieError) -> Cause? {
+        error.code == .badInput || error.code == .conflict ? .sourceUnusable : nil
+    }
+
     private func open(_ named: JobSource) async throws(CoterieError) -> JobHandle {
         let source = JobHandle(
             loop: handle.loop, id: named.id, backend: SourceBackend(named, through: newBackend()), patience: nil)
