@@ -105,6 +105,7 @@ def removed(desk, *hosts):
     hosts[2].firewall("-A INPUT -p tcp --dport 22 -j REJECT")
     desk.run("coterie down", says=["lab3 is no longer a member"])
     nothing_runs(hosts)
+    desk.run("coterie down coterie --delete-data", says=[f"may still have data in lab2:{USUAL}/coterie, lab3:{USUAL}/coterie ("])
 
 
 def returning(desk, *hosts):

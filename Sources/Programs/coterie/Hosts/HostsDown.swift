@@ -33,6 +33,10 @@ struct HostsDown {
             writeWarning(
                 "these nodes go on, because up did not start them from here: \(others.joined(separator: ", "))")
         }
+        if deleting, !record.leftBehind.isEmpty {
+            let places: String = record.leftBehind.joined(separator: ", ")
+            writeWarning("removed hosts may still have data in \(places) (delete it there)")
+        }
         if deleting { try unreached.entries.isEmpty ? record.remove() : unreached.write() }
         return [
             "name": .string(record.name), "stopped": JSONValue(given.count { $0["stopped"] == true }),

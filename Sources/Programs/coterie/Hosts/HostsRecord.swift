@@ -37,6 +37,8 @@ struct HostsRecord: Sendable {
         var directory: String
         var node: String
         var isWorker: Bool
+
+        var place: String { "\(host.destination):\(directory)" }
     }
 
     /// The name of the login, which commands use.
@@ -48,6 +50,8 @@ struct HostsRecord: Sendable {
     /// The last `--data`, which further hosts get too.
     var data: String?
     var entries: [Entry]
+    /// The directories of removed hosts, as HOST:PATH. No command goes there any more.
+    var leftBehind: [String] = []
 
     private static var directory: String { DefaultPaths.stateDirectory + "/hosts" }
     private static func file(_ name: String) -> String { "\(directory)/\(name).json" }
@@ -72,7 +76,7 @@ struct HostsRecord: Sendable {
         }
         return HostsRecord(
             name: name, cluster: document.string("cluster"), mark: document.string("mark"),
-            data: document["data"]?.stringValue, entries: entries)
+            data: document["data"]?.stringValue, entries: entries, leftBehind: document.texts("leftBehind"))
     }
 
     /// The record with this name, or else that of the cluster whose nodes have it.
@@ -90,6 +94,7 @@ struct HostsRecord: Sendable {
         }
         let document: JSONValue = [
             "cluster": .string(cluster), "mark": .string(mark), "data": JSONValue(data), "hosts": .array(hosts),
+            "leftBehind": .array(Set(leftBehind).subtracting(entries.map(\.place)).sorted().map { .string($0) }),
         ]
         try makeDirectory(HostsRecord.directory, mode: 0o700)
         try writeFileDurably(HostsRecord.file(name), Array((document.text() + "\n").utf8), mode: 0o600)
@@ -114,6 +119,7 @@ struct HostsRecord: Sendable {
             writeError(
                 "coterie: \(entry.host.destination) is no longer a member, and is left out from now on; "
                     + "its directory \(entry.directory) can be deleted")
+            leftBehind.append(entry.place)
         }
         entries.removeAll { removed.contains($0.host) }
         try write()
