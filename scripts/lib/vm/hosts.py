@@ -11,6 +11,9 @@ from typing import Any
 from vm.commands import TIMEOUT, Failure, run, until
 from vm.network import BRIDGE, Network
 
+#: A kernel patches its own code while it boots. A second emulated processor can run a stale copy of that code, and panic.
+KERNEL_OPTIONS: str = "root=/dev/vda ro console=ttyS0 quiet panic=-1 net.ifnames=0 mitigations=off lsm=apparmor cryptomgr.notests maxcpus=1"
+
 
 class Host(abc.ABC):
     def __init__(self, name: str, system: Path, directory: Path, network: Network) -> None:
@@ -113,11 +116,16 @@ class VirtualMachine(Host):
         return [
             "qemu-system-x86_64", "-accel", "tcg", "-cpu", "Westmere", "-smp", str(self.processors), "-m", "3072", "-nodefaults", "-display", "none",
             "-no-reboot", "-serial", "stdio", "-kernel", max(boot.glob("vmlinuz-*")), "-initrd", max(boot.glob("initrd.img-*")),
-            "-append", f"root=/dev/vda ro console=ttyS0 quiet panic=-1 net.ifnames=0 mitigations=off lsm=apparmor cryptomgr.notests systemd.hostname={self.name}",
+            "-append", f"{KERNEL_OPTIONS} systemd.hostname={self.name}",
             "-drive", f"file={disk},if=virtio,cache=writeback", "-device", "virtio-rng-pci",
             "-netdev", f"tap,id=lan,ifname={self.link},script=no,downscript=no",
             "-device", f"virtio-net-pci,netdev=lan,mac={self.network.macs[self.name]},romfile=",
         ]
+
+    def await_boot(self) -> None:
+        super().await_boot()
+        for number in range(1, self.processors):
+            self.run(f"echo 1 >/sys/devices/system/cpu/cpu{number}/online")
 
     def cut_power(self) -> None:
         """What the guest's kernel has not written is lost."""
