@@ -4,11 +4,14 @@ import contextlib
 import io
 import os
 import signal
+import socket
 import subprocess
 import sys
 import tempfile
+import threading
 import unittest
 from pathlib import Path
+from unittest import mock
 
 SCRIPTS = Path(__file__).resolve().parents[2] / "scripts"
 sys.path.insert(0, str(SCRIPTS / "lib"))
@@ -58,11 +61,26 @@ class ReleaseCheck(unittest.TestCase):
         self.assertEqual(self.run_steps(steps, jobs=2), (0, ["passed"] * 3))
 
     def test_an_interrupt_stops_the_running_steps_and_starts_no_other(self):
-        steps = {"waits": (f"sh -c 'trap \"touch stopped; exit\" TERM; sleep 600 & kill -INT {os.getpid()}; wait'", 1), "later": ("touch later", 1)}
+        # The child sends the interrupt: until it has dropped the inherited trap, it would lose SIGTERM.
+        steps = {"waits": (f"sh -c 'trap \"touch stopped; exit\" TERM; (kill -INT {os.getpid()}; exec sleep 600) & wait'", 1), "later": ("touch later", 1)}
         self.addCleanup(signal.signal, signal.SIGINT, signal.signal(signal.SIGINT, signal.default_int_handler))
         with tempfile.TemporaryDirectory() as directory, contextlib.chdir(directory), contextlib.redirect_stdout(io.StringIO()):
             self.assertRaises(KeyboardInterrupt, release.run_steps, steps)
             self.assertEqual(sorted(os.listdir()), [".build", "stopped"])
+
+    def test_an_interrupt_while_a_worker_starts_also_waits_for_its_step(self):
+        start = threading.Thread.start
+        reader, writer = socket.socketpair()
+        self.enterContext(reader).settimeout(60)
+        self.enterContext(writer).setblocking(False)
+        self.addCleanup(signal.set_wakeup_fd, signal.set_wakeup_fd(writer.fileno()))
+
+        def start_and_await_signal(thread):
+            start(thread)
+            reader.recv(1)
+
+        with mock.patch.object(threading.Thread, "start", start_and_await_signal):
+            self.test_an_interrupt_stops_the_running_steps_and_starts_no_other()
 
 
 if __name__ == "__main__":

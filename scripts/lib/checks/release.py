@@ -4,6 +4,7 @@ It builds the packages, and then runs every step, also after a failure. Each ste
 It ends with a table, and exits with 1 unless every step passed.
 """
 
+import contextlib
 import os
 import random
 import shlex
@@ -11,6 +12,7 @@ import signal
 import subprocess
 import threading
 import time
+from collections.abc import Iterator
 from concurrent.futures import Future, ThreadPoolExecutor, wait
 from pathlib import Path
 
@@ -77,6 +79,8 @@ def run_step(words: list[str], minutes: float, log: Path, interrupted: threading
 
 def report_step(name: str, command: str, minutes: int, interrupted: threading.Event) -> tuple[int, str]:
     """Runs a step, and prints its start and its end. Returns its seconds and its result."""
+    if interrupted.is_set():
+        return 0, "FAILED: interrupted"
     print(f"== {name}: {command}\n", end="", flush=True)
     log, began = LOGS / f"{name}.log", time.monotonic()
     log.write_text("")
@@ -93,22 +97,40 @@ def report_step(name: str, command: str, minutes: int, interrupted: threading.Ev
     return round(time.monotonic() - began), result
 
 
+@contextlib.contextmanager
+def deferred_interrupt() -> Iterator[threading.Event]:
+    """An interrupt sets the event, and is raised after the block. Raised inside a pool's `submit`, it would leave a worker unjoined."""
+    interrupted = threading.Event()
+    numbers = [number for number in signal.Signals if signal.getsignal(number) is signal.default_int_handler]
+    for number in numbers:
+        signal.signal(number, lambda *_: interrupted.set())
+    try:
+        yield interrupted
+    finally:
+        for number in numbers:
+            signal.signal(number, signal.default_int_handler)
+    if interrupted.is_set():
+        raise KeyboardInterrupt
+
+
+def await_steps(runs: dict[str, Future[tuple[int, str]]]) -> None:
+    """Wakes regularly: Python handles a signal that arrives just before a wait only after that wait."""
+    while wait(runs.values(), POLL_SECONDS).not_done:
+        pass
+
+
 def run_steps(steps: dict[str, tuple[str, int]], jobs: int = 1) -> int:
     LOGS.mkdir(parents=True, exist_ok=True)
     runs: dict[str, Future[tuple[int, str]]] = {}
-    interrupted, pool = threading.Event(), ThreadPoolExecutor(jobs)
-    try:
+    with deferred_interrupt() as interrupted, ThreadPoolExecutor(jobs) as pool:
         for name, (command, minutes) in steps.items():
             if name in ALONE:
-                wait(runs.values())
+                await_steps(runs)
             runs[name] = pool.submit(report_step, name, command, minutes, interrupted)
             if name in ALONE:
-                wait(runs.values())
-        rows = {name: run.result() for name, run in runs.items()}
-    finally:
-        pool.shutdown(wait=False, cancel_futures=True)
-        interrupted.set()
-        pool.shutdown()
+                await_steps(runs)
+        await_steps(runs)
+    rows = {name: run.result() for name, run in runs.items()}
     print(f"\n{'step':15}{'time':>7}  result")
     for name, (seconds, result) in rows.items():
         print(f"{name:15}{seconds // 60:4}:{seconds % 60:02}  {result}")
