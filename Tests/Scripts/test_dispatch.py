@@ -82,6 +82,20 @@ class ReleaseCheck(unittest.TestCase):
         with mock.patch.object(threading.Thread, "start", start_and_await_signal):
             self.test_an_interrupt_stops_the_running_steps_and_starts_no_other()
 
+    def test_an_interrupt_inside_the_handler_of_another_does_not_hang(self):
+        # The profiler interrupts each call that the handler makes.
+        program = """
+import signal, sys
+from checks import release
+signal.signal(signal.SIGINT, signal.default_int_handler)
+with release.deferred_interrupt():
+    sys.setprofile(lambda *_: signal.raise_signal(signal.SIGINT))
+    signal.raise_signal(signal.SIGINT)
+    sys.setprofile(None)
+"""
+        ended = subprocess.run([sys.executable, "-c", program], cwd=SCRIPTS / "lib", capture_output=True, timeout=60, check=False)
+        self.assertEqual(ended.returncode, -signal.SIGINT, ended.stderr)
+
 
 if __name__ == "__main__":
     unittest.main()

@@ -10,7 +10,6 @@ import random
 import shlex
 import signal
 import subprocess
-import threading
 import time
 from collections.abc import Iterator
 from concurrent.futures import Future, ThreadPoolExecutor, wait
@@ -60,7 +59,7 @@ def stop_group(process: subprocess.Popen[bytes]) -> None:
         process.wait()
 
 
-def run_step(words: list[str], minutes: float, log: Path, interrupted: threading.Event) -> str:
+def run_step(words: list[str], minutes: float, log: Path, interrupts: set[int]) -> str:
     """Returns `passed`, or why not."""
     for index, word in enumerate(words):
         if "*" in word:
@@ -71,21 +70,22 @@ def run_step(words: list[str], minutes: float, log: Path, interrupted: threading
         process = subprocess.Popen(words, stdin=subprocess.DEVNULL, stdout=output, stderr=output, start_new_session=True)
     deadline = time.monotonic() + 60 * minutes
     while (code := process.poll()) is None:
-        if time.monotonic() >= deadline or interrupted.wait(POLL_SECONDS):
+        if time.monotonic() >= deadline or interrupts:
             stop_group(process)
-            return "FAILED: interrupted" if interrupted.is_set() else f"FAILED: no end within {minutes} minutes"
+            return "FAILED: interrupted" if interrupts else f"FAILED: no end within {minutes} minutes"
+        time.sleep(POLL_SECONDS)
     return "passed" if code == 0 else f"FAILED: exit code {code}"
 
 
-def report_step(name: str, command: str, minutes: int, interrupted: threading.Event) -> tuple[int, str]:
+def report_step(name: str, command: str, minutes: int, interrupts: set[int]) -> tuple[int, str]:
     """Runs a step, and prints its start and its end. Returns its seconds and its result."""
-    if interrupted.is_set():
+    if interrupts:
         return 0, "FAILED: interrupted"
     print(f"== {name}: {command}\n", end="", flush=True)
     log, began = LOGS / f"{name}.log", time.monotonic()
     log.write_text("")
     try:
-        result = run_step(shlex.split(command), minutes, log, interrupted)
+        result = run_step(shlex.split(command), minutes, log, interrupts)
     except OSError as error:
         result = f"FAILED: {error}"
     tail: list[str] = []
@@ -98,18 +98,19 @@ def report_step(name: str, command: str, minutes: int, interrupted: threading.Ev
 
 
 @contextlib.contextmanager
-def deferred_interrupt() -> Iterator[threading.Event]:
-    """An interrupt sets the event, and is raised after the block. Raised inside a pool's `submit`, it would leave a worker unjoined."""
-    interrupted = threading.Event()
+def deferred_interrupt() -> Iterator[set[int]]:
+    """An interrupt is added to the set, and raised after the block. Raised inside a pool's `submit`, it would leave a worker unjoined."""
+    # Not an Event: its lock would deadlock a handler that interrupts another.
+    interrupts: set[int] = set()
     numbers = [number for number in signal.Signals if signal.getsignal(number) is signal.default_int_handler]
     for number in numbers:
-        signal.signal(number, lambda *_: interrupted.set())
+        signal.signal(number, lambda received, _: interrupts.add(received))
     try:
-        yield interrupted
+        yield interrupts
     finally:
         for number in numbers:
             signal.signal(number, signal.default_int_handler)
-    if interrupted.is_set():
+    if interrupts:
         raise KeyboardInterrupt
 
 
@@ -122,11 +123,11 @@ def await_steps(runs: dict[str, Future[tuple[int, str]]]) -> None:
 def run_steps(steps: dict[str, tuple[str, int]], jobs: int = 1) -> int:
     LOGS.mkdir(parents=True, exist_ok=True)
     runs: dict[str, Future[tuple[int, str]]] = {}
-    with deferred_interrupt() as interrupted, ThreadPoolExecutor(jobs) as pool:
+    with deferred_interrupt() as interrupts, ThreadPoolExecutor(jobs) as pool:
         for name, (command, minutes) in steps.items():
             if name in ALONE:
                 await_steps(runs)
-            runs[name] = pool.submit(report_step, name, command, minutes, interrupted)
+            runs[name] = pool.submit(report_step, name, command, minutes, interrupts)
             if name in ALONE:
                 await_steps(runs)
         await_steps(runs)
