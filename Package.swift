@@ -92,18 +92,18 @@ let patterns = inFolder(
         .target(
             name: "Sidecar",
             dependencies: [
-                "Model", "Wire", "EventLoop", "Transport", "Client", "PatternKit", "CentralLogs",
+                "Model", "Wire", "EventLoop", "Transport", "Protocol", "Client", "PatternKit", "CentralLogs",
             ]),
         .target(
             name: "Ambassador",
             dependencies: [
                 "CResolver", "Model", "Wire", "Security", "EventLoop", "Transport", "Protocol", "Client", "PatternKit",
             ]),
-        .target(name: "Adapter", dependencies: ["Model", "Wire", "EventLoop", "PatternKit"]),
+        .target(name: "Adapter", dependencies: ["Model", "Wire", "EventLoop", "Protocol", "PatternKit"]),
         .target(
             name: "LeaderElection",
             dependencies: ["Model", "Wire", "EventLoop", "Transport", "Leases", "Client", "PatternKit"]),
-        .target(name: "WorkQueue", dependencies: ["Model", "EventLoop", "Queues", "Client", "PatternKit"]),
+        .target(name: "WorkQueue", dependencies: ["Model", "EventLoop", "Queues", "Protocol", "Client", "PatternKit"]),
         .target(
             name: "ScatterClient",
             dependencies: [
@@ -117,9 +117,18 @@ let patterns = inFolder(
         .target(
             name: "ScatterGather",
             dependencies: [
-                "Model", "Wire", "EventLoop", "Transport", "Scheduling", "Protocol", "Client", "ScatterCore",
-                "PatternKit", "ScatterJobs", "ScatterClient", "JobFiles", "Security",
+                "Model", "Wire", "Security", "EventLoop", "Transport", "Scheduling", "ScatterJobs", "Protocol",
+                "Client", "PatternKit", "ScatterClient", "ScatterCore", "JobFiles",
             ]),
+        .target(
+            name: "JobStores",
+            dependencies: [
+                "Model", "Wire", "Security", "EventLoop", "Transport", "Content", "Scheduling", "ScatterJobs",
+                "Protocol", "NodeCore", "Client", "Replicas", "Pods", "ScatterClient", "ScatterCore", "JobFiles",
+            ]),
+        .target(
+            name: "StandingServices",
+            dependencies: ["Model", "Wire", "EventLoop", "Transport", "Protocol", "Client", "PatternKit"]),
     ])
 
 /// What users ask of a cluster, as typed operations for the command line and other programs.
@@ -145,22 +154,94 @@ let programs = inFolder(
     "Sources/Programs",
     [
         .target(
+            name: "NodeFiles",
+            dependencies: [
+                "CPlatform", "Model", "Wire", "Security", "EventLoop", "Transport", "Credentials",
+                "Consensus", "Journal", "Protocol", "NodeCore", "Client", "Pods", "CentralLogs",
+            ]),
+        .target(
+            name: "NodePods",
+            dependencies: [
+                "Model", "Wire", "Security", "EventLoop", "Transport", "Content", "Queues", "Scheduling", "ScatterJobs",
+                "Protocol", "NodeCore", "Client", "Replicas", "Images", "Pods", "PatternKit", "ScatterCore",
+                "NodeFiles",
+            ]),
+        .target(
             name: "Node",
             dependencies: [
                 "CPlatform", "Model", "Wire", "Security", "EventLoop", "Transport", "Credentials", "Queues",
-                "Scheduling", "Membership", "Consensus", "Journal", "Protocol", "NodeCore", "Client", "Images", "Pods",
-                "Content", "ScatterJobs", "PatternKit", "ScatterCore", "CentralLogs", "Sidecar", "Replicas",
-                "ScatterClient", "JobFiles", "API",
+                "Scheduling", "ScatterJobs", "Membership", "Consensus", "Journal", "Protocol", "NodeCore", "Client",
+                "Replicas", "Images", "Pods", "CentralLogs", "Sidecar", "ScatterClient", "ScatterCore", "JobStores",
+                "API", "NodeFiles", "NodePods",
             ]),
-        .executableTarget(
-            name: "coterie",
+        .target(
+            name: "CommandKit",
             dependencies: [
-                "CPlatform", "Model", "Wire", "Security", "EventLoop", "Transport", "Credentials", "Queues",
-                "Scheduling", "Consensus", "Journal", "Protocol", "NodeCore", "Client", "Manifests", "Images", "Pods",
-                "JobFiles", "API", "PatternKit", "Sidecar", "Ambassador", "Adapter", "LeaderElection", "WorkQueue",
-                "ScatterGather", "Node", "Content", "ScatterJobs", "ScatterClient", "ScatterCore", "CentralLogs",
+                "CPlatform", "Model", "Wire", "Security", "EventLoop", "Transport", "Protocol", "NodeCore",
+                "Client", "Manifests", "Pods", "PatternKit", "API", "NodeFiles",
                 .product(name: "ArgumentParser", package: "swift-argument-parser"),
             ]),
+        .target(
+            name: "QueueCommands",
+            dependencies: [
+                "Model", "Wire", "EventLoop", "Transport", "Queues", "Protocol", "Client", "Manifests", "API",
+                "CommandKit", .product(name: "ArgumentParser", package: "swift-argument-parser"),
+            ]),
+        .target(
+            name: "JobCommands",
+            dependencies: [
+                "CPlatform", "Model", "Wire", "EventLoop", "Transport", "Scheduling", "ScatterJobs", "Protocol",
+                "Client", "Manifests", "PatternKit", "ScatterClient", "ScatterCore", "JobFiles", "ScatterGather",
+                "StandingServices", "API", "NodeFiles", "Node", "CommandKit",
+                .product(name: "ArgumentParser", package: "swift-argument-parser"),
+            ]),
+        .target(
+            name: "ClusterCommands",
+            dependencies: [
+                "Model", "Wire", "Security", "EventLoop", "Transport", "Credentials", "Scheduling", "Protocol",
+                "Client", "Manifests", "API", "NodeFiles", "CommandKit",
+                .product(name: "ArgumentParser", package: "swift-argument-parser"),
+            ]),
+        .target(
+            name: "PodCommands",
+            dependencies: [
+                "Model", "Wire", "Security", "EventLoop", "Transport", "Content", "Credentials", "Scheduling",
+                "Protocol", "Client", "Manifests", "Images", "Pods", "PatternKit", "CentralLogs", "JobFiles", "API",
+                "NodeFiles", "CommandKit", "ClusterCommands",
+                .product(name: "ArgumentParser", package: "swift-argument-parser"),
+            ]),
+        .target(
+            name: "NodeCommands",
+            dependencies: [
+                "CPlatform", "Model", "Wire", "Security", "EventLoop", "Transport", "Queues", "Consensus",
+                "Journal", "Protocol", "NodeCore", "Client", "Manifests", "Images", "Pods", "API", "NodeFiles", "Node",
+                "CommandKit", "ClusterCommands", "PodCommands",
+                .product(name: "ArgumentParser", package: "swift-argument-parser"),
+            ]),
+        .target(
+            name: "ContainerCommands",
+            dependencies: [
+                "Model", "Wire", "EventLoop", "Queues", "Client", "Manifests", "PatternKit", "Sidecar", "Ambassador",
+                "Adapter", "LeaderElection", "WorkQueue", "Protocol", "API", "CommandKit", "QueueCommands",
+                .product(name: "ArgumentParser", package: "swift-argument-parser"),
+            ]),
+        .target(
+            name: "SSHHosts",
+            dependencies: [
+                "Model", "Wire", "Security", "EventLoop", "Transport", "Credentials", "Client", "Images",
+                "Pods", "NodeFiles", "CommandKit", "ClusterCommands", "NodeCommands", "NodeCore",
+                "CCompression",
+                .product(name: "ArgumentParser", package: "swift-argument-parser"),
+            ]),
+        .target(
+            name: "CommandTree",
+            dependencies: [
+                "Model", "Wire", "Security", "EventLoop", "Transport", "NodeCore", "Client", "Manifests", "Pods", "API",
+                "NodeFiles", "CommandKit", "QueueCommands", "JobCommands", "ClusterCommands", "PodCommands",
+                "NodeCommands", "ContainerCommands", "SSHHosts",
+                .product(name: "ArgumentParser", package: "swift-argument-parser"),
+            ]),
+        .executableTarget(name: "coterie", dependencies: ["CommandTree"]),
         .target(name: "CConsolePage", exclude: ["Page"]),
         .systemLibrary(name: "CMicroHTTPD", providers: [.apt(["libmicrohttpd-dev"])]),
         .executableTarget(
@@ -236,9 +317,10 @@ let tests = [
         "Tests/Pods",
         [
             .testTarget(name: "ManifestsTests", dependencies: ["Model", "Wire", "Manifests"]),
-            .testTarget(name: "ImagesTests", dependencies: ["Model", "Wire", "Security", "Images", "coterie-unpack"]),
             .testTarget(
-                name: "PodsTests", dependencies: ["Model", "Wire", "EventLoop", "Images", "Pods", "coterie-init"]),
+                name: "ImagesTests", dependencies: ["Model", "Wire", "Security", "EventLoop", "Transport", "Images"]),
+            .testTarget(
+                name: "PodsTests", dependencies: ["Model", "Wire", "EventLoop", "Images", "Pods"]),
         ]),
     inFolder(
         "Tests/Patterns",
@@ -248,7 +330,7 @@ let tests = [
                 dependencies: [
                     "Model", "Wire", "Security", "EventLoop", "Transport", "Leases", "Queues", "Scheduling", "Client",
                     "ScatterCore", "PatternKit", "Sidecar", "Ambassador", "Adapter", "LeaderElection", "WorkQueue",
-                    "ScatterGather", "ScatterClient", "ScatterJobs",
+                    "ScatterGather", "ScatterClient", "ScatterJobs", "StandingServices", "Protocol", "JobCommands",
                 ]),
             .testTarget(name: "ScatterCoreTests", dependencies: ["Model", "Wire", "ScatterCore", "ScatterJobs"]),
             .testTarget(
@@ -262,9 +344,15 @@ let tests = [
                 name: "NodeTests",
                 dependencies: [
                     "Model", "Wire", "Security", "EventLoop", "Transport", "Credentials", "Queues", "Scheduling",
-                    "Consensus", "Journal", "Protocol", "NodeCore", "Node", "Pods",
+                    "ScatterJobs", "Consensus", "Journal", "Protocol", "NodeCore", "Pods", "JobStores", "NodeFiles",
+                    "NodePods", "Node",
                 ]),
-            .testTarget(name: "CommandTests", dependencies: ["Model", "Wire", "coterie"]),
+            .testTarget(
+                name: "CommandTests",
+                dependencies: [
+                    "Model", "Wire", "ScatterJobs", "ScatterCore", "CommandKit", "JobCommands", "PodCommands",
+                    "NodeCommands", "ContainerCommands", "SSHHosts", "CommandTree",
+                ]),
         ]),
     inFolder(
         "Tests/Proof",
@@ -284,11 +372,8 @@ let wholeTests: [Target] = [
     .testTarget(
         name: "IntegrationTests",
         dependencies: [
-            "Wire", "Security", "CoterieClient", "Linearizability", "TestSupport", "coterie", "coterie-init",
-            "coterie-unpack",
-            "coterie-console",
-            "coterie-fuzz", "invoices",
-            "Model", "EventLoop", "Client", "Manifests", "API",
+            "Wire", "Security", "CoterieClient", "Linearizability", "TestSupport", "Model", "EventLoop", "Client",
+            "Manifests", "API",
         ]),
 ]
 
@@ -311,33 +396,39 @@ let sources = ground + services + cluster + pods + patterns + operations + progr
 /// SwiftPM refuses dependencies with unsafe flags, so the flags below apply only if this package is built for itself. SwiftPM
 /// keeps the sources of dependencies in a folder of this name.
 let isDependency = Context.packageDirectory.contains("/checkouts/")
-/// Targets whose code runs once for each command that a person enters, not for each message. Release builds optimise them for
-/// size, which shortens their compilation by a third.
-let small: Set = ["coterie", "coterie-console", "Manifests"]
+/// Targets whose code runs once for a command, a manifest or a pod. Profiles of the benchmarks hardly show them, and without
+/// optimisation they compile in a fifth of the time. Overflow, bounds and exclusivity are checked either way.
+let unoptimised: Set = [
+    "Manifests", "Images", "Pods", "LeaderElection", "JobStores", "API", "CoterieClient", "NodeFiles", "NodePods",
+    "CommandKit", "JobCommands", "ClusterCommands", "PodCommands", "NodeCommands", "ContainerCommands", "SSHHosts",
+    "CommandTree", "coterie-console", "coterie-fuzz",
+]
 /// Simulations in tests spend their time in these targets. Optimised, they run six times as fast; `precondition` still holds.
 let simulated: Set = [
     "Model", "Wire", "Credentials", "Leases", "Queues", "Scheduling", "Membership", "Consensus", "Journal", "Protocol",
-    "NodeCore",
-    "ScatterCore", "Linearizability", "Simulator", "ConsensusTests", "ScatterJobs",
+    "NodeCore", "ScatterCore", "Linearizability", "Simulator", "ConsensusTests", "ScatterJobs",
 ]
-/// CI builds once, from nothing. Whole modules then compile and run faster; after an edit, each would compile again whole.
-let wholeModules: Set<String> =
-    Context.environment["COTERIE_WHOLE_MODULES"] == "1" ? simulated.union(tests.joined().map(\.name)) : []
-for target in sources + [benchmark] + tests.flatMap({ $0 }) where !isDependency {
-    var settings: [SwiftSetting] = []
-    if simulated.contains(target.name) { settings.append(.unsafeFlags(["-O"], .when(configuration: .debug))) }
-    if wholeModules.contains(target.name) {
-        let flags: [String] = [
-            "-whole-module-optimization", "-disable-batch-mode", "-no-emit-module-separately-wmo", "-num-threads", "2",
-        ]
-        settings.append(.unsafeFlags(flags, .when(configuration: .debug)))
+let testCode: [Target] = tests.flatMap { $0 } + wholeTests + [example]
+for target in sources + [benchmark] + testCode where !isDependency && target.type != .system {
+    let isTestCode = testCode.contains { $0 === target }
+    let isSimulated = simulated.contains(target.name)
+    // Tests link the product's release modules, so that what ships is what was tested, and is compiled once.
+    var release = isTestCode ? [] : ["-enable-testing"]
+    if unoptimised.contains(target.name) || isTestCode && !isSimulated {
+        release.append("-Onone")
+    } else if !isTestCode {
+        // Targets exist for people, so the optimiser works across them: all of them call the codec in Wire.
+        release.append("-cross-module-optimization")
     }
-    if [.regular, .executable].contains(target.type) {
-        // Release builds optimise across modules, because the targets exist for people, and all call the codec in Wire.
-        let flags = ["-cross-module-optimization"] + (small.contains(target.name) ? ["-Osize"] : [])
-        settings.append(.unsafeFlags(flags, .when(configuration: .release)))
+    target.swiftSettings = [
+        .unsafeFlags(release, .when(configuration: .release)),
+        .unsafeFlags(isSimulated ? ["-O"] : [], .when(configuration: .debug)),
+    ]
+    // `--static-swift-stdlib` would also apply to the tests, and the toolchain has no static Testing library.
+    if ["coterie", "coterie-console"].contains(target.name) {
+        let runtime = ["-static-stdlib", "-l_FoundationCollections", "-l_FoundationCShims", "-lswiftSynchronization"]
+        target.linkerSettings = [.unsafeFlags(runtime, .when(configuration: .release))]
     }
-    if !settings.isEmpty { target.swiftSettings = settings }
 }
 
 let package = Package(

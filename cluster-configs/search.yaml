@@ -17,14 +17,14 @@ spec:
   parallel: 3
   deadline: 2s
   minSuccess: 0.5
-  frames: true
+  tagged: true
   env:
     DOCUMENTS: /usr/share/common-licenses
   leaf: exec python3 search.py
-  merge: LC_ALL=C sort -k1,1nr -k2,2 | head -n 5
+  merge: tr '\t' '\n' | sed '/^$/d' | LC_ALL=C sort -k1,1nr -k2,2 | head -n 5
   files:
     search.py: |
-      import collections, math, os, pathlib, re, struct, sys, zlib
+      import collections, math, os, pathlib, re, sys, zlib
 
       shard, shards = int(os.environ["COTERIE_SHARD"]), int(os.environ["COTERIE_SHARDS"])
 
@@ -44,12 +44,11 @@ spec:
                   for word, count in counts.items():
                       index[word][paragraph] = count / math.sqrt(len(counts))
 
-      while length := sys.stdin.buffer.read(4):
-          query = sys.stdin.buffer.read(struct.unpack(">I", length)[0]).decode(errors="replace")
+      # A query is one line that begins with an id. Its answer is one line with that id, and with tabs between the hits.
+      for line in sys.stdin.buffer:
+          tag, _, query = line.decode(errors="replace").partition(" ")
           postings = [index.get(word, {}) for word in words(query)] or [{}]
           hits = [(round(sum(posting[paragraph] for posting in postings), 3), paragraph)
                   for paragraph in set(postings[0]).intersection(*postings)]
           best = sorted(hits, key=lambda hit: (-hit[0], hit[1]))[:5]
-          answer = "".join(f"{score:.3f} {place} {text}\n" for score, (place, text) in best).encode()
-          sys.stdout.buffer.write(struct.pack(">I", len(answer)) + answer)
-          sys.stdout.buffer.flush()
+          print(tag, "\t".join(f"{score:.3f} {place} {text}" for score, (place, text) in best), flush=True)

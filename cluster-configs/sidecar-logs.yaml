@@ -39,8 +39,6 @@ spec:
           done
       volumeMounts:
         - {name: logs, mountPath: /var/log/app}
-      resources:
-        limits: {memory: 64Mi, cpu: 500m}
   volumes:
     - name: logs
       emptyDir: {sizeLimit: 64Mi}

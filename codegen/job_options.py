@@ -182,6 +182,15 @@ OPTIONS = [
         cli=As(help="Give every shard and the merge the returned files of this job, once it has succeeded; may be repeated."),
     ),
     Option(
+        "each", kinds.JOBS, "One shard for each shard of these jobs, with its variables, argument, returned files and output.",
+        Field(134, "eachJobs"), level=5, group="SourceFlags", swift=Via("scatter(leaf, each:)"),
+        cli=As(help="One shard for each shard of this job, with its variables, argument, returned files and output; repeat it to join stages."),
+    ),
+    Option(
+        "after", kinds.JOBS, "Jobs that must succeed before this one starts. It gets none of their data.", Field(135, "afterJobs"), level=5,
+        group="SourceFlags", cli=As(help="Start only when this job has succeeded; may be repeated."),
+    ),
+    Option(
         "grid", kinds.TEXTS, "Axes such as NAME=A,B or NAME=1..5: one shard for each combination, in $NAME.", Field(25), level=2,
         group="RecordFlags", value_name="axis", swift=Via("scatter(leaf, grid:)"),
         cli=As(help="NAME=A,B or NAME=1..5: one shard for each combination, in $NAME; may be repeated."),
@@ -319,7 +328,7 @@ RETRY_OPTIONS = [
 HEADINGS = [
     Heading("Input", ("input", "fromJob", "decompress", "csv", "header", "recordStart", "recordLines", "nulTerminated")),
     Heading(
-        "Sharders", ("lines", "bytes", "shards", "args", "shardFiles", "rows", "fileColumns", "index", "grid"),
+        "Sharders", ("lines", "bytes", "shards", "args", "shardFiles", "rows", "fileColumns", "each", "index", "grid"),
         "A sharder says how the work is divided into shards. Without one, the input is cut between records, into at least 64 shards if it has "
         "enough. Give at most one, except that --grid can be added to --files or --rows: each file or row then runs once for each combination.",
     ),
@@ -333,7 +342,7 @@ HEADINGS = [
     Heading("Results", ("merge", "mergeFiles", "outputHeader", "unordered", "out", "summary", "cache", "refresh", "keep", "copies")),
     Heading("Failures", ("retries", "okExit", "failFast", "minSuccess", "shardTimeout", "deadline", "hedge", "propagate")),
     Heading("Resources", ("parallel", "cpus", "memory", "gpus", "on")),
-    Heading("Job", ("name", "detach")),
+    Heading("Job", ("name", "detach", "after")),
 ]
 
 #: The properties of `ScatterGatherSpec` that are not a copy of one option.
@@ -380,12 +389,15 @@ RULES = [
     Rule("fromFiles", "!fromFiles.isEmpty && fromJob == nil", "needs {fromJob}"),
     Rule("fromJob", 'fromJob == ""', "needs the id of a job"),
     Rule("fileFrom", 'fileFrom.contains("")', "needs the id of a job"),
+    Rule("each", 'each.contains("")', "needs the id of a job"),
+    Rule("after", 'after.contains("")', "needs the id of a job"),
+    Rule("each", "!each.isEmpty && !grid.isEmpty", "does not go with {grid}", "give the grid to the first job, whose variables this one gets"),
     Rule("fromJob", "fromJob != nil && hasInput", "does not go with {input}", "give only one"),
     Rule(
         "fromJob", "fromJob != nil && !takesRecords && fromFiles.isEmpty", "does not go with \\(names(sharders))",
         "to give every shard that job's files, use {fileFrom}",
     ),
-    Rule("here", "here != nil && !(fromFiles + fileFrom).isEmpty", "ships nothing, so it cannot take the files of another job"),
+    Rule("here", "here != nil && !(fromFiles + fileFrom + each).isEmpty", "ships nothing, so it cannot take the files of another job"),
     Rule("frames", "frames && !streamLeaf", "needs {streamLeaf}"),
     Rule("tagged", "tagged && !streamLeaf", "needs {streamLeaf}"),
     Rule("tagged", "tagged && frames", "does not go with {frames}", "give only one"),

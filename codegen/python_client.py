@@ -74,7 +74,7 @@ class Retrier(abc.ABC):
 def submit() -> str:
     options = declared(PYTHON)
     plain = [option for option in options if not option.kind_in(PYTHON).is_local]
-    sharders = [BY_NAME[name].name_in(PYTHON) for name in ("lines", "shards", "bytes", "index", "args", "shardFiles", "rows", "grid")]
+    sharders = [BY_NAME[name].name_in(PYTHON) for name in ("lines", "shards", "bytes", "index", "args", "shardFiles", "rows", "grid", "each")]
     default = DEFAULT_SHARDERS[PYTHON]
     keywords = [
         line for option in options for line in textwrap.wrap(f"{option.name_in(PYTHON)}: {help_text(option, PYTHON)}", 124, subsequent_indent="    ")

@@ -68,7 +68,7 @@ def record() -> str:
     if len({retry.tag for retry in by_tag}) < len(by_tag):
         raise SystemExit("two retry options have the same tag")
     by_level = sorted(RETRY_OPTIONS, key=lambda retry: -retry.level)
-    return source("The stored form of what a retry changes.", ["Model"], f"""
+    return source("The stored form of what a retry changes.", ["Model", "Wire"], f"""
 /// Nil leaves a setting as it is, and zero removes a limit.
 public struct RetryChanges: TaggedRecord, Sendable {{
 {indented((declaration(member(retry), value_type(retry), retry) for retry in RETRY_OPTIONS), 1)}
@@ -121,7 +121,7 @@ def flag_copy(retry: Retry) -> str:
 
 
 def flags() -> str:
-    return source("What a retry changes, as flags.", ["ArgumentParser", "Model", "ScatterJobs"], f"""
+    return source("What a retry changes, as flags.", ["ArgumentParser", "CommandKit", "Model", "ScatterJobs"], f"""
 struct RetryFlags: ParsableArguments {{
 {indented(map(retry_flag, RETRY_OPTIONS), 1)}
 
@@ -194,7 +194,7 @@ public struct RetryOptions: Hashable, Sendable {{
 
 FILES = {
     "Sources/Services/ScatterJobs/Generated/StoredRetry.swift": record,
-    "Sources/Programs/coterie/Scatter/Generated/RetryFlags.swift": flags,
+    "Sources/Programs/JobCommands/Generated/RetryFlags.swift": flags,
     "Sources/Programs/coterie-console/Operations/Generated/RetryFields.swift": http,
     "Sources/Operations/CoterieClient/Generated/RetryOptions.swift": library,
 }

@@ -102,7 +102,7 @@ def codec() -> str:
         if field.tag and field.is_checked and option.range:
             value = f"let value = {field.name}" if field.type.endswith("?") else f"case let value = {field.name}, value != {field.default}"
             checks.append(f'if {value}, !({bounds(option, CLI)}).contains(value) {{ return "{option.name} is out of range" }}')
-    return source("The stored form of a job's specification.", ["Model"], f"""
+    return source("The stored form of a job's specification.", ["Model", "Wire"], f"""
 extension ScatterGatherSpec {{
     public mutating func fields(_ field: inout FieldCoder) {{
 {indented((f"field({field.tag}, &{field.name})" for field in fields if field.tag), 2)}
@@ -232,7 +232,7 @@ def headings() -> str:
         names = ", ".join(quoted(name if name.startswith("--") else BY_NAME[name].name_in(CLI)) for name in heading.options)
         sections.append(f"HelpSection(title: {quoted(heading.title)}, introduction: {quoted(heading.introduction)}, flags: [{names}]),")
     return f"""extension ScatterCommand {{
-    static let helpSections: [HelpSection] = [
+    package static let helpSections: [HelpSection] = [
 {indented(sections, 2)}
     ]
 }}"""
@@ -250,7 +250,7 @@ def flags() -> str:
 {indented(copies, 2)}
     }}
 }}""")
-    return source("The options of a scatter job as flags.", ["ArgumentParser", "Model", "Transport"], "\n\n".join([*structs, headings()]))
+    return source("The options of a scatter job as flags.", ["ArgumentParser", "CommandKit", "Model", "Transport"], "\n\n".join([*structs, headings()]))
 
 
 def expanded_flag(option: Option) -> str:
@@ -383,7 +383,7 @@ FILES = {
     "Sources/Services/ScatterJobs/Generated/StoredSpec.swift": codec,
     "Sources/Pods/Manifests/Generated/JobFields.swift": manifest,
     "Sources/Operations/CoterieClient/Generated/ScatterOptions.swift": library,
-    "Sources/Programs/coterie/Scatter/Generated/JobFlags.swift": flags,
+    "Sources/Programs/JobCommands/Generated/JobFlags.swift": flags,
     "Sources/Programs/coterie-console/Operations/Generated/JobFields.swift": http,
     "Tests/Differential/Driver/Generated/Options.swift": test_driver,
 }

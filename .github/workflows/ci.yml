@@ -25,6 +25,9 @@ jobs:
         with:
           fetch-depth: 0
       - run: git config --global --add safe.directory '*'
+      # The runner's Ubuntu denies user namespaces to ordinary accounts, which the tests of rootless pods use.
+      # The container is privileged, so this changes the runner's kernel.
+      - run: echo 0 > /proc/sys/kernel/apparmor_restrict_unprivileged_userns
       - run: scripts/install-packages lint
       - run: .ci/run
 

@@ -4,8 +4,10 @@ The second job must give what its command gives for the files or the output of t
 tells when it ran, so a stale result is noticed too.
 """
 
+import contextlib
 import json
 import random
+import shutil
 import signal
 import subprocess
 import tempfile
@@ -20,7 +22,8 @@ from cluster import Refusal
 from http_client import HTTP, InlineHTTP
 
 CLIENTS = [CommandLine, Manifest, HTTP, InlineHTTP, Swift, Python]
-OPTIONS = {"fromJob", "fromFiles", "fileFrom", "refresh"}
+NEWER_OPTIONS = {"each", "after"}
+OPTIONS = {"fromJob", "fromFiles", "fileFrom", "refresh"} | NEWER_OPTIONS
 CHAIN_SECONDS = 600
 #: A row is a key, a name and a size.
 FIRST = (
@@ -33,7 +36,10 @@ FORMS = {
     "files": ('echo "$1" $(cksum < "$1")', "*/*"),
     "folders": ('echo "$1" $(cat "$1"/* | cksum)', "*/"),
     "all files": ("cksum */*", None),
+    # In the cluster, the pattern would also find the files of other shards if they were there.
+    "each": ('IFS=, read -r key name size <<< "$1"; echo "$1"; cksum; cksum ${COTERIE_NODE:+*/*} < "$key/$name" | cut -d" " -f1,2', None),
 }
+FORM_COUNT = len(FORMS)
 
 
 @dataclass
@@ -79,6 +85,8 @@ def serial(form, output, folder, environment):
     if form == "output":
         lines = output.splitlines(keepends=True)
         shards = [([], b"".join(lines[start:start + 2])) for start in range(0, len(lines), 2)]
+    elif form == "each":
+        shards = [([line.decode().rsplit(",", 1)[0]], line) for line in output.splitlines(keepends=True)]
     else:
         shards = [([str(path.relative_to(folder))], b"") for path in sorted(folder.glob(pattern.rstrip("/")))] if pattern else [([], b"")]
     return b"".join(
@@ -87,14 +95,39 @@ def serial(form, output, folder, environment):
 
 
 class Chain:
-    def __init__(self, report, site, project, is_short_of_room):
-        self.report, self.site, self.project, self.is_short_of_room = report, site, project, is_short_of_room
+    def __init__(self, report, site, is_short_of_room=False):
+        self.report, self.site, self.is_short_of_room = report, site, is_short_of_room
+        self.project = Path(tempfile.mkdtemp(dir=site.directory), "project")
+        self.project.mkdir()
         self.rng = random.Random(report.seed)
         self.kind = CLIENTS[report.seed % len(CLIENTS)]
         self.rows = [self.new_row(number) for number in range(self.rng.randint(2, 6))]
         #: For each job of the first stage that exists, the tokens that may still be reused from it, by their rows.
         self.tokens = {}
         self.seen, self.names = set(), []
+
+    @contextlib.contextmanager
+    def reporting(self):
+        """A failure in the block, or a block that does not end, becomes a problem of the report."""
+        def give_up(*_):
+            raise TimeoutError(f"no end within {CHAIN_SECONDS} s")
+
+        signal.signal(signal.SIGALRM, give_up)
+        signal.alarm(CHAIN_SECONDS)
+        try:
+            yield
+        except Exception:
+            self.report.problems.append(f"chain {self.report.seed} ({self.kind.__name__}): " + "\n".join([traceback.format_exc(), *self.report.steps]))
+        finally:
+            signal.alarm(0)
+
+    def remove(self):
+        for name in self.names:
+            self.site.remove_job(name)
+        shutil.rmtree(self.project.parent)
+
+    def forms(self):
+        return [form for form in self.rng.sample(list(FORMS), len(FORMS)) if form != "each" or not NEWER_OPTIONS & self.site.unknown_options]
 
     def new_row(self, number):
         return f"{self.rng.choice('abc')},r{number},{self.rng.choice([0, 0, 900, 70_000, 600_000, 2_500_000])}"
@@ -113,16 +146,27 @@ class Chain:
             filler = self.client(CommandLine, "")
             self.report.steps.append(f"fill: {filler.coterie('scatter', '--index', '1', '--leaf', 'head -c 14000000 /dev/zero')[0]}")
 
-    def run(self, number, form, refreshes):
-        first, second = (f"chain-{self.report.seed}-{number}-{stage}" for stage in (1, 2))
-        self.names += [first, second]
+    def run(self, number, form, refreshes=False):
+        self.consume(*self.produce(number, refreshes), form, refreshes)
+
+    def produce(self, number, refreshes=False):
+        """Submits a job of the first stage, and returns its name and its rows."""
+        self.names.append(first := f"chain-{self.report.seed}-{number}")
         rows = self.rng.sample(self.rows, self.rng.randint(1, len(self.rows))) if refreshes else self.rows
-        self.report.steps.append(f"{first}: {form}, refresh: {refreshes}, {rows}")
+        self.report.steps.append(f"{first}: refresh: {refreshes}, {rows}")
         own = self.client(CommandLine, first)
         words = ["scatter", "--detach", "--name", first, "--strict", "--cache", "--args", "--leaf", FIRST.replace("SEED", str(self.report.seed))]
         assert own.coterie(*words, *["--refresh"] * refreshes, stdin="".join(f"{row}\n" for row in rows).encode())[0] == 0, own.messages
+        return first, rows
+
+    def consume(self, first, rows, form, refreshes=False):
+        self.names.append(second := f"{first}-next")
+        self.report.steps.append(f"{second}: {form}")
+        own = self.client(CommandLine, first)
         leaf, pattern = FORMS[form]
         options = {"fileFrom": [first], "index": 1} if form == "all files" else {"fromJob": first} | ({"fromFiles": [pattern]} if pattern else {"lines": 2})
+        if form == "each":
+            options = {"each": [first], "after": [first]}
         client = self.client(self.kind, second)
         submit(client, leaf, options | ({"refresh": True} if refreshes else {}))
         self.report.used |= {(self.kind.table_name, option) for option in client.used}
@@ -154,28 +198,44 @@ class Chain:
         self.seen |= set(tokens.values())
 
 
-def run(seed, site, runs=4, is_short_of_room=False):
-    """The first runs of a seed use every option."""
-    def give_up(*_):
-        raise TimeoutError(f"no end within {CHAIN_SECONDS} s")
+def is_possible(seed, site):
+    return not (OPTIONS - NEWER_OPTIONS) & site.unknown_options and (CLIENTS[seed % len(CLIENTS)] is not Swift or site.swift_driver.exists())
 
-    report = Report(seed)
-    if OPTIONS & site.unknown_options or CLIENTS[seed % len(CLIENTS)] is Swift and not site.swift_driver.exists():
-        return report
-    signal.signal(signal.SIGALRM, give_up)
-    signal.alarm(CHAIN_SECONDS)
-    with tempfile.TemporaryDirectory(dir=site.directory) as directory:
-        (project := Path(directory, "project")).mkdir()
-        chain = Chain(report, site, project, is_short_of_room)
-        forms = chain.rng.sample(list(FORMS), len(FORMS))
-        try:
-            for number in range(runs):
-                chain.run(number, forms[number % len(forms)], refreshes=number == 1 or number > 3 and chain.rng.random() < 0.3)
-                chain.edit(number)
-        except Exception:
-            report.problems.append(f"chain {seed} ({chain.kind.__name__}): " + "\n".join([traceback.format_exc(), *report.steps]))
-        finally:
-            signal.alarm(0)
-            for name in chain.names:
-                site.remove_job(name)
-    return report
+
+def run(seed, site, runs=FORM_COUNT, is_short_of_room=False):
+    """The first runs of a seed use every option."""
+    if not is_possible(seed, site):
+        return Report(seed)
+    chain = Chain(Report(seed), site, is_short_of_room)
+    forms = chain.forms()
+    with chain.reporting():
+        for number in range(runs):
+            chain.run(number, forms[number % len(forms)], refreshes=number == 1 or number > 3 and chain.rng.random() < 0.3)
+            chain.edit(number)
+    chain.remove()
+    return chain.report
+
+
+def begin_before_upgrade(seed, site):
+    """Returns a chain, and its source: the name and the rows of a job that has ended. Half of the sources reuse an earlier run."""
+    chain, source = Chain(Report(seed), site), None
+    with chain.reporting():
+        if chain.rng.random() < 0.5:
+            chain.run(0, chain.forms()[0])
+            chain.edit(0)
+        source = chain.produce(1)
+        own = chain.client(CommandLine, source[0])
+        assert own.coterie("gather", "wait", own.name)[0] == 0, own.messages
+    return chain, source
+
+
+def end_after_upgrade(chain, source, site):
+    """Takes the stored source, and then one that mixes reused and new results. Any 30 seeds in a row pair each form with each client."""
+    chain.site = site
+    if not chain.report.problems:
+        with chain.reporting():
+            chain.consume(*source, list(FORMS)[chain.report.seed % FORM_COUNT])
+            chain.edit(1)
+            chain.run(2, chain.forms()[0])
+    chain.remove()
+    return chain.report

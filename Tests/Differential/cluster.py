@@ -112,6 +112,17 @@ def await_health(nodes):
     until("all nodes serve HTTP", lambda: all(is_ready(port) for port in HTTP_PORTS))
 
 
+def upgrade(nodes, programs):
+    """Restarts one node after the other with these programs, and waits for their feature level."""
+    cluster = nodes[0].cluster
+    for node in nodes:
+        cluster.kill([node.name], with_pods=True)
+        node.programs = programs
+        cluster.start([node.name])
+        await_health(nodes)
+    cluster.await_level()
+
+
 def is_ready(port):
     with contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, timeout=TIMEOUT)) as connection:
         connection.request("GET", "/readyz")

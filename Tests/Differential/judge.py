@@ -2,6 +2,7 @@
 
 import itertools
 import re
+from collections import Counter
 from dataclasses import dataclass, replace
 
 import inputs
@@ -122,10 +123,33 @@ def failure_cause(reference):
     return "|".join(rf"signal {-code}\b" if code < 0 else rf"exit\D*{code}\b" for code in set(reference.failures))
 
 
-def is_part_of(part, whole):
-    """Whether `part` is `whole` with some bytes left out."""
-    rest = iter(whole)
-    return all(byte in rest for byte in part)
+def has_whole_results(output, reference, is_unordered):
+    """Whether `output` consists of whole results, each at most once, and in their order unless `is_unordered`."""
+    results = [result for result in reference.results if result]
+    if not reference.has_exact_cuts:
+        # The reference ran all input as one shard, so only the ends of its records are known.
+        records, known = (re.findall(rb"[^\n\0]*[\n\0]|[^\n\0]+", text) for text in (output, b"".join(results)))
+        rest = iter(known)
+        return Counter(records) <= Counter(known) if is_unordered else all(record in rest for record in records)
+    lines = reference.header_lines
+
+    def form(result, position):
+        """Only the first result of the output keeps its header."""
+        return b"".join(result.split(b"\n", lines)[lines:]) if position else result
+
+    if not is_unordered:
+        ends = {0}
+        for result in results:
+            ends |= {end + len(form(result, end)) for end in ends if output.startswith(form(result, end), end)}
+        return len(output) in ends
+    attempts = [(0, Counter(results))]
+    while attempts:
+        end, unused = attempts.pop()
+        if end == len(output):
+            return True
+        fitting = [result for result in unused if form(result, end) and output.startswith(form(result, end), end)]
+        attempts += [(end + len(form(result, end)), unused - Counter([result])) for result in fitting]
+    return False
 
 
 def without_repeats(output, header):
@@ -140,14 +164,14 @@ def ordinary_verdict(reference, actual, is_unordered):
     return None if actual.state == "succeeded" or names_cause(actual, failure_cause(reference)) else "failed without naming a shard's exit code"
 
 
-def refusal_verdict(reference, actual, ambiguous):
+def refusal_verdict(reference, actual, ambiguous, is_unordered):
     if ambiguous.allows not in (REFUSAL, REFUSAL_OR_SUCCESS):
         return f"{actual.state}, but the manual promises {ambiguous.allows}"
     if not names_cause(actual, ambiguous.cause):
         return f"{actual.state} without saying that {ambiguous.reason}"
     if actual.output and not ambiguous.may_print:
         return "failed, but printed answers that belong to other shards"
-    return None if is_part_of(actual.output or b"", b"".join(reference.results)) else "failed with output that no shard has"
+    return None if has_whole_results(actual.output or b"", reference, is_unordered) else "failed with output that is not whole results"
 
 
 def verdict(reference, actual, ambiguous, is_unordered=False):
@@ -155,7 +179,7 @@ def verdict(reference, actual, ambiguous, is_unordered=False):
     if not ambiguous:
         return ordinary_verdict(reference, actual, is_unordered)
     if actual.state != "succeeded":
-        return refusal_verdict(reference, actual, ambiguous)
+        return refusal_verdict(reference, actual, ambiguous, is_unordered)
     if ambiguous.allows == REFUSAL:
         return f"succeeded, although {ambiguous.reason}"
     expected, has_warned = reference.outcome, names_cause(actual, ambiguous.cause)

@@ -14,6 +14,7 @@ import sys
 import textwrap
 import time
 from collections import Counter
+from dataclasses import replace
 from pathlib import Path
 from xml.etree import ElementTree
 
@@ -39,14 +40,18 @@ def parse_options():
     parser.add_argument("--only", type=int, nargs="+", metavar="SEED", help="only these cases")
     parser.add_argument("--scenarios", action="store_true", help="only the fixed jobs that compare all clients; a default run includes them")
     parser.add_argument("--chains", type=int, metavar="N", help="only so many long chains of jobs, with room and then with a full budget")
+    parser.add_argument("--earlier", type=program_directory, metavar="DIR", help="with --chains: these programs store the sources, before an upgrade")
     parser.add_argument("--uploads", action="store_true", help="only large uploads from Python, each with a node killed midway")
-    parser.add_argument("--programs", type=program_directory, default=str(REPOSITORY / ".build/debug"), metavar="DIR")
+    parser.add_argument("--programs", type=program_directory, default=str(REPOSITORY / ".build/release"), metavar="DIR")
     parser.add_argument("--python-client", type=Path, default=REPOSITORY / "clients/python", metavar="DIR")
     parser.add_argument("--swift-driver", type=Path, metavar="FILE", help="default: differential-driver among the programs")
     parser.add_argument("--parallel", type=int, default=4, metavar="N", help="cases at a time (default 4)")
     parser.add_argument("--verbose", action="store_true", help="print a line for each case")
     parser.add_argument("--junit-xml", type=Path, metavar="FILE", help="write a report with one test for each client")
-    return parser.parse_args()
+    options = parser.parse_args()
+    if options.earlier and not options.chains:
+        parser.error("--earlier needs --chains")
+    return options
 
 
 def listing(counter):
@@ -77,9 +82,25 @@ def run_chains(options, unknown_options, flags):
         with concurrent.futures.ProcessPoolExecutor(1 if flags else options.parallel, multiprocessing.get_context("fork")) as pool:
             futures = [pool.submit(chains.run, seed, site, 8, bool(flags)) for seed in range(options.seed, options.seed + options.chains)]
             reports = [future.result() for future in futures]
+    sys.exit(report_chains(reports, "with a full budget" if flags else "with room"))
+
+
+def report_chains(reports, circumstance):
     problems = [problem for report in reports for problem in report.problems]
-    print(*problems, f"{sum(bool(report.steps) for report in reports)} chains {'with a full budget' if flags else 'with room'}, {len(problems)} failed", sep="\n")
-    sys.exit(bool(problems))
+    print(*problems, f"{sum(bool(report.steps) for report in reports)} chains {circumstance}, {len(problems)} failed", sep="\n")
+    return int(bool(problems))
+
+
+def run_upgraded_chains(options, unknown_options):
+    with cluster.running(options.earlier) as (directory, nodes):
+        site = site_of(options, directory, unknown_options, directory)
+        earlier = replace(site, programs=options.earlier, unknown_options=unknown_to(options.earlier))
+        seeds = [seed for seed in range(options.seed, options.seed + options.chains) if chains.is_possible(seed, earlier)]
+        with concurrent.futures.ProcessPoolExecutor(options.parallel, multiprocessing.get_context("fork")) as pool:
+            begun = list(pool.map(chains.begin_before_upgrade, seeds, [earlier] * len(seeds)))
+            cluster.upgrade(nodes, options.programs)
+            futures = [pool.submit(chains.end_after_upgrade, chain, source, site) for chain, source in begun]
+            return report_chains([future.result() for future in futures], "across an upgrade")
 
 
 def run_all_chains(options, unknown_options):
@@ -157,7 +178,7 @@ def main(options):
     for module in ("coterie", "httpx"):
         importlib.import_module(module)
     if options.chains:
-        return run_all_chains(options, unknown_options)
+        return (run_upgraded_chains if options.earlier else run_all_chains)(options, unknown_options)
     trials, scenario_problems = run_trials(options, unknown_options)
     coverage_problems = gaps(trials, options, unknown_options)
     for problem in coverage_problems + (scenario_problems or []):
@@ -171,7 +192,7 @@ def main(options):
     print("faults that struck:", listing(Counter(trial.fault for trial in ran if trial.has_struck)) or "none")
     print("in the engine:", listing(sum((trial.events for trial in ran), Counter())) or "nothing")
     if len(ran) < len(trials):
-        print(f"{len(trials) - len(ran)} Swift cases were skipped (swift build --product differential-driver)")
+        print(f"{len(trials) - len(ran)} Swift cases were skipped (scripts/build-release differential-driver)")
     print(f"{len(ran)} cases in {time.monotonic() - begun:.0f} s, {ambiguous} ambiguous, {failed} failed")
     if options.junit_xml:
         write_junit(options.junit_xml, trials, coverage_problems, scenario_problems)

@@ -23,6 +23,10 @@ class Reference:
     keys: list[tuple[bytes, bytes]] = field(default_factory=list)
     #: Files that leaves have written in their working directory.
     discarded: set[str] = field(default_factory=set)
+    #: Whether `results` are those of Coterie's shards. Otherwise all input was one shard.
+    has_exact_cuts: bool = True
+    #: The lines at the start of each result that the output has only once.
+    header_lines: int = 0
 
 
 def paths_below(directory):
@@ -176,7 +180,7 @@ def run(job, project, scratch, environment):
         subprocess.run([*shell, "-c", setup], cwd=prepared, env=environment, check=True, timeout=60)
     entries = (scratch / "variables").read_bytes().split(b"\0")[:-1] if is_strict and "setup" in options else []
     exported = {name: value for name, _, value in (os.fsdecode(entry).partition("=") for entry in entries) if name != "PWD"}
-    reference, files = Reference(Outcome("failed")), {}
+    reference, files = Reference(Outcome("failed"), has_exact_cuts=job.has_exact_cuts, header_lines=job.result_header), {}
 
     def execute(command, stdin, arguments, variables, origin, paths):
         """Returns the output, or the exit code of a failure."""

@@ -111,7 +111,7 @@ extension Integration {
             }
         }
 
-        @Test(.enabled(if: NamespaceHosts.obstacle == nil, "\(NamespaceHosts.obstacle ?? "")"))
+        @Test(.enabled(if: NamespaceHosts.blocker == nil, "\(NamespaceHosts.blocker ?? "")"))
         func aNodeThatLosesItsAddressSaysSo() async throws {
             try await withHosts(1) { hosts in
                 func reason(after verb: String, is expected: JSONValue?) async throws {

@@ -10,7 +10,7 @@ extension Integration {
             .deletingLastPathComponent().deletingLastPathComponent().deletingLastPathComponent()
             .appendingPathComponent("scripts/check").path
 
-        @Test(.enabled(if: NamespaceHosts.obstacle == nil, "\(NamespaceHosts.obstacle ?? "")"))
+        @Test(.enabled(if: NamespaceHosts.blocker == nil, "\(NamespaceHosts.blocker ?? "")"))
         func aKilledLeaderCostsNoJob() async throws {
             try await withBench { bench in
                 let outcome = try await bench.run(
@@ -21,7 +21,7 @@ extension Integration {
             }
         }
 
-        @Test(.enabled(if: NamespaceHosts.obstacle == nil, "\(NamespaceHosts.obstacle ?? "")"))
+        @Test(.enabled(if: NamespaceHosts.blocker == nil, "\(NamespaceHosts.blocker ?? "")"))
         func aHostThatIsCutOffKeepsItsRunningWork() async throws {
             try await withBench { bench in
                 let outcome = try await bench.run(

@@ -78,8 +78,8 @@ extension Integration {
                     site.pod("shut", sleeper, metadata: "annotations: {coterie.internal/egress: none}"))
                 let (web, early) = try await (site.address(of: "web"), site.address(of: "early"))
                 #expect(web.hasPrefix("172.30."))
-                func ask(_ pod: String, _ questions: [String]) async throws -> [String] {
-                    try await site.coterie(["exec", pod, "--", "/usr/bin/python3", "-c", Self.client] + questions)
+                func ask(_ pod: String, _ requests: [String]) async throws -> [String] {
+                    try await site.coterie(["exec", pod, "--", "/usr/bin/python3", "-c", Self.client] + requests)
                 }
                 try await eventually("the ready pod is listed", within: 60) {
                     try await ask("early", ["peers A"]) == [web]

@@ -147,6 +147,25 @@ extension Integration {
             }
         }
 
+        @Test(.enabled(if: Programs.canRunPods, "pods need root and namespaces"))
+        func anEndedJobShowsItsSlowestShardAndItsStages() async throws {
+            try await withCluster(1, http: true) { cluster in
+                let leaf = "case $1 in *slow*) sleep 2;; esac; echo $1"
+                try await cluster.ok(
+                    ["scatter", "--name", "first", "--args", "--leaf", leaf], input: "quick\nslow\n")
+                try await cluster.ok(["scatter", "--name", "second", "--from", "first", "--leaf", "cat"])
+                try await withPage(of: cluster.nodes[0], cluster, "#/gathers/first") { browser in
+                    try await browser.until(
+                        "the slowest shard comes first, without its input", within: 60,
+                        "document.querySelector('.slowest li span')?.textContent === 'shard 1'")
+                    let bars = try await browser.evaluate("document.querySelectorAll('.lanes .strip i').length")
+                    #expect(bars == 2)
+                    try await browser.until(
+                        "the next stage is linked", "document.querySelector('.stages a')?.textContent === 'second'")
+                }
+            }
+        }
+
         @Test func nothingLooksWellWhenItsNodeIsDeadAndAnotherNodeAnswersSoon() async throws {
             try await withCluster(3, http: true) { cluster in
                 let node = try #require(try await cluster.leader())

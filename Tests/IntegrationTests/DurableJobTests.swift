@@ -34,7 +34,8 @@ extension Integration {
         @Test func aRetryRunsOnlyTheFailedShard() async throws {
             try await withCluster(1) { cluster in
                 let input = (0..<20).map { "item\($0)\n" }.joined()
-                let leaf = "[ $1 != item1 ] || { echo no table >&2; exit 65; }; \(random)"
+                // The memory of a small command is sampled, so it has to run for a moment.
+                let leaf = "[ $1 != item1 ] || { echo no table >&2; sleep 1; exit 65; }; \(random)"
                 let first = try await cluster.coterie(
                     ["scatter", "--name", "j", "--args", "--leaf", leaf], input: input)
                 #expect(first.code == 7 && first.lines.count == 19, "\(first)")

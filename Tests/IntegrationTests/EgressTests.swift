@@ -6,7 +6,7 @@ import Testing
 extension Integration {
     @Suite(
         .enabled(
-            if: Programs.canRunPods && NamespaceHosts.obstacle == nil && access("/dev/net/tun", W_OK) == 0
+            if: Programs.canRunPods && NamespaceHosts.blocker == nil && access("/dev/net/tun", W_OK) == 0
                 && Programs.python() == "/usr/bin/python3",
             "the way out is tested with root, network name spaces, /dev/net/tun, and the system's own python3"))
     struct Egress {

@@ -61,7 +61,7 @@ extension Integration {
             }
         }
 
-        @Test(.enabled(if: NamespaceHosts.obstacle == nil, "\(NamespaceHosts.obstacle ?? "")"))
+        @Test(.enabled(if: NamespaceHosts.blocker == nil, "\(NamespaceHosts.blocker ?? "")"))
         func aPartitionedWorkerStopsBeforeItsJobPassesOn() async throws {
             try await withHosts(3) { hosts in
                 let witness = Witness(bench: hosts)

@@ -31,7 +31,7 @@ extension NamespaceHosts {
 }
 
 extension Integration {
-    @Suite(.enabled(if: NamespaceHosts.obstacle == nil, "\(NamespaceHosts.obstacle ?? "")"))
+    @Suite(.enabled(if: NamespaceHosts.blocker == nil, "\(NamespaceHosts.blocker ?? "")"))
     struct HostAddresses {
         @Test func aNodeFollowsItsInterfaceAndNoOther() async throws {
             try await withHosts(2, flags: ["--no-agents"]) { hosts in

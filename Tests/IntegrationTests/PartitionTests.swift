@@ -6,7 +6,7 @@ import Testing
 import Wire
 
 extension Integration {
-    @Suite(.enabled(if: NamespaceHosts.obstacle == nil, "\(NamespaceHosts.obstacle ?? "")"))
+    @Suite(.enabled(if: NamespaceHosts.blocker == nil, "\(NamespaceHosts.blocker ?? "")"))
     struct Partitions {
         /// Clients that know `captive` alone and clients of the others work while the network is cut in some way and healed.
         /// The others must get on; the captives must get on after the healing; and nobody may be told anything wrong.

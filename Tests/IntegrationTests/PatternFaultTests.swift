@@ -79,6 +79,7 @@ extension Integration {
         }
 
         /// The checkpoint shows that the sidecar takes the lines for delivered, while they lie unread in the server's kernel.
+        /// There are two rounds, because a line is repeated twice however long its connections last.
         @Test func linesThatAStalledServerHasNotReadAreSentAgain() async throws {
             try await python(
                 sidecarPrelude + """
@@ -86,7 +87,7 @@ extension Integration {
                     def checkpoints(): return [open(name, 'rb').read() for name in glob.glob('spool/*.checkpoints')]
                     child = sidecar('--spool', 'spool')
                     connection = server.accept()[0]
-                    for round in range(3):
+                    for round in range(2):
                         log.write(f'before {round}\\n')
                         until(lambda: f'before {round}'.encode() in connection.recv(1 << 20, socket.MSG_PEEK))
                         before = checkpoints()
@@ -96,7 +97,7 @@ extension Integration {
                         connection = server.accept()[0]
                     child.terminate()
                     got = set(messages(connection))
-                    missing = {f'line {round} {i}' for round in range(3) for i in range(20)} - got
+                    missing = {f'line {round} {i}' for round in range(2) for i in range(20)} - got
                     assert not missing and child.wait() == 0, missing
                     """)
         }

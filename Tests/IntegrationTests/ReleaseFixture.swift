@@ -48,9 +48,11 @@ struct ReleaseFixture {
             let restored = try await bench.run(["snapshot", "restore", source, "--data", data], extra: clock)
             try #require(restored.code == 0, "\(restored)")
         }
+        // A data directory of another cluster has its key beside it.
+        let key = FileManager.default.fileExists(atPath: data + ".key") ? data + ".key" : "cluster.key"
         let agent = try bench.start(
             [
-                "agent", "--name", "n0", "--data", data, "--bind", "127.0.0.1:0", "--key", "cluster.key",
+                "agent", "--name", "n0", "--data", data, "--bind", "127.0.0.1:0", "--key", key,
                 "--pods-on-exit", "end",
             ], extra: clock)
         do {
@@ -66,11 +68,12 @@ struct ReleaseFixture {
         try await agent.ended(within: 60)
     }
 
-    /// Runs a command line whose words have no spaces.
+    /// Runs a command line whose words have no spaces. `leaf` is added as the value of `--leaf`, and may have some.
     @discardableResult
-    func run(_ command: String, input: String? = nil, code: Int32 = 0) async throws -> Outcome {
-        let outcome = try await bench.run(
-            command.components(separatedBy: " "), input: input, extra: ["COTERIE_ADDRESS": socket])
+    func run(_ command: String, leaf: String? = nil, input: String? = nil, code: Int32 = 0) async throws -> Outcome {
+        var words = command.components(separatedBy: " ")
+        if let leaf { words += ["--leaf", leaf] }
+        let outcome = try await bench.run(words, input: input, extra: ["COTERIE_ADDRESS": socket])
         guard outcome.code == code else { throw TestFailure("\(outcome)") }
         return outcome
     }

@@ -5,7 +5,7 @@ import Wire
 
 struct ServiceHosts {
     static let areAvailable =
-        Programs.canRunPods && NamespaceHosts.obstacle == nil && Programs.python() == "/usr/bin/python3"
+        Programs.canRunPods && NamespaceHosts.blocker == nil && Programs.python() == "/usr/bin/python3"
         && access("/usr/sbin/nft", X_OK) == 0
 
     /// Prints what each HOST:PORT sends, or the name of the error.

@@ -21,7 +21,7 @@ extension TestBench {
 
 extension Integration {
     @Suite struct Setup {
-        @Test(.enabled(if: NamespaceHosts.obstacle == nil, "\(NamespaceHosts.obstacle ?? "")"))
+        @Test(.enabled(if: NamespaceHosts.blocker == nil, "\(NamespaceHosts.blocker ?? "")"))
         func fourCommandsMakeAClusterThatSurvivesItsFirstHost() async throws {
             try await withHosts(4, flags: ["--no-agents"]) { hosts in
                 try hosts.installServices()
@@ -54,7 +54,7 @@ extension Integration {
             }
         }
 
-        @Test(.enabled(if: NamespaceHosts.obstacle == nil, "\(NamespaceHosts.obstacle ?? "")"))
+        @Test(.enabled(if: NamespaceHosts.blocker == nil, "\(NamespaceHosts.blocker ?? "")"))
         func theFirstHostJoinsAgainAfterItHasLostItsDisk() async throws {
             try await withHosts(3, flags: ["--no-agents"]) { hosts in
                 try hosts.installServices()
@@ -76,7 +76,7 @@ extension Integration {
         }
 
         /// The first host has no seed, and is the seed of the others.
-        @Test(.enabled(if: NamespaceHosts.obstacle == nil, "\(NamespaceHosts.obstacle ?? "")"))
+        @Test(.enabled(if: NamespaceHosts.blocker == nil, "\(NamespaceHosts.blocker ?? "")"))
         func resetHostsJoinTheRestoredOne() async throws {
             try await withHosts(3, flags: ["--no-agents"]) { hosts in
                 try hosts.installServices()
@@ -111,7 +111,7 @@ extension Integration {
             }
         }
 
-        @Test(.enabled(if: NamespaceHosts.obstacle == nil, "\(NamespaceHosts.obstacle ?? "")"))
+        @Test(.enabled(if: NamespaceHosts.blocker == nil, "\(NamespaceHosts.blocker ?? "")"))
         func addressesFollowTheRouteAndLoopbackIsExplained() async throws {
             try await withHosts(2, flags: ["--no-agents"]) { hosts in
                 let key = hosts.directory + "/key"

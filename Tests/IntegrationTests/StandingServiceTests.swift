@@ -18,11 +18,11 @@ extension Integration {
                 // Pods that are applied by hand must do the same.
                 let pods: String = try await cluster.ok(["expand", "-f", "-"], input: whole).stdout
                 try await cluster.ok(["apply", "--wait", "-f", example, "-f", "-"], input: pods, within: 120)
-                let patient = ["--lines", "1", "--deadline", "20s"]
+                let waiting = ["--lines", "1", "--deadline", "20s"]
                 let queries = "patent infringement\nFree Software\nnosuchword\nwarranty\n"
-                let expected = try await cluster.ok(["scatter", "--to", "whole"] + patient, input: queries)
+                let expected = try await cluster.ok(["scatter", "--to", "whole"] + waiting, input: queries)
                 #expect(expected.lines.count == 15 && expected.stderr.isEmpty, "\(expected)")
-                let found = try await cluster.ok(["scatter", "--to", "search"] + patient, input: queries)
+                let found = try await cluster.ok(["scatter", "--to", "search"] + waiting, input: queries)
                 #expect(found.stdout == expected.stdout && found.stderr.isEmpty, "\(found)")
                 let url = "http://search/?q=patent+infringement&deadline=20s"
                 let fetched = try await cluster.ok(["exec", "whole-root-0", "--", "curl", "-sS", "--noproxy", "*", url])
@@ -32,7 +32,7 @@ extension Integration {
                     let reader = try await HTTPCaller(cluster, role: "reader").at(node)
                     try await eventually("\(node.name) has the traffic of both roots", within: 60, every: 0.5) {
                         // The figures cover only the last minute.
-                        try await cluster.ok(["scatter", "--to", "search"] + patient, input: "warranty")
+                        try await cluster.ok(["scatter", "--to", "search"] + waiting, input: "warranty")
                         let traffic = try await reader.ok("GET /v1/traffic")
                         let search: JSONValue? = traffic.json["items"]?.arrayValue?.first
                         guard search?["name"] == "search", search?["reportingRoots"] == 2, search?["requests"] != 0
@@ -55,7 +55,7 @@ extension Integration {
                 }
                 for other in others { try await cluster.ok(["uncordon", other]) }
                 try await eventually("the lost shards answer from another node", within: 120) {
-                    try await cluster.coterie(["scatter", "--to", "search"] + patient, input: queries).stdout
+                    try await cluster.coterie(["scatter", "--to", "search"] + waiting, input: queries).stdout
                         == expected.stdout
                 }
 

@@ -96,7 +96,7 @@ extension Integration {
                     """
                 }
                 // Programs that end with 0 when they are asked to: that is not the end of their pods.
-                let patient = "trap 'exit 0' TERM; while :; do sleep 0.1; done"
+                let waiting = "trap 'exit 0' TERM; while :; do sleep 0.1; done"
                 let manifest = """
                     apiVersion: apps/v1
                     kind: Deployment
@@ -117,12 +117,12 @@ extension Integration {
                         spec:
                           restartPolicy: Never
                           terminationGracePeriodSeconds: 1
-                          containers: [{name: app, image: localhost/host, command: [/bin/sh, -c, "\(patient)"]}]
+                          containers: [{name: app, image: localhost/host, command: [/bin/sh, -c, "\(waiting)"]}]
 
                     """
                 let text =
-                    manifest + pod("stay", "Always", patient) + pod("retry", "OnFailure", patient)
-                    + pod("once", "Never", patient) + pod("done", "Never", "exit 0")
+                    manifest + pod("stay", "Always", waiting) + pod("retry", "OnFailure", waiting)
+                    + pod("once", "Never", waiting) + pod("done", "Never", "exit 0")
                 try await cluster.ok(["apply", "-f", try cluster.file("all.yaml", text)])
                 let living = ["web-0", "job-0", "stay", "retry"]
                 for name in living + ["once"] { try await cluster.untilPod(name, ["Running"]) }

@@ -7,7 +7,7 @@ import Wire
 extension Integration {
     @Suite(.enabled(if: Programs.canRunPods, "pods need root")) struct StoredState {
         /// The feature level of each release.
-        private static let levels = ["3777284": 0, "cf94399": 1, "f179d1b": 2, "998d45ee": 3]
+        private static let levels = ["3777284": 0, "cf94399": 1, "f179d1b": 2, "998d45ee": 3, "7b2c6727": 4]
         private static let releases = levels.keys.sorted()
 
         /// What `now` lacks of `recorded`. Objects may have gained members.
@@ -62,7 +62,7 @@ extension Integration {
             }
         }
 
-        @Test(arguments: ["f179d1b", "998d45ee"], ["crashed", "stopped"])
+        @Test(arguments: ["f179d1b", "998d45ee", "7b2c6727"], ["crashed", "stopped"])
         func jobContentAndStoredLogsAreThere(release: String, source: String) async throws {
             try await ReleaseFixture.open(release, source) { node in
                 #expect(try await node.run("logs --stored -l app=talker").stdout.contains("a stored line"))
@@ -80,8 +80,9 @@ extension Integration {
             }
         }
 
-        @Test(arguments: ["crashed", "stopped"]) func cachedResultsAndRetriesAreThere(source: String) async throws {
-            try await ReleaseFixture.open("998d45ee", source) { node in
+        @Test(arguments: ["998d45ee", "7b2c6727"], ["crashed", "stopped"])
+        func cachedResultsAndRetriesAreThere(release: String, source: String) async throws {
+            try await ReleaseFixture.open(release, source) { node in
                 try await node.finishUpgrade()
                 func run(_ words: String..., input: String? = nil) async throws -> Outcome {
                     try await node.bench.run(words, input: input, extra: ["COTERIE_ADDRESS": node.socket])
@@ -98,6 +99,69 @@ extension Integration {
                 #expect(retried.code == 0 && retried.lines == ["one", "two changed again"], "\(retried)")
                 let refused = try await run("gather", "retry", "misaligned", "--leaf", "cat")
                 #expect(refused.code == 1 && refused.stderr.contains("wrong shards"), "\(refused)")
+            }
+        }
+
+        @Test(arguments: ["crashed", "stopped"]) func finishedChainsAreThere(source: String) async throws {
+            try await ReleaseFixture.open("7b2c6727", source) { node in
+                try await node.finishUpgrade()
+                func file(_ path: String) throws -> String {
+                    try String(contentsOfFile: node.bench.directory + "/" + path, encoding: .utf8)
+                }
+                #expect(try await node.run("gather result report --out final").stdout == "PART A\nPART B\nmerged\n")
+                #expect(try file("final/report") == "PART A\nPART B\nmerged\n")
+                // Each run of this stage prints other numbers, so equal lines come from the cache.
+                let stored = try await node.run("gather result stage").lines
+                #expect(stored.map { $0.prefix(6) } == ["a.txt ", "b.txt "])
+                // The results of `reused` refer to those of `stage`, and must outlast that job.
+                try await node.run("gather delete stage")
+                #expect(try await node.run("gather result reused --out upper").lines == stored)
+                #expect(try file("upper/b.txt.upper") == "PART B\n")
+                let leaf = #"tr a-z A-Z < "$1" > "$COTERIE_OUT/$1.upper"; echo "$1" $(od -An -N8 -tu8 /dev/urandom)"#
+                // A chained stage runs once more after the upgrade, because its keys now come from the files' digests.
+                let stage = "scatter --strict --cache --from pieces --files *.txt"
+                let renewed = try await node.run(stage, leaf: leaf).lines
+                #expect(renewed.map { $0.prefix(6) } == ["a.txt ", "b.txt "])
+                #expect(try await node.run(stage, leaf: leaf).lines == renewed)
+                let added = try await node.run(
+                    "scatter --from report --lines 3 --file-from pieces --file-from reused",
+                    leaf: "cat - a.txt all/note b.txt.upper")
+                #expect(added.lines == ["PART A", "PART B", "merged", "part a", "merged", "PART B"])
+            }
+        }
+
+        @Test(arguments: ["crashed", "stopped"]) func failedChainsKeepTheirDeletedSource(source: String) async throws {
+            try await ReleaseFixture.open("7b2c6727", source) { node in
+                try await node.finishUpgrade()
+                try await node.run("gather result gone", code: 4)
+                // `halfway` has read its sources, and `blocked` has yet to.
+                let halfway = try await node.run("gather retry halfway", leaf: "cat $1 $1.upper")
+                #expect(halfway.lines == ["kept a", "kept b", "PART B"])
+                try await node.run("gather retry broken", leaf: "echo mended > $COTERIE_OUT/mended")
+                #expect(try await node.run("gather retry blocked").lines == ["kept a", "mended", "kept b", "mended"])
+            }
+        }
+
+        @Test(arguments: ["crashed", "stopped"]) func refreshedResultsStaySuperseded(source: String) async throws {
+            try await ReleaseFixture.open("7b2c6727", source) { node in
+                try await node.finishUpgrade()
+                let old = try await node.run("gather result superseded").lines
+                try await node.run("gather delete refreshed")
+                let new = try await node.run(
+                    "scatter --cache --args", leaf: "echo fresh $(od -An -N8 -tu8 /dev/urandom)", input: "a\n")
+                #expect(old.count == 1 && new.lines.count == 1 && new.lines != old, "\(old) \(new)")
+            }
+        }
+
+        @Test func waitingJobsRunAndWorkersKeepTheirRole() async throws {
+            try await ReleaseFixture.open("7b2c6727", "unfinished") { node in
+                #expect(try await node.json("gather show second")["waitingCauses"] == ["sourceRunning"])
+                let status = try await node.json("status")
+                #expect(status["workers"]?.arrayValue?.count == 1 && status["workers"] == status["learners"])
+                // The hold stays, because the worker is off and cannot be upgraded.
+                try await node.run("uncordon n0")
+                try await node.run("gather wait second")
+                #expect(try await node.run("gather result second").lines == ["kept", "late"])
             }
         }
 

@@ -7,7 +7,7 @@ import Testing
 private let strace = Programs.find("strace")
 
 /// Why nothing can be traced here; nil if it can.
-private let obstacle: String? = {
+private let blocker: String? = {
     guard let strace else { return "strace is not installed" }
     let trial = Process()
     trial.executableURL = URL(fileURLWithPath: strace)
@@ -19,7 +19,7 @@ private let obstacle: String? = {
 }()
 
 extension Integration {
-    @Suite(.enabled(if: obstacle == nil, "\(obstacle ?? "")")) struct Synced {
+    @Suite(.enabled(if: blocker == nil, "\(blocker ?? "")")) struct Synced {
         /// Where the trace of a node is.
         private static func path(_ directory: String, _ index: Int) -> String { "\(directory)/n\(index).trace" }
 

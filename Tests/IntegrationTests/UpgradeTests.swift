@@ -47,7 +47,7 @@ extension Integration {
                     }
                     for node in cluster.nodes {
                         try await eventually("\(node.name) runs the next level") {
-                            try await level(cluster, node) == 4
+                            try await level(cluster, node) == 5
                         }
                     }
                     try await fleet.untilMore(50)
@@ -68,7 +68,7 @@ extension Integration {
             #expect(try await node.process.ended(within: 20) == .exited(5))
             node.forget()
             let said = node.process.errors
-            #expect(said.contains("feature level 4"), "\(said)")
+            #expect(said.contains("feature level 5"), "\(said)")
             #expect(said.contains("the release that the other nodes run"), "\(said)")
             releases.install(old: false, on: node)
             try await cluster.restart(node)
@@ -83,9 +83,9 @@ extension Integration {
                 }
                 let held = try await cluster.ok(["upgrade", "hold"])
                 #expect(held.stdout.contains("until: coterie upgrade finish"), "\(held)")
-                #expect(try await cluster.ok(["status"]).stdout.contains("feature level 4: stays there until"))
+                #expect(try await cluster.ok(["status"]).stdout.contains("feature level 5: stays there until"))
                 let finished = try await cluster.ok(["upgrade", "finish"])
-                #expect(finished.stdout == "the cluster runs feature level 4\n", "\(finished)")
+                #expect(finished.stdout == "the cluster runs feature level 5\n", "\(finished)")
             }
         }
     }

@@ -38,8 +38,8 @@ private struct Feed {
             guard let text = try? String(contentsOfFile: directory + "/" + name, encoding: .utf8) else { return nil }
             // The last line may be half written.
             return try text.split(separator: "\n", omittingEmptySubsequences: false).dropLast().map { line in
-                let figure = line.wholeMatch(of: /\{"celsius":"17","at":"([0-9.]+)"\}/)
-                return try #require(figure.flatMap { Double($0.1) }, "\(name): \(line)")
+                let statistic = line.wholeMatch(of: /\{"celsius":"17","at":"([0-9.]+)"\}/)
+                return try #require(statistic.flatMap { Double($0.1) }, "\(name): \(line)")
             }
         }.filter { !$0.isEmpty }
     }

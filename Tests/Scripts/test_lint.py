@@ -22,6 +22,7 @@ def lint(files):
     return done.returncode, [line.split()[1].rstrip(":") for line in done.stdout.splitlines() if line.startswith("✘")]
 
 
+@unittest.skipUnless((ROOT / ".build/linters/versions").exists(), "the linters are missing: scripts/lint installs them")
 class Selection(unittest.TestCase):
     def test_old_files_and_build_products_are_exempt(self):
         self.assertEqual(lint({"scripts/old": UNQUOTED, "scripts/old.py": UNUSED_IMPORT, ".build/a.py": UNUSED_IMPORT}), (0, []))
@@ -32,7 +33,3 @@ class Selection(unittest.TestCase):
 
     def test_tests_are_linted_but_need_no_types(self):
         self.assertEqual(lint({"Tests/a.py": UNUSED_IMPORT + UNTYPED}), (1, ["ruff"]))
-
-
-if __name__ == "__main__":
-    unittest.main()

@@ -13,7 +13,6 @@ PROGRAM = """#!/bin/sh
 while [ $# -gt 0 ]; do
     case $1 in
     --list-tests) echo 'A.Suite/test0()'; exit 0 ;;
-    --skip) if echo 'A.Suite/test0()' | grep -Eq "$2"; then sed -i /test0/d events; fi ;;
     --event-stream-output-path) cat events > "$2" ;;
     esac
     shift
@@ -23,7 +22,7 @@ exit $CODE
 """
 PYTEST = """#!/bin/sh
 echo '<testsuites><testsuite><testcase name="a"/><testcase name="b"><skipped/></testcase>
-<testcase name="c"><failure/></testcase><testcase name="d"><error/></testcase></testsuite></testsuites>' > "$2"
+<testcase name="c"><failure/></testcase><testcase name="d"><error/></testcase></testsuite></testsuites>' > "$3"
 exit 1
 """
 DIFFERENTIAL = """#!/bin/sh
@@ -34,7 +33,7 @@ exit 1
 PASS, FAIL, SKIP, CRASH = ["testEnded"], ["issueRecorded", "issueRecorded", "testEnded"], ["testSkipped"], ["testStarted"]
 
 
-def run(tests, code=0, strict=False, expected_skips="", arguments=(), soaks="1"):
+def run(tests, code=0, strict=False, expected_skips="", arguments=(), build_status=""):
     records = []
     for number, events in enumerate(tests):
         name = f"A.Suite/test{number}()/File.swift:1:1"
@@ -42,16 +41,17 @@ def run(tests, code=0, strict=False, expected_skips="", arguments=(), soaks="1")
         records += [{"kind": kind, "testID": name, "messages": [], "issue": {"isKnown": False}} for kind in events]
     with tempfile.TemporaryDirectory() as directory:
         root = Path(directory)
-        for name in ("Tests", ".build", "scripts"):
-            (root / name).mkdir()
+        for name in ("Tests/Processes", ".build", "scripts"):
+            (root / name).mkdir(parents=True)
         (root / "Tests/expected-skips.txt").write_text(expected_skips)
-        (root / "Tests/soaks.txt").write_text("A.Suite/test0\n")
+        (root / "Tests/Processes/test_one.py").touch()
+        (root / ".build/build-tests.log").write_text("A.swift:1:1: error: no such module\n")
         (root / "events").write_text("".join(json.dumps({"payload": record}) + "\n" for record in records))
         for name, text in (("program", PROGRAM), ("scripts/test-python", PYTEST), ("scripts/check", DIFFERENTIAL)):
             (root / name).write_text(text)
             (root / name).chmod(0o755)
-        done = subprocess.run([sys.executable, RUNNER, "./program", *arguments], cwd=root, stdout=subprocess.PIPE, text=True,
-                              env=dict(os.environ, CODE=str(code), COTERIE_TEST_SOAKS=soaks, COTERIE_TEST_STRICT=str(int(strict))))
+        done = subprocess.run([sys.executable, RUNNER, "./program", *arguments], cwd=root, input=build_status, stdout=subprocess.PIPE, text=True,
+                              env=dict(os.environ, CODE=str(code), COTERIE_TEST_STRICT=str(int(strict))))
     return done.returncode, done.stdout.splitlines()[-1]
 
 
@@ -74,9 +74,10 @@ class Summary(unittest.TestCase):
     def test_the_tests_in_python_count_too(self):
         self.assertEqual(run([PASS], arguments=["--python"]), (1, "2 passed, 4 failed, 1 skipped"))
 
-    def test_soaks_are_left_out_only_on_request(self):
-        self.assertEqual(run([PASS, PASS]), (0, "2 passed, 0 failed, 0 skipped"))
-        self.assertEqual(run([PASS, PASS], soaks="0"), (0, "1 passed, 0 failed, 0 skipped"))
+    def test_swift_tests_run_only_if_they_have_compiled(self):
+        arguments = ["--build-status", "/dev/stdin"]
+        self.assertEqual(run([PASS, PASS], arguments=arguments, build_status="built\n"), (0, "2 passed, 0 failed, 0 skipped"))
+        self.assertEqual(run([PASS, PASS], arguments=arguments), (1, "0 passed, 1 failed, 0 skipped"))
 
     def test_a_filter_must_match(self):
         self.assertEqual(run([], arguments=["--filter", "typo"]), (1, "0 passed, 1 failed, 0 skipped"))

@@ -83,7 +83,7 @@ public final class ChildProgram: @unchecked Sendable {
     /// Waits for its end; kills its group and throws when it does not come in time.
     @discardableResult
     public func ended(within seconds: Double = 30) async throws -> ExitStatus {
-        let deadline = ContinuousClock.now + .seconds(seconds * patience)
+        let deadline = ContinuousClock.now + .seconds(seconds * timeout)
         while true {
             if let exitStatus { return exitStatus }
             guard ContinuousClock.now < deadline else {

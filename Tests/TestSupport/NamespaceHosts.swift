@@ -14,7 +14,7 @@ public final class NamespaceHosts: TestBench, @unchecked Sendable {
         .appendingPathComponent("scripts/hosts").path
 
     /// Why there can be no such hosts here; nil if there can.
-    public static let obstacle: String? = {
+    public static let blocker: String? = {
         guard Programs.isRoot else { return "network namespaces need root" }
         for tool in ["ip", "nsenter", "iptables-restore", "python3"] where Programs.find(tool) == nil {
             return "\(tool) is not installed"

@@ -2,7 +2,7 @@
 import Foundation
 
 /// Factor on every time limit of the tests: `COTERIE_TEST_PATIENCE`, for machines that are slow or crowded. From 1 to 20.
-public let patience: Double = {
+public let timeout: Double = {
     let given = ProcessInfo.processInfo.environment["COTERIE_TEST_PATIENCE"].flatMap { Double($0) } ?? 1
     return min(max(given, 1), 20)
 }()
@@ -25,8 +25,8 @@ public func eventually<Value>(
             if let value = try await body() { return value }
             last = ""
         } catch { last = ": \(error)" }
-        guard ContinuousClock.now - start < .seconds(seconds * patience) else {
-            throw TestFailure("not within \(seconds * patience) s: \(what)\(last)")
+        guard ContinuousClock.now - start < .seconds(seconds * timeout) else {
+            throw TestFailure("not within \(seconds * timeout) s: \(what)\(last)")
         }
         try await Task.sleep(for: .seconds(interval))
     }

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Writes the second half of docs/reference/cli.md: what `coterie COMMAND --help` prints, for every command that is shown.
 
-    scripts/lib/cli_page.py [COTERIE]        the built program; default .build/debug/coterie
+    scripts/lib/cli_page.py [COTERIE]        the built program; default .build/release/coterie
 """
 import json
 import os
@@ -15,7 +15,7 @@ MARK = "## Every command\n"
 
 
 def main():
-    program = sys.argv[1] if len(sys.argv) > 1 else str(ROOT / ".build/debug/coterie")
+    program = sys.argv[1] if len(sys.argv) > 1 else str(ROOT / ".build/release/coterie")
 
     def ask(*words):
         environment = {**os.environ, "COLUMNS": "100"}

@@ -1,4 +1,4 @@
-"""Clusters of real agents for benchmarks, checks and release fixtures, with the programs of any release.
+"""Clusters of real agents for tests, benchmarks, checks and release fixtures, with the programs of any release.
 
     with Cluster(programs) as cluster:
         cluster.client().run("queue", "put", "mail", stdin="hello")
@@ -43,9 +43,33 @@ def note(text: str) -> None:
     print(text, file=sys.stderr, flush=True)
 
 
-def run_script(main: Callable[[], int | None]) -> int:
-    """Returns the exit code of a script. SIGTERM acts as Ctrl-C does, so that clusters are stopped."""
+def interrupt_on_termination() -> None:
+    """Makes SIGTERM and SIGHUP act as Ctrl-C does, so that clusters are stopped. Under nohup, SIGHUP stays ignored."""
     signal.signal(signal.SIGTERM, signal.default_int_handler)
+    if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:
+        signal.signal(signal.SIGHUP, signal.default_int_handler)
+
+
+@contextlib.contextmanager
+def deferred_interrupt() -> Iterator[set[int]]:
+    """An interrupt is added to the set, and raised after the block, so that the block can first stop what it has started."""
+    # Not an Event: its lock would deadlock a handler that interrupts another.
+    interrupts: set[int] = set()
+    numbers = [number for number in signal.Signals if signal.getsignal(number) is signal.default_int_handler]
+    for number in numbers:
+        signal.signal(number, lambda received, _: interrupts.add(received))
+    try:
+        yield interrupts
+    finally:
+        for number in numbers:
+            signal.signal(number, signal.default_int_handler)
+    if interrupts:
+        raise KeyboardInterrupt
+
+
+def run_script(main: Callable[[], int | None]) -> int:
+    """Returns the exit code of a script."""
+    interrupt_on_termination()
     try:
         return main() or 0
     except (Failure, subprocess.SubprocessError) as error:
@@ -327,10 +351,10 @@ class Cluster:
 
     # Agents
 
-    def add(self) -> Node:
+    def add(self, *flags: str) -> Node:
         """Starts one more node on loopback, which joins the first."""
         node = Node(self, len(self.nodes))
-        node.flags += ["--join", self.nodes[0].address]
+        node.flags += ["--join", self.nodes[0].address, *flags]
         self.nodes.append(node)
         self.start([node.name])
         return node
@@ -436,3 +460,26 @@ class Cluster:
 
     def heal(self) -> None:
         self.network.heal(self.names)
+
+    @contextlib.contextmanager
+    def unplugged(self, name: str) -> Iterator[None]:
+        """Meanwhile, the host has no link. Its processes keep running."""
+        self.network.set_link(name, "down")
+        try:
+            yield
+        finally:
+            self.network.set_link(name, "up")
+
+    def power_off(self, name: str) -> None:
+        """The host loses its link and then all its processes, so that none of its connections is closed. Its files stay as they are."""
+        self.network.set_link(name, "down")
+        self.kill([name], with_pods=True)
+        for process in self.network.processes(name):
+            hosts.send(process, signal.SIGKILL)
+            if not hosts.await_end(process, TIMEOUT):
+                raise Failure(f"a process of {name} survives SIGKILL")
+
+    def power_on(self, name: str) -> None:
+        """Boots a host after `power_off`, and waits for its agent."""
+        self.network.renew_host(name)
+        self.start([name])

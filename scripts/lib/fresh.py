@@ -202,7 +202,7 @@ def run_clone(work, results, names, beside_tests=None):
     note("== What stands on the pages for a clone, on a fresh Debian 12 with the Swift toolchain")
     with System(swift_system(), [*swift_binds(), ("rw", place, CLONE)]) as system:
         log = LineLog()
-        system.environment.update(COTERIE_TEST_STRICT="1", COTERIE_TEST_SOAKS="0", COTERIE_WHOLE_MODULES="1")
+        system.environment.update(COTERIE_TEST_STRICT="1")
         terminal = pages.Terminal(system, CLONE, echo=log)
         for block in itertools.chain(*read(names).values()):
             if block.place == "clone":

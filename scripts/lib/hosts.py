@@ -174,17 +174,36 @@ class Hosts:
         ip = ["ip", "-n", self.switch]
         run(ip + ["link", "add", "bridge", "type", "bridge"])
         run(ip + ["link", "set", "bridge", "up"])
-        for name, host in self.state["hosts"].items():
-            namespace = self.namespace(name)
-            run(["ip", "netns", "add", namespace])
-            # Both ends are made in namespaces of this run: no name of the machine's own network is used.
-            run(ip + ["link", "add", f"port-{name}", "type", "veth", "peer", "name", "eth0", "netns", namespace])
-            run(ip + ["link", "set", f"port-{name}", "master", "bridge"])
-            run(ip + ["link", "set", f"port-{name}", "up"])
-            inside = ["ip", "-n", namespace]
-            run(inside + ["addr", "add", f"{host['ip']}/24", "dev", "eth0"])
-            run(inside + ["link", "set", "lo", "up"])
-            run(inside + ["link", "set", "eth0", "up"])
+        for name in self.names:
+            self.make_host(name)
+
+    def make_host(self, name):
+        host, namespace, ip = self.state["hosts"][name], self.namespace(name), ["ip", "-n", self.switch]
+        run(["ip", "netns", "add", namespace])
+        # Both ends are made in namespaces of this run: no name of the machine's own network is used.
+        card = ["name", "eth0", "address", f"02:00:00:00:00:{host['number']:02x}", "netns", namespace]
+        run(ip + ["link", "add", f"port-{name}", "type", "veth", "peer"] + card)
+        run(ip + ["link", "set", f"port-{name}", "master", "bridge"])
+        self.set_link(name, "up")
+        inside = ["ip", "-n", namespace]
+        run(inside + ["addr", "add", f"{host['ip']}/24", "dev", "eth0"])
+        run(inside + ["link", "set", "lo", "up"])
+        run(inside + ["link", "set", "eth0", "up"])
+
+    def set_link(self, name, state):
+        run(["ip", "-n", self.switch, "link", "set", f"port-{name}", state])
+
+    def processes(self, name):
+        """The processes in a host's network. Those of pods have networks of their own."""
+        pids = subprocess.run(["ip", "netns", "pids", self.namespace(name)], capture_output=True, check=True, timeout=60).stdout.split()
+        return [{"pid": int(pid), "started": started} for pid in pids if (started := start_time(int(pid)))]
+
+    def renew_host(self, name):
+        """Gives a host an empty network stack, as a boot does. The old one would still close the connections of killed processes."""
+        run(["ip", "-n", self.switch, "link", "delete", f"port-{name}"])
+        run(["ip", "netns", "delete", self.namespace(name)])
+        self.make_host(name)
+        self.apply_cuts([name])
 
     def apply_cuts(self, names):
         """Each host drops what it must not hear; a lost packet tells its sender nothing, as in a real network."""

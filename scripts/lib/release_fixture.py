@@ -6,7 +6,8 @@ DIRECTORY/state.tar.gz holds:
   stopped/    the same directory after an orderly stop
   saved.snap  the output of `snapshot save`
   restored/   the data directory that `snapshot restore` made of it, which has a snapshot instead of a log
-  *.key       the keys of this throwaway cluster
+  unfinished/ from feature level 4, the running agent of another cluster, with a worker node and jobs that wait
+  *.key       the keys of these throwaway clusters
 DIRECTORY/answers.json holds what the release itself said about that state.
 """
 
@@ -18,8 +19,8 @@ import tarfile
 from pathlib import Path
 from typing import Any
 
-from cluster import TIMEOUT, Client, isolate_mounts, new_parser, program_directory, run_script, stop, workspace
-from release_state import has_level, has_levels, populated_node
+from cluster import TIMEOUT, Client, Node, isolate_mounts, new_parser, program_directory, run_script, stop, workspace
+from release_state import has_level, has_levels, populated_node, unfinished_node
 
 QUESTIONS = ["queue list", "gather list", "get pods", *(f"queue peek {job}" for job in range(2, 8))]
 LEVEL_1_QUESTIONS = [
@@ -29,8 +30,11 @@ LEVEL_1_QUESTIONS = [
 ]
 LEVEL_2_QUESTIONS = ["queue settings mail", *(f"gather show {job}" for job in ("table", "merged", "mend"))]
 LEVEL_3_QUESTIONS = [f"gather show {job}" for job in ("cached", "sheet", "misaligned")]
-# These change with time, with the directory, or when the pods start again.
-VOLATILE = {"file", "status", "generation", "nodeName", "waiting", "nextAgeMilliseconds"}
+LEVEL_4_QUESTIONS = [f"gather show {job}" for job in (
+    "pieces", "stage", "reused", "report", "halfway", "broken", "blocked", "tagged", "superseded", "refreshed", "unprepared",
+)]
+# These change with time, with the directory, in a restore, or when the pods start again.
+VOLATILE = {"file", "status", "generation", "nodeName", "waiting", "nextAgeMilliseconds", "usage"}
 
 
 def stable(value: Any) -> Any:
@@ -46,6 +50,15 @@ def archived(entry: tarfile.TarInfo) -> tarfile.TarInfo | None:
     entry.uname = entry.gname = ""
     entry.mtime = 0
     return entry
+
+
+def add_running(archive: tarfile.TarFile, node: Node, name: str) -> None:
+    """Adds the data directory as a crash would leave it."""
+    node.process.send_signal(signal.SIGSTOP)
+    try:
+        archive.add(node.data, name, filter=archived)
+    finally:
+        node.process.send_signal(signal.SIGCONT)
 
 
 def record(programs: Path, target: Path) -> None:
@@ -67,18 +80,22 @@ def record(programs: Path, target: Path) -> None:
                 questions += LEVEL_2_QUESTIONS
             if has_level(client, 3):
                 questions += LEVEL_3_QUESTIONS
+            has_level_4 = has_level(client, 4)
+            if has_level_4:
+                questions += LEVEL_4_QUESTIONS
             answers = {question: stable(client.json(*question.split())) for question in questions}
             client.run("snapshot", "save", "saved.snap")
             answers["snapshot inspect saved.snap"] = stable(client.json("snapshot", "inspect", "saved.snap"))
-            node.process.send_signal(signal.SIGSTOP)
-            try:
-                archive.add(node.data, "crashed", filter=archived)
-            finally:
-                node.process.send_signal(signal.SIGCONT)
+            add_running(archive, node, "crashed")
             stop(node.process, signal.SIGINT)
         archive.add(node.data, "stopped", filter=archived)
         Client(programs, directory).run("snapshot", "restore", "saved.snap", "--data", "restored")
         (directory / "cluster.key").write_bytes((node.data / "keys/cluster.key").read_bytes())
+        if has_level_4:
+            (directory / "unfinished").mkdir()
+            with unfinished_node(programs, directory / "unfinished") as other:
+                add_running(archive, other, "unfinished")
+            other.cluster.key.rename(directory / "unfinished.key")
         for path in [directory / "restored", directory / "saved.snap", *sorted(directory.glob("*.key"))]:
             archive.add(path, path.name, filter=archived)
     lines = [f"{json.dumps(question)}: {json.dumps(answer)}" for question, answer in answers.items()]

@@ -10,6 +10,9 @@ from cluster import RELEASES, Client, Cluster, Node, is_ready, until
 
 write_image: Callable[..., None] = image_archive.write
 
+#: Shell text that gives another number in each run, so that equal results prove a reuse.
+RANDOM_NUMBER: str = "$(od -An -N8 -tu8 /dev/urandom)"
+
 
 @contextlib.contextmanager
 def populated_node(programs: Path, directory: Path, *, http: bool = False) -> Iterator[Node]:
@@ -22,6 +25,8 @@ def populated_node(programs: Path, directory: Path, *, http: bool = False) -> It
             add_level_2(client)
         if has_level(client, 3):
             add_level_3(client)
+        if has_level(client, 4):
+            add_level_4(client)
         add_gathers(client)
         client.run("apply", "-f", str(RELEASES / "level-0.yaml"))
         if has_levels(client):
@@ -118,6 +123,71 @@ def add_level_3(client: Client) -> None:
         client.run("gather", "wait", name, code=code)
     client.run("gather", "retry", "sheet", "--env", "WORD=changed", "--retries", "1", "--shard-timeout", "1h", code=7)
     client.run("credential", "create", "--role", "runner", "--account", "daemon", "--name", "bound", "--expires", "36500d", "--file", "bound.key")
+
+
+def submit(client: Client, name: str, *words: str, stdin: str = "") -> None:
+    client.run("scatter", "--name", name, "--keep", "3650d", "--detach", *words, stdin=stdin)
+
+
+def run_job(client: Client, name: str, *words: str, stdin: str = "", code: int = 0) -> None:
+    submit(client, name, *words, stdin=stdin)
+    client.run("gather", "wait", name, code=code)
+
+
+def add_level_4(client: Client) -> None:
+    """Chains, and `tagged`, `refreshed` and `unprepared`, which have the other options of level 4 and a failed setup's output."""
+    until("feature level 4", lambda: client.json("status")["featureLevel"]["cluster"] >= 4)
+    add_finished_chain(client)
+    add_failed_chains(client)
+    run_job(client, "tagged", "--stream-leaf", "--tagged", "--parallel", "1", "--leaf", "cat", stdin="a\nb\n")
+    for name, *words in (("superseded",), ("refreshed", "--refresh")):
+        run_job(client, name, "--cache", *words, "--args", "--leaf", f"echo fresh {RANDOM_NUMBER}", stdin="a\n")
+    run_job(client, "unprepared", "--index", "1", "--file", "step.sh", "--copy-files", "--retries", "0",
+            "--setup", "echo no compiler; exit 65", "--leaf", "true", code=1)
+
+
+def add_finished_chain(client: Client) -> None:
+    """`pieces` returns files. `stage` has a shard for each, `reused` refers to the results of `stage`, and `report` gets the files of both."""
+    run_job(client, "pieces", "--strict", "--args", "--leaf", 'echo "$1"; echo "part $1" > "$COTERIE_OUT/$1.txt"',
+            "--merge", 'cat; mkdir "$COTERIE_OUT/all"; echo merged > "$COTERIE_OUT/all/note"', stdin="a\nb\n")
+    for name in ("stage", "reused"):
+        run_job(client, name, "--strict", "--cache", "--from", "pieces", "--files", "*.txt",
+                "--leaf", f'tr a-z A-Z < "$1" > "$COTERIE_OUT/$1.upper"; echo "$1" {RANDOM_NUMBER}')
+    run_job(client, "report", "--from", "pieces", "--lines", "1", "--file-from", "pieces", "--file-from", "reused",
+            "--leaf", 'read -r name; cat "$name.txt.upper"', "--merge", 'cat - all/note | tee "$COTERIE_OUT/report"')
+
+
+def add_failed_chains(client: Client) -> None:
+    """The source `gone` is deleted. `halfway` has read it and has a failed shard. `blocked` still needs it, because `broken` has failed."""
+    run_job(client, "gone", "--args", "--leaf", 'echo "$1"; echo "kept $1" > "$COTERIE_OUT/$1.txt"', stdin="a\nb\n")
+    run_job(client, "halfway", "--from", "gone", "--files", "*.txt", "--file-from", "stage",
+            "--leaf", '[ "$1" != b.txt ] || exit 65; cat "$1"', code=7)
+    run_job(client, "broken", "--index", "1", "--leaf", "exit 65", code=1)
+    run_job(client, "blocked", "--from", "gone", "--files", "*.txt", "--file-from", "broken", "--leaf", 'cat "$1" mended', code=1)
+    client.run("gather", "delete", "gone")
+
+
+@contextlib.contextmanager
+def unfinished_node(programs: Path, directory: Path) -> Iterator[Node]:
+    """Another cluster, with the state of level 4 that would keep the first from settling.
+
+    The worker node n1 is drained and off, and n0 is cordoned. So `first` finds no node, and `second` waits for it with the deleted source `gone`.
+    """
+    with Cluster(programs, 1, directory=directory) as cluster:
+        [node] = cluster.nodes
+        client = node.client
+        run_job(client, "gone", "--index", "1", "--leaf", "echo kept")
+        worker = cluster.add("--worker")
+        until("n1 is a learner", lambda: client.json("status")["learners"])
+        client.run("drain", "--finish", worker.name)
+        cluster.kill([worker.name], signal.SIGINT)
+        client.run("cordon", node.name)
+        submit(client, "first", "--index", "1", "--leaf", 'echo late > "$COTERIE_OUT/note"')
+        submit(client, "second", "--strict", "--from", "gone", "--file-from", "first", "--leaf", "cat - note")
+        client.run("gather", "delete", "gone")
+        until("the scheduler has given its reason", lambda: client.json("gather", "show", "first").get("waitingCauses"))
+        client.run("upgrade", "hold")
+        yield node
 
 
 def have_pods_settled(client: Client) -> bool:

@@ -46,6 +46,13 @@ LEVEL_2_COMMANDS = [
     "logs --stored -l app=talker", "gather delete merged",
 ]
 LEVEL_3_COMMANDS = ["gather show cached", "gather show sheet", "gather shards sheet", "gather logs sheet", "gather wait cached"]
+LEVEL_4_COMMANDS = [
+    *(f"gather show {job}" for job in ("pieces", "reused", "blocked", "broken", "unprepared")), "gather shards halfway",
+]
+LEVEL_4_ROUTES = [
+    "/v1/problems", "/v1/traffic", "/v1/usage", "/v1/usage/n0", "/v1/history/nodes", "/v1/history/queues", "/v1/history/queues/mail",
+    "/v1/gathers/pieces", "/v1/gathers/blocked", "/v1/gathers/pieces/usage",
+]
 OFFLINE_COMMANDS = [
     "snapshot inspect saved.snap", "snapshot restore saved.snap --data restored", "journal verify --data n0",
     "journal dump --data n0", "recover --force-new-cluster --data n0",
@@ -58,7 +65,10 @@ CONSOLE_ROUTES = [
 ]
 ELECTOR_ROUTES = ["GET /", "GET /v1", "GET /v1/watch", "GET /v1/check?token=1", "POST /v1/resign"]
 # The keys below these are data, not part of the format.
-MAPS = {"labels", "matchLabels", "annotations", "tags", "data", "nodeSelector", "podNodes"}
+MAPS = {"labels", "matchLabels", "annotations", "tags", "data", "nodeSelector", "podNodes", "wantedPods"}
+# These are null until they are measured, or on a machine that cannot measure them.
+MEASURED = {"rttMilliseconds"}
+MEASURED_USAGE = {"cpu", "cpuSeconds", "cpuShare", "cores", "memoryBytes", "peakMemoryBytes", "throttled", "throttledSeconds"}
 TYPES = {bool: "boolean", int: "number", float: "number", str: "string", list: "array", dict: "object"}
 
 
@@ -85,13 +95,14 @@ def commands(programs: Path, directory: Path) -> Iterator[str]:
 
 
 def key_paths(value: Any, path: str) -> Iterator[str]:
-    """A null has no type, and neither has a round-trip time, which is null until it is measured."""
+    """A null has no type, and neither has a measured figure."""
+    measured = MEASURED_USAGE if "usage" in path else MEASURED
     if isinstance(value, list):
         for item in value:
             yield from key_paths(item, path + "[]")
     elif isinstance(value, dict):
         for key, member in value.items():
-            is_typed = member is not None and key != "rttMilliseconds"
+            is_typed = member is not None and key not in measured
             yield f"{path}.{key}" + (f" = {TYPES[type(member)]}" if is_typed else "")
             if key not in MAPS:
                 yield from key_paths(member, f"{path}.{key}")
@@ -126,6 +137,21 @@ def metrics(text: str) -> Iterator[str]:
             yield f"label {name} {label}"
 
 
+def waiting_job(client: Client, source: str) -> Iterator[str]:
+    job = client.run("scatter", "--detach", "--from", source, "--file-from", "report", "--leaf", "cat").strip()
+    yield from key_paths(client.json("gather", "show", job), "json gather show WAITING: ")
+    yield from key_paths(client.json("gather", "delete", "report"), "json gather delete SOURCE: ")
+    until("an event shows the job's wait", lambda: '"sourceRunning"' in client.run("--json", "events"))
+    client.run("gather", "cancel", job)
+
+
+def worker_node(node: Node) -> Iterator[str]:
+    client, worker = node.client, node.cluster.add("--worker")
+    until("the worker is a learner", lambda: client.json("status")["learners"])
+    for command in ("drain --finish", "remove"):
+        yield from documents(f"{command} WORKER", client.run("--json", *command.split(), worker.name))
+
+
 def running_node(node: Node) -> Iterator[str]:
     client = node.client
     gather = client.json("gather", "list")["gathers"][-1]["id"]
@@ -133,18 +159,25 @@ def running_node(node: Node) -> Iterator[str]:
     until("the console answers", lambda: list(route("", node.http_port, "GET /healthz")))
     for path in CONSOLE_ROUTES:
         yield from route(f"console GET {path}", node.http_port, "GET " + path.replace("GATHER", gather))
+    if has_level(client, 4):
+        for path in LEVEL_4_ROUTES:
+            yield from route(f"console GET {path}", node.http_port, f"GET {path}")
+        for command in LEVEL_4_COMMANDS:
+            yield from documents(command, client.run("--json", *command.split()))
     if has_level(client, 2):
         for command in LEVEL_2_COMMANDS + (LEVEL_3_COMMANDS if has_level(client, 3) else []):
             yield from documents(command, client.run("--json", *command.split()))
         yield from release_http.declared(node.http_port)
         token = client.json("credential", "create", "--role", "operator")["key"]
-        for name, summary, answers in release_http.answered(node.http_port, token):
+        for name, summary, answers in release_http.answered(node.http_port, token, has_chains=has_level(client, 4)):
             yield f"route console {name}: {summary}"
             yield from key_paths(answers, f"json console {name}: ")
     if has_level(client, 3):
         # Some keys of a job's events appear only while it has pods, and a quick job may have no event in that time.
         lasting = client.run("scatter", "--detach", "--index", "1", "--leaf", "sleep 3600").strip()
         until("an event shows the job's pods", lambda: '"podNodes"' in client.run("--json", "events"))
+        if has_level(client, 4):
+            yield from waiting_job(client, lasting)
         client.run("gather", "cancel", lasting)
     values = {"GATHER": gather, "MANIFEST": str(RELEASES / "level-0.yaml")}
     # Otherwise the tube is gone if its pause ends before it is purged.
@@ -165,6 +198,8 @@ def running_node(node: Node) -> Iterator[str]:
 def cluster(programs: Path, directory: Path) -> Iterator[str]:
     with populated_node(programs, directory, http=True) as node:
         yield from running_node(node)
+        if has_level(node.client, 4):
+            yield from worker_node(node)
     client = Client(programs, directory)
     for command in OFFLINE_COMMANDS:
         yield from documents(command, client.run("--json", *command.split()))

@@ -11,9 +11,10 @@ import re
 import subprocess
 import sys
 import tempfile
+import threading
 import time
 from collections import Counter
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 from xml.etree import ElementTree
@@ -23,13 +24,14 @@ from tally import Tally
 
 OWN_NETWORK = ["unshare", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh"]
 INTEGRATION = "IntegrationTests."
-PYTHON = "Python client"
+#: Each test file in these folders is a group.
+PYTEST_FOLDERS = ["Tests/Processes", "clients/python/tests", "Tests/Scripts"]
 DIFFERENTIAL = "Differential test"
 CORPUS = "Corpus of ordinary jobs"
 LOG = Path(".build/test.log")
 EXPECTED_SKIPS = Path("Tests/expected-skips.txt")
 QUICK = Path("Tests/quick.txt")
-SOAKS = Path("Tests/soaks.txt")
+BUILD_LOG = Path(".build/build-tests.log")
 QUICK_SEEDS = {"SIMULATE_SEEDS": "5", "COTERIE_SEEDS": "1"}
 REASON_LINES = 40
 
@@ -51,9 +53,10 @@ def entries(path: Path) -> list[str]:
 
 
 def all_groups(program: list[str]) -> dict[str, list[str]]:
-    """The arguments that select each group: one for each target, or for each suite of the two targets that take longest."""
+    """The arguments that select each group: a target, a suite of the two targets that take longest, or one simulation of whole clusters."""
     names = subprocess.check_output([*program, "--list-tests"], text=True, timeout=300)
-    prefixes = set(re.findall(rf"(?m)^(?:{re.escape(INTEGRATION)}(?:Integration/)?\w+\W|NodeCoreTests\.\w+\W|\w+\.)", names))
+    units = [rf"{re.escape(INTEGRATION)}(?:Integration/)?\w+\W", r"NodeCoreTests\.(?:SimulationTests/)?\w+\W", r"\w+\."]
+    prefixes = set(re.findall(f"(?m)^(?:{'|'.join(units)})", names))
     # The targets first: their simulations take longest, and shall not run alone at the end.
     ordered = sorted(prefixes, key=lambda prefix: (prefix.startswith(INTEGRATION), prefix))
     return {prefix[:-1]: ["--filter", "^" + re.escape(prefix)] for prefix in ordered}
@@ -63,14 +66,6 @@ def quick_groups() -> dict[str, list[str]]:
     lines = entries(QUICK)
     skips = [word for line in lines if line.startswith("!") for word in ("--skip", "^" + re.escape(line[1:]))]
     return {line: ["--filter", rf"^{re.escape(line)}\W", *skips] for line in lines if not line.startswith("!")}
-
-
-def soak_skips() -> list[str]:
-    """The arguments that leave out the soaks, if the environment asks for that."""
-    if os.environ.get("COTERIE_TEST_SOAKS") != "0":
-        return []
-    print(f"== Leaving out the tests in {SOAKS}. scripts/check release runs them.", flush=True)
-    return [word for name in entries(SOAKS) for word in ("--skip", rf"^{re.escape(name)}\(")]
 
 
 def reject_unexpected_skip(outcome: Outcome) -> Outcome:
@@ -98,13 +93,13 @@ def run(group: str, command: list[str], shows_output: bool) -> Report:
         # Within a process, one test after another: many of them run programs and measure deadlines.
         flags = ["--no-parallel", "--event-stream-version", "0", "--event-stream-output-path"]
         read: Callable[[Iterable[str]], list[Outcome]] = outcomes
-        if group in (PYTHON, DIFFERENTIAL, CORPUS):
+        if group in (DIFFERENTIAL, CORPUS) or group.endswith(".py"):
             flags, read = ["--junit-xml"], pytest_outcomes
         begun = time.monotonic()
         process = subprocess.Popen([*command, *flags, events.name], stdout=None if shows_output else file, stderr=subprocess.STDOUT)
         _, status, usage = os.wait4(process.pid, 0)
         file.seek(0)
-        output = f"== {group} ({usage.ru_utime + usage.ru_stime:.0f} s of processor time)\n{file.read()}"
+        output = f"== {group} ({usage.ru_utime + usage.ru_stime:.0f} s of CPU time)\n{file.read()}"
         report = Report(group, read(events), output, time.monotonic() - begun)
     if not report.outcomes:
         report.outcomes.append(Outcome(group, "failed", "no test ran"))
@@ -123,23 +118,56 @@ def reasons(report: Report) -> list[str]:
     return (lines[-REASON_LINES:] if first is None else lines[first:first + REASON_LINES]) + failed[:REASON_LINES]
 
 
-def run_groups(commands: dict[str, list[str]], workers: int) -> list[Report]:
+def run_groups(commands: Iterable[tuple[str, list[str]]], workers: int) -> list[Report]:
+    """Runs each group's command. The iterable may block, while the groups that it has given already run."""
     print(f"== Running the tests. Their whole output goes to {LOG}.", flush=True)
-    reports = []
+    reports: list[Report] = []
+    lock = threading.Lock()
+
+    def run_and_print(group: str, command: list[str]) -> None:
+        report = run(group, command, shows_output=False)
+        count = len(report.outcomes)
+        with lock:
+            reports.append(report)
+            print(report.output, file=log, flush=True)
+            print(f"{'✘' if report.tally.failed else '✔'} [{len(reports)}] {group}: {count} test{'s' * (count != 1)}, {report.seconds:.0f} s",
+                  *(f"➜ {outcome.reason}" for outcome in report.outcomes if outcome.result == "skipped"), sep="\n    ", flush=True)
+
     with LOG.open("w") as log, concurrent.futures.ThreadPoolExecutor(workers) as pool:
-        runs = [pool.submit(run, group, command, False) for group, command in commands.items()]
         try:
-            for done in concurrent.futures.as_completed(runs):
-                report = done.result()
-                reports.append(report)
-                print(report.output, file=log, flush=True)
-                count = len(report.outcomes)
-                print(f"{'✘' if report.tally.failed else '✔'} [{len(reports)}/{len(runs)}] {report.group}: {count} test{'s' * (count != 1)}, "
-                      f"{report.seconds:.0f} s",
-                      *(f"➜ {outcome.reason}" for outcome in report.outcomes if outcome.result == "skipped"), sep="\n    ", flush=True)
+            for done in [pool.submit(run_and_print, group, command) for group, command in commands]:
+                done.result()
         finally:
             pool.shutdown(cancel_futures=True)
     return reports
+
+
+def await_build(status: Path) -> None:
+    """Reads the pipe on which scripts/test says `built` if the Swift tests have compiled."""
+    print(f"== The Swift tests start when they have compiled. The compiler's output goes to {BUILD_LOG}.", flush=True)
+    begun = time.monotonic()
+    if status.read_text().strip() != "built":
+        lines = BUILD_LOG.read_text(errors="replace").splitlines()
+        errors = list(dict.fromkeys(line for line in lines if "error:" in line))
+        raise OSError("the tests do not compile:\n" + "\n".join(errors[:REASON_LINES] or lines[-REASON_LINES:]))
+    print(f"== The Swift tests have compiled after {time.monotonic() - begun:.0f} s.", flush=True)
+
+
+def whole_run(program: list[str], options: argparse.Namespace) -> Iterator[tuple[str, list[str]]]:
+    """The name and command of every group. Those that need no compiler come first."""
+    programs = os.environ.get("COTERIE_BINARIES") or str(Path(options.program).parent)
+    if options.python:
+        for folder in PYTEST_FOLDERS:
+            for file in sorted(Path(folder).glob("test_*.py")):
+                yield str(file), ["env", f"COTERIE_BINARIES={programs}", "scripts/test-python", str(file)]
+        yield CORPUS, ["scripts/check", "corpus", "--binaries", programs]
+    if options.build_status:
+        await_build(options.build_status)
+    if options.python:
+        # Two cases at a time, because other groups run beside it.
+        yield DIFFERENTIAL, ["scripts/check", "differential", "--programs", programs, "--parallel", "2"]
+    for group, words in all_groups(program).items():
+        yield group, program + words
 
 
 def run_selection(options: argparse.Namespace) -> list[Report]:
@@ -152,19 +180,10 @@ def run_selection(options: argparse.Namespace) -> list[Report]:
     if filters or skips:
         return [run("the selection", program + filters + skips, shows_output=True)]
     if options.quick and not options.partial:
-        return run_groups({group: program + words for group, words in quick_groups().items()}, processors)
+        return run_groups(((group, program + words) for group, words in quick_groups().items()), processors)
     is_isolated = subprocess.run([*OWN_NETWORK, "true"], capture_output=True, timeout=60, check=False).returncode == 0
-    programs = os.environ.get("COTERIE_BINARIES") or str(Path(options.program).parent)
-    commands = {}
-    if options.python:
-        commands[PYTHON] = ["env", f"COTERIE_BINARIES={programs}", "scripts/test-python"]
-        # Two cases at a time, because other groups run beside it.
-        commands[DIFFERENTIAL] = ["scripts/check", "differential", "--programs", programs, "--parallel", "2"]
-        commands[CORPUS] = ["scripts/check", "corpus", "--binaries", programs]
-    skips = soak_skips()
-    commands |= {group: program + words + skips for group, words in all_groups(program).items()}
     prefix = OWN_NETWORK if is_isolated else []
-    return run_groups({group: prefix + command for group, command in commands.items()}, 2 * processors if is_isolated else 1)
+    return run_groups(((group, prefix + command) for group, command in whole_run(program, options)), 2 * processors if is_isolated else 1)
 
 
 def main() -> int:
@@ -173,6 +192,7 @@ def main() -> int:
     parser.add_argument("--quick", action="store_true")
     parser.add_argument("--partial", action="store_true")
     parser.add_argument("--python", action="store_true")
+    parser.add_argument("--build-status", type=Path)
     parser.add_argument("--filter", action="append", default=[])
     parser.add_argument("--skip", action="append", default=[])
     options = parser.parse_args()

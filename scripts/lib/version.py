@@ -10,7 +10,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 NUMBER = r"\d+\.\d+\.\d+"
-SOURCE = "Sources/Programs/coterie/Version.swift"
+SOURCE = "Sources/Programs/CommandKit/Version.swift"
 #: What precedes the version, in which files.
 PLACES = {
     'programVersion = "': [SOURCE],

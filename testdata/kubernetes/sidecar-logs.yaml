@@ -60,10 +60,6 @@ spec:
           volumeMounts:
             - name: logs
               mountPath: /var/log/app
-          resources:
-            limits:
-              memory: 64Mi
-              cpu: 500m
           securityContext:
             runAsNonRoot: true
             runAsUser: 65532

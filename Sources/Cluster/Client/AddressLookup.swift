@@ -2,12 +2,13 @@
 import Glibc
 import Model
 
-/// The addresses that a client was given, as text. Their names may stand for other addresses later, so they can be looked up again.
+/// The addresses that a client was given, as text. The text is kept so that host names can be looked up again, because
+/// they may resolve to other addresses later.
 public struct GivenAddresses: Sendable {
     public let parts: [String]
     /// The beginning of error messages, such as `--address`.
     public let origin: String
-    /// Whether another lookup can have another result.
+    /// Whether any address contains a host name, so that another lookup can have another result.
     public let hasNames: Bool
 
     /// Parses a list with commas. Looks up no name.
@@ -25,7 +26,7 @@ public struct GivenAddresses: Sendable {
         self.hasNames = hasNames
     }
 
-    /// All addresses of all names; blocks the thread. Throws if there is none.
+    /// Resolves all host names and returns every address; blocks the thread. Throws if no address is found.
     public func lookUp() throws(CoterieError) -> [SocketAddress] {
         var addresses: [SocketAddress] = []
         var problem: CoterieError?
@@ -78,7 +79,7 @@ private func splitAddress(_ text: String, for what: String) throws(CoterieError)
     return (host, port)
 }
 
-/// All addresses of a text, at least one, those of IPv4 first.
+/// All addresses to which the text resolves, IPv4 addresses first. A successful result has at least one address.
 private func lookUpAll(_ text: String, for what: String) throws(CoterieError) -> Result<[SocketAddress], UnknownName> {
     if let address = SocketAddress(text: text) { return .success([address]) }
     let (host, port) = try splitAddress(text, for: what)

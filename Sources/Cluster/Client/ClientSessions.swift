@@ -1,9 +1,10 @@
 // Numbers a client's commands, so that the cluster can apply each of them once however often it is sent. Every command
-// has a session and a sequence. Every command also tells from which sequence on the client still needs replies; a node
-// keeps only a limited number from there.
+// has a session and a sequence number. It also carries the session's first outstanding sequence: the lowest one whose
+// reply the client still needs. The cluster keeps only a limited number of replies from that sequence on.
 //
-// A command that waits for minutes would hold that mark back for all later ones. So commands that wait use separate
-// sessions, with one command at a time in each.
+// A command that waits for minutes, such as a reserve on an empty queue, would keep the first outstanding sequence from
+// advancing, and later commands would reach that limit. So commands that wait use separate sessions, with one command
+// at a time in each.
 import Protocol
 
 /// The sessions of one client. Pure: the caller passes in the generator for new ids.
@@ -21,7 +22,7 @@ struct ClientSessions {
         var outstanding: Set<UInt64> = []
         /// Whether the session is for commands that wait.
         let waits: Bool
-        /// The cluster was told to end the session, so no command may follow.
+        /// Whether the cluster was told to end the session, so no command may follow.
         var hasEnded = false
 
         var isFull: Bool {

@@ -1,5 +1,5 @@
-// The `async` form of a client's requests. A task that is cancelled does not wait on: a read ends at once, and a request
-// that may change something within a second, with its answer if that comes in time.
+// The `async` form of a client's requests. A task that is cancelled stops waiting. A read then ends at once. A request
+// that may change something ends within a second, and returns its answer if the answer arrives in that time.
 import EventLoop
 import Leases
 import Model
@@ -14,8 +14,9 @@ extension ClusterClient {
         try await answer { self.query(query, deadline: deadline, then: $0) }
     }
 
-    /// A job or lease that the cluster grants while the task is being cancelled is given back, unless the command has
-    /// a key: a repeat would get the same answer, and rely on it.
+    /// Sends a command. If the cluster grants a job or lease while the task is being cancelled, the grant is given
+    /// back. A command with an idempotency `key` is the exception: if the caller repeats it, it gets the same answer,
+    /// so the grant must still be valid.
     nonisolated(nonsending) public func command(
         _ command: StateCommand, wait: TimeSpan? = nil, deadline: TimeSpan? = nil, key: CommandKey? = nil
     ) async throws(CoterieError) -> StateResult {
@@ -27,7 +28,7 @@ extension ClusterClient {
         guard !returns.isEmpty else { return result }
         for command in returns {
             await waitFor { done in
-                self.command(command, deadline: RequestEngine.lastPatience) { _ in done(()) }
+                self.command(command, deadline: RequestEngine.cancellationTimeout) { _ in done(()) }
             }
         }
         throw RequestEngine.cancelledError
@@ -37,6 +38,27 @@ extension ClusterClient {
         -> JSONValue
     {
         try await answer { admin(order, deadline: deadline, then: $0) }
+    }
+
+    /// Sends an admin request that removes a node, and repeats it while its outcome is unknown, as after a change of
+    /// leader. A repeat is harmless if the request names the node by its id, or is `leave`.
+    nonisolated(nonsending) public func removeNode(_ order: JSONValue, within limit: TimeSpan)
+        async throws(CoterieError)
+    {
+        let end: MonotonicTime = loop.now + limit
+        var unknown: CoterieError?
+        while true {
+            do throws(CoterieError) {
+                _ = try await admin(order, deadline: min(timeout, end - loop.now))
+                return
+            } catch {
+                // A repeat that reaches nobody says nothing about the earlier attempt.
+                if let unknown, error.code == .noLeader || error.code == .unavailable { throw unknown }
+                guard error.code == .outcomeUnknown, loop.now + .seconds(1) < end else { throw error }
+                unknown = error
+            }
+            await loop.sleep(.milliseconds(200))
+        }
     }
 
     /// Returns when the watch ends.
@@ -53,12 +75,12 @@ extension ClusterClient {
     nonisolated(nonsending) public func endSession() async {
         guard engine.isOpen else { return }
         for session in engine.endableSessions {
-            await waitFor { done in _ = engine.ask(.endSession(session), patience: .seconds(1)) { _ in done(()) } }
+            await waitFor { done in _ = engine.ask(.endSession(session), timeout: .seconds(1)) { _ in done(()) } }
         }
     }
 
-    /// Suspends until the request has its answer. Takes the caller's isolation as a parameter, because the closure below
-    /// would leave the loop's thread without it.
+    /// Suspends until the request has its answer. Takes the caller's isolation as a parameter, because the closure
+    /// below would otherwise run on another thread than the loop's.
     func answer<Value>(
         isolation: isolated (any Actor)? = #isolation,
         _ ask: (@escaping (Result<Value, CoterieError>) -> Void) -> PendingRequest

@@ -20,7 +20,7 @@ public final class ClusterClient {
     package let loop: EventLoop
     private let book: EndpointBook
     private let key: (any AccessKey)?
-    private let timeout: TimeSpan
+    let timeout: TimeSpan
     private let givesUpOnNobody: Bool
     let engine: RequestEngine
     private var generator: SeededGenerator
@@ -28,15 +28,16 @@ public final class ClusterClient {
     private var listeners: [ObjectIdentifier: ServiceListener] = [:]
     private var spare: SpareConnection?
     private var isClosed = false
-    /// The next command is the last of its session. The end of the session is sent right behind it, which saves a round trip.
+    /// If set, the next command is the last of its session. The command that ends the session is sent right behind it,
+    /// which saves a round trip.
     package var endsSessionWithNextCommand: Bool = false
-    /// How long each command took until its answer, in the order in which they were sent; nil for one without an answer. Nothing is
-    /// noted while the whole list is nil.
+    /// For each command, in the order sent: the time until its answer, or nil if it has no answer yet. Set this
+    /// property to an empty array to start recording; while it is nil, nothing is recorded.
     public var commandTimes: [TimeSpan?]?
 
     /// - Parameters:
     ///   - endpoints: addresses of nodes, tried in order. Unix sockets need no key.
-    ///   - names: where `endpoints` were looked up, and are again when no node answers.
+    ///   - names: the host names behind `endpoints`. They are looked up again when no node answers.
     ///   - origin: where the addresses come from, in words, for the error message when no node answers.
     ///   - timeout: for all requests without a deadline of their own.
     ///   - givesUpOnNobody: fail as soon as no node listens at any address, if none has ever answered. Pass false in a
@@ -61,7 +62,8 @@ public final class ClusterClient {
     /// Refuses nodes of any other cluster, also when reconnecting. Call it before the first request. Nil accepts all.
     public func expectCluster(named name: String?) { book.cluster = name }
 
-    /// For questions about one node, which no other member may answer in its place. Call it before the first request.
+    /// Restricts the client to the given addresses. This is for queries about one node, which no other member may
+    /// answer in its place. Call it before the first request.
     public func stayWithGivenNodes() { book.isFixed = true }
 
     /// Closes all connections. Open requests fail with `interrupted`.
@@ -70,7 +72,8 @@ public final class ClusterClient {
         isClosed = true
         engine.close()
         spare?.close()
-        let (dials, listeners) = (dials.values, listeners.values)
+        let dials = dials.values
+        let listeners = listeners.values
         self.dials = [:]
         self.listeners = [:]
         for dial in dials { dial.fail(RequestEngine.closedError) }
@@ -84,7 +87,7 @@ public final class ClusterClient {
     public func query(
         _ query: Query, deadline: TimeSpan? = nil, then: @escaping (Result<JSONValue, CoterieError>) -> Void
     ) -> PendingRequest {
-        engine.ask(.query(query.path), patience: deadline ?? timeout) { then(ClusterClient.document($0)) }
+        engine.ask(.query(query.path), timeout: deadline ?? timeout) { then(ClusterClient.document($0)) }
     }
 
     /// Sends a command for the replicated state. `wait` is how long a reserve or acquire may wait; it is added to the
@@ -94,9 +97,10 @@ public final class ClusterClient {
         _ command: StateCommand, wait: TimeSpan? = nil, deadline: TimeSpan? = nil, key: CommandKey? = nil,
         then: @escaping (Result<StateResult, CoterieError>) -> Void
     ) -> PendingRequest {
-        let (place, began) = (commandTimes?.count, loop.now)
+        let place = commandTimes?.count
+        let began = loop.now
         commandTimes?.append(nil)
-        let request = engine.ask(.command(command, wait: wait), key: key, patience: deadline ?? timeout) {
+        let request = engine.ask(.command(command, wait: wait), key: key, timeout: deadline ?? timeout) {
             [weak self] answer in
             if let self, let place { commandTimes?[place] = loop.now - began }
             switch answer {
@@ -107,18 +111,18 @@ public final class ClusterClient {
         }
         if endsSessionWithNextCommand, case .command(_, let ticket) = request.kind {
             endsSessionWithNextCommand = false
-            engine.ask(.endSession(ticket.session), patience: .seconds(1)) { _ in }
+            engine.ask(.endSession(ticket.session), timeout: .seconds(1)) { _ in }
         }
         return request
     }
 
-    /// Sends an order to the node or to the cluster's membership: a document with a `verb`. Never sent again once a
-    /// node may have begun to execute it.
+    /// Sends an admin request to the node or to the cluster's membership: a document with a `verb`. Never sent again
+    /// once a node may have begun to execute it.
     @discardableResult
     public func admin(
         _ order: JSONValue, deadline: TimeSpan? = nil, then: @escaping (Result<JSONValue, CoterieError>) -> Void
     ) -> PendingRequest {
-        engine.ask(.admin(order), patience: deadline ?? timeout) { then(ClusterClient.document($0)) }
+        engine.ask(.admin(order), timeout: deadline ?? timeout) { then(ClusterClient.document($0)) }
     }
 
     /// Subscribes to a document. `onEnd` gets nil when the node ends the watch, or `unavailable` when the connection
@@ -126,7 +130,7 @@ public final class ClusterClient {
     public func startWatch(
         _ query: Query, onItem: @escaping (JSONValue) -> Void, onEnd: @escaping (CoterieError?) -> Void
     ) -> WatchHandle {
-        let request = engine.ask(.watch(query.path, onItem: onItem), patience: timeout) { answer in
+        let request = engine.ask(.watch(query.path, onItem: onItem), timeout: timeout) { answer in
             switch answer {
             case .success: onEnd(nil)
             case .failure(let error): onEnd(error)
@@ -150,7 +154,8 @@ public final class ClusterClient {
 
     // MARK: - Streams between services
 
-    /// Opens the connection for the next ``dial(_:timeout:then:)`` ahead of time, if the node is in the network.
+    /// Opens the connection for the next ``dial(_:timeout:then:)`` ahead of time, if the node is reached over the
+    /// network rather than a Unix socket.
     package func prepareToDial() {
         guard spare == nil, !isClosed, let address = book.inOrder.first, !address.isUnix else { return }
         spare = SpareConnection(loop: loop, address: address, key: key, cluster: book.cluster)
@@ -163,7 +168,7 @@ public final class ClusterClient {
             service: service, loop: loop, book: book, key: key, timeout: timeout, givesUpOnNobody: givesUpOnNobody,
             backOff: newBackOff())
         dials[ObjectIdentifier(dial)] = dial
-        // The client may have turned to another node meanwhile.
+        // Discard the spare connection if the client has switched to another node since the connection was opened.
         if spare?.address != book.inOrder.first { spare.take()?.close() }
         dial.start(on: spare.take()) { [weak self, weak dial] result in
             if let dial { self?.dials[ObjectIdentifier(dial)] = nil }

@@ -7,11 +7,11 @@ public struct ClusterPlace: Sendable {
     public var addresses: [SocketAddress]
     /// Where the addresses come from, as text for error messages.
     public var origin: String
-    /// Where the addresses were looked up; nil if no program was given any.
+    /// The texts from which the addresses were resolved; nil if the addresses were not given as text.
     public var names: GivenAddresses?
     /// The name that the cluster at these addresses must have; nil if there is nothing to check.
     public private(set) var cluster: String?
-    /// The login whose key opens this place, if any.
+    /// The saved login whose key gives access to these addresses, if any.
     public private(set) var login: SavedLogin?
 
     public init(addresses: [SocketAddress], origin: String) {
@@ -37,9 +37,11 @@ public struct ClusterPlace: Sendable {
     public func restrictedToNamedCluster() throws(CoterieError) -> ClusterPlace {
         guard let name = environmentVariable("COTERIE_CLUSTER") else { return self }
         if let local = ClusterRegistry.read().first(where: { $0.name == name && $0.isAlive }) {
-            // Its name in the registry may differ from the one that its nodes know.
+            // If all addresses belong to the local cluster of that name, accept them without checking the name. The
+            // cluster's name in the local registry may differ from the name that its nodes report.
             if !addresses.isEmpty, addresses.allSatisfy(local.owns) { return self }
-            // Two clusters can have one name, so the name alone cannot settle a conflict between the variables.
+            // `COTERIE_ADDRESS` points to other nodes than the local cluster that `COTERIE_CLUSTER` names. Checking the
+            // name at those nodes would not settle which is meant, because two clusters can have the same name.
             guard origin != "COTERIE_ADDRESS" else {
                 throw CoterieError(
                     .conflict,
@@ -53,13 +55,15 @@ public struct ClusterPlace: Sendable {
         return place
     }
 
-    /// A local cluster that runs hides a login of the same name.
+    /// The saved login of this name. Nil if a local cluster of the same name runs, because that cluster takes
+    /// precedence.
     private static func login(named name: String) throws(CoterieError) -> SavedLogin? {
         guard let login = try SavedLogin.named(name) else { return nil }
         return ClusterRegistry.read().contains { $0.name == name && $0.isAlive } ? nil : login
     }
 
-    /// The login that `COTERIE_CLUSTER` names, or else that `coterie use` has chosen. Inside a pod, no choice counts.
+    /// The login that `COTERIE_CLUSTER` names, or else that `coterie use` has chosen. Inside a pod, the choice of
+    /// `coterie use` is ignored.
     public static func chosenLogin() throws(CoterieError) -> SavedLogin? {
         let chosen = access(podSocket, F_OK) == 0 ? nil : ChosenCluster.name
         guard let name = environmentVariable("COTERIE_CLUSTER") ?? chosen else { return nil }
@@ -68,9 +72,10 @@ public struct ClusterPlace: Sendable {
 
     private static let podSocket = "/run/coterie/pod.sock"
 
-    /// The place of a program that no address was given to. In this order: the chosen login, the current cluster of
-    /// `coterie up`, the socket of the pod in which the program runs, the agent of this machine, and the default port.
-    /// `member` is the place that the configuration of this host's agent gives, and replaces the default port.
+    /// The place to use if the program was given no address. The candidates are, in this order: the chosen login, the
+    /// current cluster of `coterie up`, the socket of the pod in which the program runs, the agent of this machine, and
+    /// the default port. `member` holds the addresses from the configuration of this host's agent, and replaces the
+    /// default port.
     public static func usual(member: ClusterPlace? = nil) throws(CoterieError) -> ClusterPlace {
         if let login = try chosenLogin() {
             let origin = "the login \(login.name)"

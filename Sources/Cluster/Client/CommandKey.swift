@@ -5,7 +5,7 @@ import Security
 
 /// The session and sequence of a command. The cluster remembers its answer for ten minutes after the session's last use.
 public struct CommandKey: Sendable {
-    /// The most commands of one request.
+    /// The maximum number of commands in one request. Each request gets a range of sequences of this size.
     private static let span: UInt64 = 1 << 20
 
     let session: SessionID
@@ -15,10 +15,11 @@ public struct CommandKey: Sendable {
 
     /// - Parameters:
     ///   - name: names the session. It must contain a secret of the caller, because whoever knows it gets the answers.
-    ///   - number: counts the session's requests. It frees the answers to all lower numbers.
+    ///   - number: counts the session's requests. The cluster may then forget the answers to lower numbers.
     ///   - request: what is asked. The cluster refuses a different request under the same name and number.
     public init(name: [UInt8], number: UInt32, request: [UInt8]) throws(SecurityError) {
-        // With the name in it, the hash tells a reader of the log nothing about a secret in the request.
+        // The hash covers the secret `name` as well as the request. The hash is stored in the Raft log, and a reader of
+        // the log could otherwise use it to test guesses of a secret in the request.
         fingerprint = (UInt64(try ContentHasher.digest(of: name + request).digits.prefix(16), radix: 16) ?? 0) | 1
         let digits = try ContentHasher.digest(of: name).digits
         session = SessionID(

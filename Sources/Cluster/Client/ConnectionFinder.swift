@@ -4,10 +4,10 @@ import EventLoop
 import Model
 import Security
 
-/// One search. Calls back once, and never after ``cancel()``.
+/// One search for a reachable node. Calls back once, and never after ``cancel()``.
 final class ConnectionFinder {
     /// How long to search if no node answers.
-    enum Patience {
+    enum SearchLimit {
         /// Until this time. Ends earlier if no node listens at any address and the client has never reached its
         /// cluster.
         case until(MonotonicTime)
@@ -15,15 +15,15 @@ final class ConnectionFinder {
         case forever
     }
 
-    /// How long an attempt has to itself.
+    /// How long a connection attempt runs alone before the next address is tried in parallel.
     static let headStart = TimeSpan.milliseconds(500)
 
-    /// An address that is not tried.
+    /// An address that the search skips.
     var excluded: SocketAddress?
     private let loop: EventLoop
     private let book: EndpointBook
     private let key: (any AccessKey)?
-    private let patience: Patience
+    private let searchLimit: SearchLimit
     private let givesUpOnNobody: Bool
     private var backOff: RetryDelays
     private var rest: [SocketAddress] = []
@@ -38,14 +38,14 @@ final class ConnectionFinder {
     private var round: [(address: SocketAddress, failure: OpenFailure)] = []
 
     init(
-        loop: EventLoop, book: EndpointBook, key: (any AccessKey)?, patience: Patience, givesUpOnNobody: Bool,
+        loop: EventLoop, book: EndpointBook, key: (any AccessKey)?, searchLimit: SearchLimit, givesUpOnNobody: Bool,
         backOff: RetryDelays,
         done: @escaping (Result<OpenConnection, CoterieError>) -> Void
     ) {
         self.loop = loop
         self.book = book
         self.key = key
-        self.patience = patience
+        self.searchLimit = searchLimit
         self.givesUpOnNobody = givesUpOnNobody
         self.backOff = backOff
         self.done = done
@@ -72,7 +72,8 @@ final class ConnectionFinder {
         next()
     }
 
-    /// Looks up the given names again, because what did not answer may have another address now. New addresses come next.
+    /// Looks up the given names again, because a host that did not answer may have another address now. New addresses
+    /// are tried before the remaining ones.
     private func lookUp(_ names: GivenAddresses) {
         hasLookedUp = true
         isLookingUp = true
@@ -106,7 +107,8 @@ final class ConnectionFinder {
                 finish(.success(connection))
             case .failure(let failure):
                 round.append((address, failure))
-                // A lost host answers nothing for seconds. Its name may lead elsewhere already.
+                // Look up the names now instead of at the end of the round: each attempt at a lost host takes seconds,
+                // and its name may already resolve to another address.
                 if !hasLookedUp, !rest.isEmpty, let names = book.names { lookUp(names) }
                 next()
             }
@@ -119,8 +121,9 @@ final class ConnectionFinder {
     private func endRound() {
         failures = round.map { ($0.address, $0.failure.error) }
         var delay = backOff.next()
-        if case .until(let deadline) = patience {
-            // A node that refuses the client is a better explanation than addresses at which no node listens.
+        if case .until(let deadline) = searchLimit {
+            // If every address has either refused this client or has no listener, give up. Report the refusal, because
+            // it explains more than the addresses at which no node listens.
             if let final = round.first(where: { $0.failure.isFinal }),
                 round.allSatisfy({ $0.failure.isFinal || $0.failure.isNobody })
             {
@@ -144,7 +147,7 @@ final class ConnectionFinder {
     }
 }
 
-/// The delays between attempts to reach a node: from 50 ms to one second, with random numbers of their own.
+/// The delays between attempts to reach a node: from 50 ms to one second, with jitter from a separate random generator.
 struct RetryDelays {
     private var backOff = BackOff(first: .milliseconds(50), longest: .seconds(1))
     private var generator: SeededGenerator

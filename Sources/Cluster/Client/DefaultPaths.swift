@@ -1,4 +1,4 @@
-// Where agents and clusters of the calling user are, unless somebody names another place.
+// Where the calling user's agents and clusters keep their files, unless an option names another directory.
 import Glibc
 
 /// The default locations of this user's clusters and nodes.

@@ -8,17 +8,18 @@ final class EndpointBook {
 
     private(set) var endpoints: [SocketAddress]
     private var given: Int
-    /// The texts from which the first ``given`` addresses come, if there are names among them.
+    /// The addresses as the user wrote them, from which the first ``given`` endpoints were resolved. Nil unless they
+    /// contain host names.
     let names: GivenAddresses?
     /// Where the addresses come from, as text for error messages.
     let origin: String
     /// If set, nodes of clusters with another name are refused.
     var cluster: String?
-    /// If set, the client never turns to another member.
+    /// If set, the client uses only the given addresses, and learns none from the cluster.
     var isFixed: Bool = false
     private(set) var preferred = 0
     private var lookupError: CoterieError?
-    /// Whether any node has ever answered. If so, the cluster exists and may come back.
+    /// Whether any node has ever answered. If so, the cluster exists and may become reachable again.
     private(set) var hasAnswered = false
 
     init(_ endpoints: [SocketAddress], names: GivenAddresses? = nil, origin: String) {

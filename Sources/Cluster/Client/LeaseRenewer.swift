@@ -10,7 +10,7 @@ package final class LeaseRenewer {
     package enum Answer {
         case renewed, lost, unknown
 
-        /// The meaning of the queue's answer to a touch.
+        /// Converts the queue's answer to `touch`, the command that renews a job's reservation.
         package init(touch result: QueueResult?) {
             switch result {
             case .done: self = .renewed
@@ -24,7 +24,7 @@ package final class LeaseRenewer {
         case extended
         /// The deadline has passed. Renewals continue, and may still extend it.
         case expired
-        /// The cluster refused the token. No event follows.
+        /// The cluster refused the renewal, because this holder no longer has the lease. No event follows.
         case lost
     }
 

@@ -1,15 +1,16 @@
-// Compression of the bulk frames between a client and a store, for links that are slower than zstd.
+// Compression of the bulk frames between a client and a node's store of job data or logs. It is used on links so slow
+// that compressing with zstd takes less time than it saves.
 import CCompression
 import EventLoop
 import Model
 
-/// Decides by the kind of the link, and by the fastest transfer so far.
+/// Decides whether a link is slow enough for compression, from the kind of its address and the fastest transfer so far.
 struct LinkSpeed {
-    /// Shorter transfers measure only the latency.
+    /// Transfers below this size are ignored, because they measure only the latency.
     static let measuredBytes = 256 << 10
 
     private let isLoopback: Bool
-    /// In bytes per second.
+    /// The rate of the fastest transfer so far, in bytes per second.
     private var best: Double?
 
     /// Nil for a Unix socket, which is never slow.
@@ -23,14 +24,16 @@ struct LinkSpeed {
         best = max(best ?? 0, Double(bytes) * 1_000 / Double(max(time.milliseconds, 1)))
     }
 
-    /// A network counts as slow until it has beaten 1 Gbit/s. A loopback address is slow only if it leads into a tunnel.
+    /// A network link counts as slow until a transfer has exceeded 150 MB/s, which is more than 1 Gbit/s. A loopback
+    /// link counts as slow only if its best measured rate is below 8 MB/s, as when it leads into a tunnel.
     var isSlow: Bool { isLoopback ? best ?? .infinity < 8e6 : best ?? 0 < 150e6 }
 }
 
 public enum LinkCompression {
     private static let smallestBytes = 1 << 10
 
-    /// Nil if that would save less than a tenth.
+    /// Compresses the bytes with zstd. Returns nil if the input is small, or if compression would save less than a
+    /// tenth.
     nonisolated(nonsending) public static func compress(_ bytes: [UInt8], on loop: EventLoop) async -> [UInt8]? {
         guard bytes.count >= smallestBytes else { return nil }
         return await loop.blocking {
@@ -42,7 +45,7 @@ public enum LinkCompression {
         }
     }
 
-    /// - Parameter limit: the most bytes that may come out.
+    /// - Parameter limit: the maximum size of the decompressed data.
     nonisolated(nonsending) public static func decompress(_ packed: [UInt8], limit: Int, on loop: EventLoop)
         async throws(CoterieError) -> [UInt8]
     {

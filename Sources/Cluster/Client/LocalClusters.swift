@@ -1,5 +1,6 @@
 // The clusters that this user started with `coterie up`, and their running processes. Only `coterie up` and `coterie
 // down` write the registry; every program reads it to find its cluster.
+import EventLoop
 import Glibc
 import Model
 import Transport
@@ -10,7 +11,8 @@ public struct ClusterRecord: Equatable, Sendable {
     /// The name that commands use. Unique in the registry.
     public var name: String
     public var data: String
-    /// The process id of the `coterie up` that starts the cluster, and in the foreground keeps running with it.
+    /// The process id of the `coterie up` that started the cluster. In foreground mode, that process runs as long as
+    /// the cluster does.
     public var starter: Int32
 
     public init(name: String, data: String, starter: Int32) {
@@ -57,11 +59,12 @@ public enum ClusterRegistry {
         }.filter(\.directoryExists)
     }
 
-    /// The cluster that programs without an address use: the one that COTERIE_CLUSTER names, else the chosen one if it
-    /// runs, else the last started one that still runs.
+    /// The cluster that programs use if they are given no address: the one that COTERIE_CLUSTER names, else the one
+    /// chosen with `coterie use` if it runs, else the last started one that still runs.
     public static func current() throws(CoterieError) -> ClusterRecord? {
         guard let name = environmentVariable("COTERIE_CLUSTER") else {
-            let (running, chosen) = (read().filter { !$0.runningNodes.isEmpty }, ChosenCluster.name)
+            let running = read().filter { !$0.runningNodes.isEmpty }
+            let chosen = ChosenCluster.name
             return running.first { $0.name == chosen } ?? running.last
         }
         guard let record = read().first(where: { $0.name == name }), record.isAlive else {
@@ -86,8 +89,9 @@ public struct NodeProcess: Equatable, Sendable {
             let word = String(decoding: text, as: UTF8.self).split(whereSeparator: \.isWhitespace).first,
             let pid = Int32(word), arguments(of: pid).contains("agent")
         else { return nil }
-        // The number may belong to another agent by now. The lock tells, but is only tried if there is such a process: an
-        // agent that starts at this moment would find its directory locked.
+        // The process id in the file may belong to another agent by now, so test the lock too. The test takes the lock
+        // for a moment, which could make an agent fail that starts just then. That is why the process id is checked
+        // first.
         let descriptor = open(directory + "/lock", O_RDONLY | O_CLOEXEC)
         guard descriptor >= 0 else { return nil }
         defer { close(descriptor) }
@@ -107,20 +111,7 @@ public struct NodeProcess: Equatable, Sendable {
 
     /// The `node*` directories of a local cluster, in order.
     public static func directories(of data: String) -> [String] {
-        guard let stream = opendir(data) else { return [] }
-        defer { closedir(stream) }
-        var names: [String] = []
-        while let entry = readdir(stream) {
-            let name = entryName(entry)
-            if name.hasPrefix("node"), let number = Int(name.dropFirst(4)), number >= 0 { names.append(name) }
-        }
+        let names = directoryEntries(data).filter { $0.hasPrefix("node") && Int($0.dropFirst(4)) ?? -1 >= 0 }
         return names.sorted { ($0.count, $0) < ($1.count, $1) }.map { data + "/" + $0 }
-    }
-}
-
-/// The name of an entry that `readdir` returned.
-public func entryName(_ entry: UnsafeMutablePointer<dirent>) -> String {
-    withUnsafePointer(to: &entry.pointee.d_name) { pointer in
-        pointer.withMemoryRebound(to: CChar.self, capacity: 256) { String(cString: $0) }
     }
 }

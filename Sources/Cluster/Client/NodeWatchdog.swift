@@ -8,7 +8,7 @@ import Transport
 
 /// Watches one connection while the client waits for something on it.
 final class NodeWatchdog {
-    /// No request uses this channel.
+    /// The channel of the pings. No other request uses it.
     static let channel = UInt32.max
     /// How long the node may be quiet before it gets a ping.
     static let quiet = TimeSpan.milliseconds(500)
@@ -22,7 +22,7 @@ final class NodeWatchdog {
     private var isSuspected = false
 
     /// How long after a ping the node counts as frozen; nil while there is no reason to watch it.
-    var patience: () -> TimeSpan? = { nil }
+    var timeout: () -> TimeSpan? = { nil }
     /// Called with true when the node seems frozen, and with false if it then speaks again.
     var onSuspicion: ((Bool) -> Void)?
 
@@ -31,7 +31,8 @@ final class NodeWatchdog {
         self.link = link
         timer = LoopTimer(loop: loop)
         quietSince = loop.now
-        // Bytes count rather than frames, because a large answer may take long on a slow network.
+        // Any received bytes count as a sign of life, not only whole frames, because a large answer may take long on a
+        // slow network.
         let receive = link.stream.onBytes
         link.stream.onBytes = { [weak self] bytes in
             self?.heard()
@@ -50,7 +51,7 @@ final class NodeWatchdog {
 
     func close() {
         onSuspicion = nil
-        patience = { nil }
+        timeout = { nil }
         timer.close()
     }
 
@@ -65,10 +66,10 @@ final class NodeWatchdog {
     private func checkLater() { timer.start(at: quietSince + NodeWatchdog.quiet) { [weak self] in self?.check() } }
 
     private func check() {
-        guard let patience = patience() else { return }
+        guard let timeout = timeout() else { return }
         guard loop.now >= quietSince + NodeWatchdog.quiet else { return checkLater() }
         let before = quietSince
-        timer.start(after: min(patience, NodeWatchdog.quiet)) { [weak self] in self?.judge(quietSince: before) }
+        timer.start(after: min(timeout, NodeWatchdog.quiet)) { [weak self] in self?.judge(quietSince: before) }
         pingedAt = loop.now
         guard !isPingOpen else { return }
         isPingOpen = true
@@ -78,8 +79,8 @@ final class NodeWatchdog {
     }
 
     private func judge(quietSince before: MonotonicTime) {
-        guard quietSince == before, let patience = patience() else { return check() }
-        let left = pingedAt + patience - loop.now
+        guard quietSince == before, let timeout = timeout() else { return check() }
+        let left = pingedAt + timeout - loop.now
         guard left <= .zero else {
             return timer.start(after: min(left, NodeWatchdog.quiet)) { [weak self] in self?.judge(quietSince: before) }
         }

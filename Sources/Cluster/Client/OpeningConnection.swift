@@ -16,13 +16,13 @@ struct OpenConnection {
 /// Why one address did not work.
 struct OpenFailure: Error {
     var error: CoterieError
-    /// The node refuses this client, so another attempt is useless.
+    /// Whether the node refuses this client, so another attempt is useless.
     var isFinal = false
-    /// Nothing listens at the address.
+    /// Whether nothing listens at the address.
     var isNobody = false
 }
 
-/// One attempt. Calls back once, and never after ``cancel()``.
+/// One attempt to connect to a node. Calls back once, and never after ``cancel()``.
 final class OpeningConnection {
     static let connectTimeout = TimeSpan.seconds(2)
     static let welcomeTimeout = TimeSpan.seconds(3)
@@ -30,7 +30,8 @@ final class OpeningConnection {
     private let loop: EventLoop
     private let address: SocketAddress
     private var key: (any AccessKey)?
-    /// The node refused the key. A second handshake now finds out whether the cause is the node's release.
+    /// Set if the node refused the key. A second handshake, with the TLS key identity of an older release, then finds
+    /// out whether the node merely runs such a release.
     private var keyRefusal: OpenFailure?
     /// The name that the node's cluster must have, if any.
     private let cluster: String?
@@ -51,7 +52,7 @@ final class OpeningConnection {
     }
 
     func start() {
-        ByteStream.connect(loop: loop, to: address, timeout: OpeningConnection.connectTimeout) { [weak self] result in
+        NodeDialer.connect(to: address, loop: loop) { [weak self] result in
             switch result {
             case .success(let stream):
                 guard let self, done != nil else { return stream.close() }
@@ -115,7 +116,8 @@ final class OpeningConnection {
     }
 
     private func closed(_ error: CoterieError) {
-        // Among TLS failures only a wrong key has this code. An interrupted handshake may succeed next time.
+        // Of all TLS failures, only a wrong key has the code `notAllowed`, and only that failure is final. An
+        // interrupted handshake may succeed next time.
         let failure = OpenFailure(error: error, isFinal: error.code == .notAllowed)
         guard failure.isFinal, done != nil, let refused = key as? ClusterKey, let legacy = try? LegacyKey(refused)
         else {

@@ -19,14 +19,14 @@ public final class PendingRequest {
         case end
     }
 
-    /// Rises with each request of the client.
+    /// A serial number that rises with each request of the client.
     let number: UInt64
     let askedAt: MonotonicTime
     let kind: Kind
-    /// A watch has no deadline once it was sent.
+    /// When the request times out. A watch has no deadline once it was sent.
     var deadline: MonotonicTime
     /// The timeout that the caller gave, for error messages.
-    let patience: TimeSpan
+    let timeout: TimeSpan
     /// The end of the wait for a job or lease; nil if the request does not wait.
     var waitUntil: MonotonicTime?
     /// The request's channel while it is in flight.
@@ -36,15 +36,15 @@ public final class PendingRequest {
     var unresolvedSends = 0
     /// The last answer that asked the client to try again.
     var lastRefusal: CoterieError?
-    /// Replaces the identity that the client's own session gives a command.
+    /// A caller-chosen idempotency key. It replaces the identity that the client's own session gives a command.
     var key: CommandKey?
     var hasDelivered = false
-    /// The task that waits for the answer was cancelled.
+    /// Whether the task that waits for the answer was cancelled.
     var isAbandoned = false
     private var then: ((Result<Answer, CoterieError>) -> Void)?
 
     init(
-        number: UInt64, askedAt: MonotonicTime, kind: Kind, deadline: MonotonicTime, patience: TimeSpan,
+        number: UInt64, askedAt: MonotonicTime, kind: Kind, deadline: MonotonicTime, timeout: TimeSpan,
         waitUntil: MonotonicTime?,
         then: @escaping (Result<Answer, CoterieError>) -> Void
     ) {
@@ -52,7 +52,7 @@ public final class PendingRequest {
         self.askedAt = askedAt
         self.kind = kind
         self.deadline = deadline
-        self.patience = patience
+        self.timeout = timeout
         self.waitUntil = waitUntil
         self.then = then
     }

@@ -40,7 +40,7 @@ public final class RawStream {
 
     deinit { if !wasReleased { stream.close() } }
 
-    /// Nil for a Unix socket.
+    /// The address of the other end. Nil for a Unix socket.
     var peerAddress: SocketAddress? { stream.stream.peerAddress }
 
     // MARK: - Writing
@@ -50,7 +50,7 @@ public final class RawStream {
     /// Queues bytes, without any limit: check ``isCongested``.
     public func write(_ bytes: some Collection<UInt8>) { if !isGone { stream.write(bytes) } }
 
-    /// Faster for large arrays.
+    /// Like ``write(_:)``, but faster for large arrays.
     public func write(whole bytes: [UInt8]) { if !isGone { stream.write(bytes) } }
 
     /// Closes the sending side. The peer sees the end after the queued bytes.

@@ -4,8 +4,8 @@
 //
 //     idle ──request──▶ searching ──welcome──▶ open ──broken, silent or without leader──▶ searching …
 //
-// When its node seems frozen (``NodeWatchdog``), the engine connects to another one first and only then leaves. So a false
-// alarm costs nothing if the node speaks again meanwhile, or if no other node is better.
+// When its node seems frozen (``NodeWatchdog``), the engine connects to another one first and only then closes the old
+// connection. So a false alarm costs nothing if the node speaks again meanwhile, or if no other node is better.
 import EventLoop
 import Model
 import Protocol
@@ -19,13 +19,13 @@ final class RequestEngine {
     /// If a node leaves a request unanswered for this long, beyond any wait that the request asked for, the client
     /// moves to another node.
     static let silenceLimit = TimeSpan.seconds(5)
-    /// How long a node has to answer a ping. Doubles with each move until an answer arrives, because the network may
-    /// just be too slow for a large request.
-    static let pingPatience = TimeSpan.milliseconds(300)
+    /// How long a node has to answer a ping. The timeout doubles each time the client switches nodes, until an answer
+    /// arrives, because the network may just be too slow for a large request.
+    static let pingTimeout = TimeSpan.milliseconds(300)
     /// A client that stays connected for this long asks for the addresses of the other members.
     static let learnAfter = TimeSpan.seconds(1)
     /// How long a request that may change something can still be answered after its task was cancelled.
-    static let lastPatience = TimeSpan.seconds(1)
+    static let cancellationTimeout = TimeSpan.seconds(1)
 
     private enum State {
         case idle
@@ -42,7 +42,7 @@ final class RequestEngine {
     private var sessions = ClientSessions()
     private var nextNumber: UInt64 = 1
     private var nextChannel: UInt32 = 1
-    /// Oldest first.
+    /// Requests that wait to be sent, oldest first.
     private var unsent: [PendingRequest] = []
     private var inFlight: [UInt32: PendingRequest] = [:]
     /// Requests that were refused because there was no leader. Sent again after a pause.
@@ -59,8 +59,8 @@ final class RequestEngine {
     private var silenceArmed = false
     private let learnTimer: LoopTimer
     private var watchdog: NodeWatchdog?
-    private var pingPatience = RequestEngine.pingPatience
-    /// Looks for another node while the present one seems frozen.
+    private var pingTimeout = RequestEngine.pingTimeout
+    /// The search for another node while the present one seems frozen.
     private var escape: ConnectionFinder?
 
     init(
@@ -95,24 +95,24 @@ final class RequestEngine {
 
     // MARK: - Requests
 
-    enum Question {
+    enum Operation {
         case query(String)
         case command(StateCommand, wait: TimeSpan?)
         case admin(JSONValue)
         case watch(String, onItem: (JSONValue) -> Void)
-        /// Ends this one of the client's sessions. Must be its last command.
+        /// Ends the client's session with this index. Must be the last command of that session.
         case endSession(Int)
     }
 
     /// Sends a request. `then` is never called before this method returns.
     @discardableResult
     func ask(
-        _ question: Question, key: CommandKey? = nil, patience: TimeSpan,
+        _ operation: Operation, key: CommandKey? = nil, timeout: TimeSpan,
         then: @escaping (Result<PendingRequest.Answer, CoterieError>) -> Void
     ) -> PendingRequest {
         var waitUntil: MonotonicTime?
         let kind: PendingRequest.Kind
-        switch question {
+        switch operation {
         case .query(let path): kind = .query(path)
         case .admin(let order): kind = .admin(order)
         case .watch(let path, let onItem): kind = .watch(path, onItem: onItem)
@@ -122,9 +122,9 @@ final class RequestEngine {
             if let wait { waitUntil = loop.now + wait }
             kind = .command(command, sessions.open(waits: (wait ?? .zero) > .zero, using: &system))
         }
-        let deadline = (waitUntil ?? loop.now) + patience
+        let deadline = (waitUntil ?? loop.now) + timeout
         let request = PendingRequest(
-            number: nextNumber, askedAt: loop.now, kind: kind, deadline: deadline, patience: patience,
+            number: nextNumber, askedAt: loop.now, kind: kind, deadline: deadline, timeout: timeout,
             waitUntil: waitUntil, then: then)
         request.key = key
         nextNumber += 1
@@ -164,11 +164,12 @@ final class RequestEngine {
         }
         let now = loop.now
         request.isAbandoned = true
-        request.deadline = min(request.deadline, now + RequestEngine.lastPatience)
+        request.deadline = min(request.deadline, now + RequestEngine.cancellationTimeout)
         arm(request.deadline)
         guard let waitUntil = request.waitUntil, waitUntil > now else { return }
         request.waitUntil = now
-        // The same command without time to wait is answered at once: with what was granted already, or with nothing.
+        // Send the command again without a wait time, so that the node answers at once: with the job or lease that was
+        // already granted, or with nothing.
         guard let channel = request.channel else { return }
         sendCancel(request)
         inFlight[channel] = nil
@@ -218,7 +219,7 @@ final class RequestEngine {
         var attempts = backOff
         // The search itself has no deadline, because each request has its own.
         let finder = ConnectionFinder(
-            loop: loop, book: book, key: key, patience: .until(.distantFuture), givesUpOnNobody: givesUpOnNobody,
+            loop: loop, book: book, key: key, searchLimit: .until(.distantFuture), givesUpOnNobody: givesUpOnNobody,
             backOff: backOff
         ) { [weak self] result in self?.found(result) }
         let delay: TimeSpan = hasFailed ? attempts.next() : .zero
@@ -261,7 +262,7 @@ final class RequestEngine {
             lost(link)
         }
         let watchdog = NodeWatchdog(loop: loop, link: link)
-        watchdog.patience = { [weak self] in self?.patienceWithNode }
+        watchdog.timeout = { [weak self] in self?.nodeTimeout }
         watchdog.onSuspicion = { [weak self] in self?.suspect($0) }
         self.watchdog = watchdog
         if key != nil { learnTimer.start(after: RequestEngine.learnAfter) { [weak self] in self?.learn() } }
@@ -291,12 +292,15 @@ final class RequestEngine {
 
     // MARK: - Frozen nodes
 
-    /// How long the node may leave a ping unanswered; nil if nothing waits for it, or there is no other node.
-    private var patienceWithNode: TimeSpan? {
+    /// How long the node may leave a ping unanswered; nil if no request is in flight, or there is no other node to
+    /// switch to.
+    private var nodeTimeout: TimeSpan? {
         guard !inFlight.isEmpty, book.endpoints.count > 1 || book.names != nil else { return nil }
-        // Leaving fails an order, a watch or a download. An order has its own deadline.
+        // Switching nodes would make an admin request, a watch or a snapshot download fail. So the client never
+        // switches while an admin request is in flight, and leaves that request to its own deadline. If only watches
+        // and downloads are in flight, the node gets a longer timeout.
         if inFlight.values.contains(where: \.isAdmin) { return TimeSpan(nanoseconds: .max) }
-        return inFlight.values.allSatisfy(\.isBoundToNode) ? RequestEngine.silenceLimit : pingPatience
+        return inFlight.values.allSatisfy(\.isBoundToNode) ? RequestEngine.silenceLimit : pingTimeout
     }
 
     private func suspect(_ isFrozen: Bool) {
@@ -304,11 +308,11 @@ final class RequestEngine {
         escape = nil
         guard isFrozen, case .open(let link, let address) = state else { return }
         let finder = ConnectionFinder(
-            loop: loop, book: book, key: key, patience: .forever, givesUpOnNobody: false, backOff: backOff
+            loop: loop, book: book, key: key, searchLimit: .forever, givesUpOnNobody: false, backOff: backOff
         ) { [weak self] result in
             guard case .success(let connection) = result else { return }
             guard let self else { return connection.link.close() }
-            pingPatience = min(pingPatience * 2, RequestEngine.silenceLimit)
+            pingTimeout = min(pingTimeout * 2, RequestEngine.silenceLimit)
             lost(link, successor: connection)
         }
         finder.excluded = address
@@ -382,7 +386,8 @@ final class RequestEngine {
         case .watch(let path, _): return ClientRequest.watch(path: path).encoded
         case .command(let command, let ticket):
             let session = sessions.all[ticket.session]
-            // A wait counts from the call, however often the request is sent.
+            // Send only the remaining wait time, so that the wait counts from the original call however often the
+            // request is sent.
             let wait = request.waitUntil.map { max(.zero, $0 - loop.now) }
             var sent = ClientCommand(
                 session: request.key?.session ?? session.id, sequence: request.key?.sequence ?? ticket.sequence,
@@ -424,7 +429,7 @@ final class RequestEngine {
 
     private func good() {
         hasFailed = false
-        pingPatience = RequestEngine.pingPatience
+        pingTimeout = RequestEngine.pingTimeout
         backOff.reset()
         retryDelay.reset()
     }
@@ -459,7 +464,7 @@ final class RequestEngine {
 
     private func failed(_ request: PendingRequest, _ error: CoterieError) {
         guard request.mayRetry(after: error) else { return finish(request, .failure(error)) }
-        // Without a leader, this attempt changed nothing.
+        // An attempt that was refused for lack of a leader has certainly changed nothing.
         if error.code == .noLeader { request.unresolvedSends -= 1 }
         request.lastRefusal = error
         if let channel = request.channel { inFlight[channel] = nil }
@@ -475,7 +480,8 @@ final class RequestEngine {
         guard !refused.isEmpty else { return }
         unsent = (refused + unsent).sorted { $0.number < $1.number }
         refused = []
-        // Another node may know a leader. But stay if an order or a watch is under way here, because those cannot move.
+        // Another node may know a leader. But stay if an admin request or a watch is under way here, because such
+        // requests cannot move to another node.
         if case .open(let link, _) = state, book.endpoints.count > 1,
             !inFlight.values.contains(where: { $0.isAdmin || $0.isWatch })
         {
@@ -498,7 +504,7 @@ final class RequestEngine {
         let now = loop.now
         for request in everyone where request.deadline <= now {
             sendCancel(request)
-            finish(request, .failure(request.isAbandoned ? RequestEngine.cancelledError : timeout(request)))
+            finish(request, .failure(request.isAbandoned ? RequestEngine.cancelledError : timeoutError(request)))
         }
         if case .closed = state { return }
         // Call-backs may have made new requests, so compute the next deadline after them.
@@ -510,12 +516,12 @@ final class RequestEngine {
         send()
     }
 
-    private func timeout(_ request: PendingRequest) -> CoterieError {
-        if let outcome = outcome(of: request, "and no answer came within \(request.patience)") { return outcome }
+    private func timeoutError(_ request: PendingRequest) -> CoterieError {
+        if let outcome = outcome(of: request, "and no answer came within \(request.timeout)") { return outcome }
         if let refusal = request.lastRefusal { return refusal }
         switch state {
         case .open(_, let address):
-            return CoterieError(.deadline, "\(address) did not answer within \(request.patience)")
+            return CoterieError(.deadline, "\(address) did not answer within \(request.timeout)")
         case .searching(let finder): return book.noCluster(finder.failures)
         case .idle, .closed: return book.noCluster([])
         }
@@ -527,8 +533,8 @@ final class RequestEngine {
         silenceTimer.start(after: .seconds(1)) { [weak self] in self?.checkSilence() }
     }
 
-    /// Leaves a node that answers pings but no requests. Stays if an order or a watch is under way, because those
-    /// cannot be repeated.
+    /// Leaves a node that answers pings but no requests. Stays if an admin request or a watch is under way, because
+    /// those cannot be repeated.
     private func checkSilence() {
         silenceArmed = false
         guard case .open(let link, _) = state else { return }
@@ -542,7 +548,7 @@ final class RequestEngine {
 
     private func learn() {
         guard isOpen else { return }
-        ask(.query(Query.members.path), patience: .seconds(5)) { [weak self] result in
+        ask(.query(Query.members.path), timeout: .seconds(5)) { [weak self] result in
             guard case .success(.document(let document)) = result else { return }
             let addresses = (document["members"]?.arrayValue ?? []).compactMap { member -> SocketAddress? in
                 guard member["state"]?.stringValue == "alive" else { return nil }

@@ -23,7 +23,7 @@ public struct SavedLogin: Equatable, Sendable {
     public var expires: String
     /// Addresses that the user gave, for example those of a NAT gateway. Tried first, and never replaced.
     public var given: [String]
-    /// The addresses of the members, those that were alive first.
+    /// The addresses of the members, beginning with the members that were alive when the list was stored.
     public var addresses: [String]
     /// Where HTTP clients find the members.
     public var consoles: [String] = []
@@ -31,8 +31,13 @@ public struct SavedLogin: Equatable, Sendable {
     public init(
         name: String, cluster: String, id: String, role: String, expires: String, given: [String], addresses: [String]
     ) {
-        (self.name, self.cluster, self.id, self.role, self.expires) = (name, cluster, id, role, expires)
-        (self.given, self.addresses) = (given, addresses)
+        self.name = name
+        self.cluster = cluster
+        self.id = id
+        self.role = role
+        self.expires = expires
+        self.given = given
+        self.addresses = addresses
     }
 
     public static var directory: String { DefaultPaths.stateDirectory + "/logins" }
@@ -42,14 +47,7 @@ public struct SavedLogin: Equatable, Sendable {
 
     /// The names of all logins, sorted.
     public static var names: [String] {
-        guard let stream = opendir(directory) else { return [] }
-        defer { closedir(stream) }
-        var names: [String] = []
-        while let entry = readdir(stream) {
-            let name = entryName(entry)
-            if name.hasSuffix(".json") { names.append(String(name.dropLast(5))) }
-        }
-        return names.sorted()
+        directoryEntries(directory).filter { $0.hasSuffix(".json") }.map { String($0.dropLast(5)) }.sorted()
     }
 
     /// Nil if there is no such login. Throws if its file is damaged, because a command must not reach another cluster instead.
@@ -75,7 +73,7 @@ public struct SavedLogin: Equatable, Sendable {
             "given": .array(given.map { .string($0) }), "addresses": .array(addresses.map { .string($0) }),
             "consoles": .array(consoles.map { .string($0) }),
         ]
-        // Concurrent commands would share the temporary file.
+        // Lock the directory, because concurrent commands would otherwise write to the same temporary file.
         let lock = open(SavedLogin.directory, O_RDONLY | O_DIRECTORY | O_CLOEXEC)
         guard lock >= 0 else { throw CoterieError(.failed, "cannot open \(SavedLogin.directory): \(errnoText())") }
         defer { close(lock) }
@@ -108,7 +106,8 @@ public struct SavedLogin: Equatable, Sendable {
         let members = document["members"]?.arrayValue ?? []
         let ordered = members.filter { $0["state"] == "alive" } + members.filter { $0["state"] != "alive" }
         var found = ordered.compactMap { $0["address"]?.stringValue }
-        // A node without a leader may have started a moment ago, and know only a part of its cluster.
+        // Keep the old addresses too if the answering node knows no leader. It may have started a moment ago, and know
+        // only a part of its cluster.
         if !members.contains(where: { $0["role"] == "leader" }) { found += addresses }
         var seen: Set<String> = []
         let current = Array(found.filter { seen.insert($0).inserted }.prefix(SavedLogin.addressLimit))
@@ -125,7 +124,7 @@ public enum ChosenCluster {
         return bytes.flatMap { String(decoding: $0, as: UTF8.self).split(separator: "\n").first.map(String.init) }
     }
 
-    /// Nil returns to the usual search for a cluster.
+    /// Stores the choice. Nil removes the choice, so that programs search for a cluster in the usual way.
     public static func choose(_ name: String?) throws(CoterieError) {
         guard name != self.name else { return }
         guard let name else { return try removeFileDurably(path) }
@@ -139,12 +138,13 @@ extension ClusterPlace {
         guard let login else { return }
         client.query(.members) { answer in
             guard case .success(let members) = answer else { return }
-            let (addresses, consoles) = (login.newAddresses(in: members), SavedLogin.consoles(in: members))
+            let addresses = login.newAddresses(in: members)
+            let consoles = SavedLogin.consoles(in: members)
             guard addresses != nil || consoles != login.consoles, var stored = try? SavedLogin.named(login.name),
                 stored.id == login.id
             else { return }
             (stored.addresses, stored.consoles) = (addresses ?? stored.addresses, consoles)
-            // The old addresses have just worked, and the next command tries again.
+            // A failed write can be ignored: the old addresses have just worked, and the next command tries again.
             try? stored.write()
         }
     }

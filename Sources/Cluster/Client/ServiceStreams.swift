@@ -46,7 +46,7 @@ final class ServiceDial {
         retryTimer = LoopTimer(loop: loop)
     }
 
-    /// - Parameter connection: for the first attempt.
+    /// - Parameter connection: a connection that was opened in advance, used for the first attempt.
     func start(on connection: SpareConnection?, _ done: @escaping (Result<RawStream, CoterieError>) -> Void) {
         self.done = done
         timer.start(after: timeout) { [weak self] in
@@ -66,7 +66,7 @@ final class ServiceDial {
 
     private func search() {
         let finder = ConnectionFinder(
-            loop: loop, book: book, key: key, patience: .until(deadline), givesUpOnNobody: givesUpOnNobody,
+            loop: loop, book: book, key: key, searchLimit: .until(deadline), givesUpOnNobody: givesUpOnNobody,
             backOff: backOff
         ) { [weak self] result in
             guard let self else { return }
@@ -81,7 +81,8 @@ final class ServiceDial {
     }
 
     private func opened(_ connection: OpenConnection) {
-        let (link, node): (FrameLink, NodeID) = (connection.link, connection.welcome.node)
+        let link: FrameLink = connection.link
+        let node: NodeID = connection.welcome.node
         self.link = link
         link.onClose = { [weak self] _ in
             self?.retry(
@@ -136,7 +137,8 @@ final class ServiceDial {
 
 /// Offers a service until it is closed. Registered with one node at a time. Confined to its loop.
 public final class ServiceListener {
-    /// Maximum number of incoming streams that are being accepted. Further ones run into the dialler's timeout.
+    /// Maximum number of incoming streams that are being accepted. Further ones are ignored, so that their clients time
+    /// out.
     static let acceptLimit = 1_024
 
     public let service: String
@@ -202,7 +204,8 @@ public final class ServiceListener {
         self.accepting = [:]
         for accept in accepting.values { accept.cancel() }
         onConnection = nil
-        let (then, onClosed) = (self.then, self.onClosed)
+        let then = self.then
+        let onClosed = self.onClosed
         self.then = nil
         self.onClosed = nil
         onClosed?()
@@ -217,9 +220,10 @@ public final class ServiceListener {
     }
 
     private func search() {
-        let patience: ConnectionFinder.Patience = isFirst ? .until(loop.now + timeout) : .forever
+        let searchLimit: ConnectionFinder.SearchLimit = isFirst ? .until(loop.now + timeout) : .forever
         let finder = ConnectionFinder(
-            loop: loop, book: book, key: key, patience: patience, givesUpOnNobody: givesUpOnNobody, backOff: backOff
+            loop: loop, book: book, key: key, searchLimit: searchLimit, givesUpOnNobody: givesUpOnNobody,
+            backOff: backOff
         ) { [weak self] result in
             guard let self else { return }
             self.finder = nil

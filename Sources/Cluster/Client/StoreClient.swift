@@ -5,7 +5,8 @@ import Protocol
 import Wire
 
 public final class StoreClient {
-    /// A node that works on a request says so every second.
+    /// How long the store may send nothing before the stream counts as broken. A working node sends a `present` frame
+    /// every second.
     static let silence = TimeSpan.seconds(5)
 
     private struct Pending {
@@ -27,14 +28,17 @@ public final class StoreClient {
     private var lastHeard: MonotonicTime
     private var isClosed = false
     private var speed: LinkSpeed?
-    /// The store has said that it takes compressed attachments.
+    /// Whether the store has announced that it accepts compressed attachments.
     private var canCompress = false
 
     /// - Parameter timeout: the longest time for one request.
     public init(
         loop: EventLoop, client: ClusterClient, service: String, speaking streams: StoreProtocol, timeout: TimeSpan
     ) {
-        (self.loop, self.client, self.service, self.timeout) = (loop, client, service, timeout)
+        self.loop = loop
+        self.client = client
+        self.service = service
+        self.timeout = timeout
         (self.streams, decoder) = (streams, FrameDecoder(limit: streams.frameBytes))
         timer = LoopTimer(loop: loop)
         lastHeard = loop.now
@@ -46,7 +50,8 @@ public final class StoreClient {
         dialling = LoopFuture(on: loop) { () throws(CoterieError) in try await self.dial() }
     }
 
-    /// Throws `unavailable` if the stream breaks; the request may then have been carried out.
+    /// Sends a request and returns the answer. Throws `unavailable` if the stream breaks; the request may then have
+    /// been carried out.
     /// - Parameter isRedundant: the attachment is worth compressing on any link.
     nonisolated(nonsending) public func send(_ request: [UInt8], attachment: [UInt8] = [], isRedundant: Bool = false)
         async throws(CoterieError) -> [UInt8]
@@ -60,7 +65,8 @@ public final class StoreClient {
         guard stream === self.stream else { throw broken("was lost") }
         next = (next + 1) % StoreProtocol.compressionBit
         let channel: UInt32 = isSlow ? next | StoreProtocol.compressionBit : next
-        let (sent, began): ([UInt8], MonotonicTime) = (packed ?? attachment, loop.now)
+        let sent: [UInt8] = packed ?? attachment
+        let began: MonotonicTime = loop.now
         var head = ByteWriter()
         if !sent.isEmpty {
             head.u32(UInt32(5 + sent.count))
@@ -142,7 +148,7 @@ public final class StoreClient {
         CoterieError(.unavailable, "the connection to the \(streams.name) \(what)")
     }
 
-    /// Fails the open requests. The next one opens another stream.
+    /// Closes the stream and fails the open requests. The next request opens a new stream.
     private func interrupt(_ what: String) {
         stream?.close()
         stream = nil

@@ -93,8 +93,8 @@ public struct RecoveredLog: Sendable {
     public var hardState: HardState
     /// The newest snapshot, or ``SnapshotMetadata/none``.
     public var snapshot: SnapshotMetadata
-    /// The position before the first of `entries`. At most `snapshot.index`, because some entries are kept
-    /// behind a snapshot.
+    /// The position before the first of `entries`. At most `snapshot.index`, because the log keeps some entries that
+    /// the snapshot already covers.
     public var base: LogPosition
     /// Contiguous from `base.index + 1`, and at least up to `snapshot.index`.
     public var entries: [LogEntry]
@@ -115,10 +115,10 @@ public struct RecoveredLog: Sendable {
 
     public var last: LogPosition { entries.last?.position ?? base }
 
-    /// The initial state of a founding member. Every founder writes the same first entry, the configuration, at
-    /// index 1 of term 1, so that later members receive it by ordinary replication. The driver persists this state
-    /// (see ``PersistRequest``) before it creates the `Raft`. A node that joins later starts from an empty
-    /// `RecoveredLog` instead.
+    /// The initial state of a member that bootstraps the cluster. Every such member writes the same first entry, the
+    /// configuration, at index 1 of term 1, so that later members receive it by ordinary replication. The driver
+    /// persists this state (see ``PersistRequest``) before it creates the `Raft`. A node that joins later starts from
+    /// an empty `RecoveredLog` instead.
     public static func founding(_ configuration: RaftConfiguration) -> RecoveredLog {
         let first = LogEntry(index: 1, term: 1, kind: .configuration, payload: configuration.encoded)
         return RecoveredLog(hardState: HardState(term: 1, vote: nil, commit: 0), entries: [first])
@@ -131,9 +131,9 @@ public struct LogRecovery: Hashable, Sendable {
     /// The *vote floor*: a position at or above the last entry that this node ever acknowledged, in the order of
     /// ``LogPosition``.
     ///
-    /// The floor is exactly that entry if readable records follow the damage, or if a mark or a record's header names
-    /// it. If nothing readable follows, or if it cannot be the end of the log, the index is ``unknownIndex``: any entry
-    /// up to this term may have been acknowledged.
+    /// Usually the journal can still tell which entry was its last, because readable records follow the damage or the
+    /// header of the damaged record is intact. Then the floor is the position of that entry. Otherwise the index is
+    /// ``unknownIndex``, which means that any entry up to the floor's term may have been acknowledged.
     public var floor: LogPosition
     /// Whether term and vote are lost too. Then this node may have voted in any term.
     public var isTermLost: Bool

@@ -27,7 +27,7 @@ struct Progress: Sendable {
     }
 
     let id: NodeID
-    /// Whether the peer votes in the configuration in force. Learners get fewer heartbeats.
+    /// Whether the peer votes in the configuration in force. Learners, which do not vote, get fewer heartbeats.
     var isVoter = false
     var state: State = .probe(awaitingSince: nil)
     /// Index of the last entry that is durable on the peer and equal to the leader's.
@@ -38,12 +38,12 @@ struct Progress: Sendable {
     var sentCommit: UInt64 = 0
     /// Highest index that the leader has reported to this peer as durable on its own disk.
     var toldDurable: UInt64 = 0
-    /// When the last message of this term arrived. Starts with the leadership, so that a new leader does not miss its
-    /// peers at once.
+    /// When the last message of this term arrived. The initial value is the start of the leadership, so that a new
+    /// leader does not consider its peers unreachable at once.
     var lastContact: MonotonicTime
     /// When the peer last acknowledged entries, or when the leader last checked for a lost message.
     var lastProgress: MonotonicTime
-    /// Highest heartbeat round that the peer has answered.
+    /// Heartbeats are numbered by round. This is the highest round that the peer has answered.
     var ackedRound: UInt64 = 0
     private var inflight: [(last: UInt64, bytes: Int)] = []
     private var inflightHead = 0
@@ -56,8 +56,9 @@ struct Progress: Sendable {
         lastProgress = now
     }
 
-    /// Highest index that the peer knows to be committed: either a message said so, or the entry is on the peer's disk
-    /// and, as the peer was told, on the leader's (see Raft+EarlyCommit.swift).
+    /// Highest index that the peer knows to be committed. Either the leader sent that commit index, or the peer can
+    /// infer it: the peer has the entry on its disk and was told that the leader has too, and the two form a majority
+    /// (see Raft+EarlyCommit.swift).
     var knownCommit: UInt64 { max(sentCommit, min(match, toldDurable)) }
 
     var inflightCount: Int { inflight.count - inflightHead }
@@ -87,7 +88,7 @@ struct Progress: Sendable {
         inflightBytes = 0
     }
 
-    /// Records that the peer's log matches up to `newMatch`. Returns whether that is news.
+    /// Records that the peer's log matches up to `newMatch`. Returns whether the match index advanced.
     mutating func accepted(_ newMatch: UInt64) -> Bool {
         let isNew = newMatch > match
         match = max(match, newMatch)

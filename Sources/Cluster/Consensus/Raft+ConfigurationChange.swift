@@ -1,7 +1,8 @@
 // Changes of the group's members (thesis, chapter 4). A configuration is in force as soon as it is appended, committed
 // or not. A configuration ends when its entry is truncated or when a snapshot replaces the log
 // (databendlabs/openraft#1808). Adding or removing a single voter takes one entry. Any larger change goes through a
-// joint configuration, which the leader ends by itself once the joint one is committed, not earlier (camunda#60086).
+// joint configuration, which needs majorities of both the old and the new voters. The leader appends the final
+// configuration by itself, but only after the joint one is committed (camunda#60086).
 import Model
 
 extension Raft {
@@ -48,8 +49,9 @@ extension Raft {
         return member == id ? log.lastIndex : peers.first { $0.id == member }?.match
     }
 
-    /// Members that have answered this leader since `time`. Includes members that it has known only since then. A
-    /// learner is asked less often than a voter, so it has two of its rounds more. Empty if this node does not lead.
+    /// The members that have answered this leader since `time`. A member that the leader began to track after `time`
+    /// counts as having answered. A learner gets heartbeats less often than a voter, so its answer may precede `time`
+    /// by two of its heartbeat intervals (``learnerRound``). Empty if this node does not lead.
     public func peersHeard(since time: MonotonicTime) -> [NodeID] {
         guard role == .leader else { return [] }
         let earlier = time - learnerRound * 2
@@ -62,7 +64,7 @@ extension Raft {
         if !isVoter {
             if role == .preCandidate || role == .candidate { role = .follower }
         } else if electionDeadline > now + electionTimeout {
-            // A learner that becomes a voter no longer has a learner's patience.
+            // A learner that becomes a voter switches from a learner's long leader timeout to the election timeout.
             resetElectionTimer()
         }
         effects.append(.configurationChanged(point.configuration, index: point.index))

@@ -4,8 +4,8 @@
 // soon as its own disk has the same entries. Otherwise the follower would wait for its acknowledgement to reach the
 // leader, for the leader to process it, and for the answer.
 //
-// A follower may therefore know of a commit before the leader does. So the leader must include everything that it has
-// reported when it chooses the index of a linearizable read, see ``possiblyCommitted``.
+// A follower may therefore know of a commit before the leader does. So a linearizable read must wait for the highest
+// index that the leader has reported as durable, and not only for the leader's commit index, see ``possiblyCommitted``.
 import Model
 
 extension Raft {
@@ -35,7 +35,7 @@ extension Raft {
         }
     }
 
-    /// No node can know of a committed entry above this index.
+    /// The highest index that any node may consider committed, including followers that committed early.
     public var possiblyCommitted: UInt64 { max(commitIndex, announcedIndex) }
 
     /// Whether the follower can tell by itself that the entry is committed.
@@ -53,8 +53,8 @@ extension Raft {
         commitByTwoCopies()
     }
 
-    /// Commits entries that are on both the leader's disk and this one, if the two nodes form a majority. After damage,
-    /// this node must first compare its log with the leader's, see `Raft+Recovery.swift`.
+    /// Commits entries that are on both the leader's disk and this one, if the two nodes form a majority. A node that
+    /// started with a damaged disk does not use this shortcut, see `Raft+Recovery.swift`.
     mutating func commitByTwoCopies() {
         guard role == .follower, !isSalvaged, let leader, leadersCopy.term == term, agreedTerm == term else { return }
         let reached = min(leadersCopy.index, agreedIndex, durableIndex)

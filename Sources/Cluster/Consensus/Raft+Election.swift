@@ -4,11 +4,13 @@
 // closes its connections, and peers see that within a millisecond; the driver reports it as `.peerProcessDied`.
 // Followers then ask for votes at once. Voters grant them if they have such evidence too, or no longer hear the leader.
 // Such an election uses pre-vote like any other, and safety never depends on time, so false evidence costs one refused
-// pre-vote. (An early election would break leases on reads, which is why reads use ReadIndex.)
+// pre-vote. (Reads based on a leader lease would be unsafe with such early elections, which is why reads use
+// ReadIndex.)
 //
-// An election waits for two disks in a row, which may take longer than any timeout. Three rules let it finish: a node's
-// timeout does not run while it stores a vote, it supports no other campaign meanwhile, and a candidate still counts the
-// votes of its term while it asks for pre-votes again.
+// An election waits for two disk syncs in a row (the candidate's, then a voter's), which may take longer than any
+// timeout. Three rules let the election finish. A node starts no election while it writes a vote to disk. It also
+// grants no pre-vote during that write. And a candidate that has timed out and asks for pre-votes again still counts
+// late votes for its current term.
 import Model
 import Wire
 
@@ -24,7 +26,7 @@ extension Raft {
         electionDeadline = now + electionTimeout
     }
 
-    /// Tells the round-trip time to a majority of the voters, which the timeouts then allow for.
+    /// Records the round-trip time to a majority of the voters. The election timeouts grow with that time.
     public mutating func noteRoundTrip(_ span: TimeSpan) { timing.noteRoundTrip(span) }
 
     /// Whether this node's vote in this term, for itself or another, is on its way to the disk.
@@ -34,7 +36,8 @@ extension Raft {
         if case .voteResponse(let response) = message { response.term == term } else { false }
     }
 
-    /// The others learn of a vote only now, so the time for their answer begins. Their disks are probably like ours.
+    /// Restarts the election timeout once the vote is on disk, because the vote is sent to other nodes only then. A
+    /// candidate adds its own last sync time, since the voters' disks are probably about as slow.
     mutating func voteWasStored() {
         guard leader == nil else { return }
         electionDeadline = now + (role == .candidate ? campaignTimeout + timing.lastSync : electionTimeout)
@@ -59,7 +62,8 @@ extension Raft {
         let rank = survivors.firstIndex(of: id) ?? 0
         let slot = options.evidenceWindow.nanoseconds / Int64(max(survivors.count, 1)) + timing.distance.nanoseconds
         let jitter = slot > 1 ? Int64(generator.next() % UInt64(slot / 2)) : 0
-        // The first survivor waits a little too: the others need their own evidence before they can grant a vote.
+        // Even the first survivor waits a little: the other voters must notice the leader's death themselves before
+        // they grant a vote.
         let delay = slot * Int64(rank) + slot / 8 + jitter / 2
         fastAttempts = 4
         electionDeadline = min(electionDeadline, now + TimeSpan(nanoseconds: delay))
@@ -76,28 +80,28 @@ extension Raft {
         }
     }
 
-    // MARK: The first question after a start
+    // MARK: The first pre-vote after a start
 
     // If all nodes were restarted, nobody leads, and waiting for the election timeout would waste time. So a voter asks
     // for pre-votes right after its start. An election follows only if *all* voters would elect it: a current leader is
     // one of the voters and would refuse. A majority is not enough here, because voters that have just started have not
     // heard the leader yet either.
 
-    mutating func beginFirstQuestion() {
+    mutating func scheduleFirstPreVote() {
         guard canCampaign else { return }
-        firstQuestionDue = now + options.evidenceWindow * firstQuestionRank
+        firstPreVoteDue = now + options.evidenceWindow * firstPreVoteRank
     }
 
     /// Position of this voter in the order of ids. The voters ask one after another, so that the first is usually
     /// elected before the others ask.
-    private var firstQuestionRank: Int {
+    private var firstPreVoteRank: Int {
         configuration.members.filter { configuration.isVoter($0) }.firstIndex(of: id) ?? 0
     }
 
-    /// Sends the question to all voters that have not agreed yet. Repeated until all have agreed or a regular election
-    /// begins, because some voters may start later.
-    mutating func askFirstQuestion() {
-        firstQuestionDue = now + options.evidenceWindow * (otherVoters.count + 1)
+    /// Sends the first pre-vote request to all voters that have not agreed yet. Repeated until all have agreed or a
+    /// regular election begins, because some voters may start later.
+    mutating func sendFirstPreVote() {
+        firstPreVoteDue = now + options.evidenceWindow * (otherVoters.count + 1)
         guard canCampaign else { return }
         if role != .preCandidate {
             role = .preCandidate
@@ -128,7 +132,7 @@ extension Raft {
     mutating func startPreVote() {
         if role == .follower { ballots = nil }
         role = .preCandidate
-        firstQuestionDue = .distantFuture
+        firstPreVoteDue = .distantFuture
         setLeader(nil)
         resetCampaignTimer()
         votesFor = [id]
@@ -137,8 +141,9 @@ extension Raft {
         for voter in otherVoters { sendNow(voter, .preVote(request)) }
     }
 
-    /// After evidence of the leader's death, a lost round is repeated soon. Otherwise the regular random timeout keeps
-    /// candidates apart.
+    /// Sets the timeout of a pre-vote or election. The first few attempts after evidence of the leader's death get a
+    /// short timeout, so that a failed attempt is repeated soon. Other attempts get the regular random timeout, which
+    /// makes split votes unlikely.
     private mutating func resetCampaignTimer() {
         resetElectionTimer()
         if fastAttempts > 0 {
@@ -150,7 +155,7 @@ extension Raft {
 
     mutating func startElection(isTransfer: Bool) {
         role = .candidate
-        firstQuestionDue = .distantFuture
+        firstPreVoteDue = .distantFuture
         term += 1
         vote = id
         hardStateChanged = true
@@ -159,8 +164,9 @@ extension Raft {
         ballots = []
         if isTransfer { resetElectionTimer() } else { resetCampaignTimer() }
         campaignTimeout = electionDeadline - now
-        // Store the vote before anyone learns of it, including this node itself. Otherwise the node could restart with
-        // a shorter log, and collect votes in the same term that were given to its longer log.
+        // Store the vote before anyone learns of it, including this node itself. Otherwise the node could ask for
+        // votes, crash, and restart with a shorter log and no record of this election. It could then campaign in the
+        // same term again, and count late votes that were granted to its longer log.
         sendWhenDurable(id, .voteResponse(VoteResponse(term: term, granted: true)))
         let request = VoteRequest(term: term, last: log.last, isTransfer: isTransfer)
         for voter in otherVoters { sendWhenDurable(voter, .vote(request)) }
@@ -181,9 +187,9 @@ extension Raft {
     mutating func receivePreVoteResponse(_ response: VoteResponse, from: NodeID) {
         if !response.granted {
             guard response.term > term else { return }
-            // Only a regular pre-vote is repeated below. A first question waits for its next turn, since the refusing
-            // node may be the leader.
-            let wasAsking = role == .preCandidate && firstQuestionDue == .distantFuture
+            // Only a regular pre-vote is repeated below. The first pre-vote after a start waits for its next turn,
+            // since the refusing node may be the leader.
+            let wasAsking = role == .preCandidate && firstPreVoteDue == .distantFuture
             becomeFollower(term: response.term, leader: nil)
             // The pre-vote failed only because of its low term, so repeat it with a higher one. The repetitions end,
             // because each of them requires a higher term.
@@ -193,7 +199,7 @@ extension Raft {
         guard role == .preCandidate, response.term == term + 1 else { return }
         record(from)
         let isEnough =
-            firstQuestionDue == .distantFuture ? configuration.hasQuorum({ votesFor.contains($0) }) : hasAllVotes
+            firstPreVoteDue == .distantFuture ? configuration.hasQuorum({ votesFor.contains($0) }) : hasAllVotes
         if isEnough { startElection(isTransfer: false) }
     }
 
@@ -217,7 +223,7 @@ extension Raft {
         }
         // After granting its vote, a node waits a full election timeout before it competes.
         role = .follower
-        firstQuestionDue = .distantFuture
+        firstPreVoteDue = .distantFuture
         votesFor = []
         resetElectionTimer()
         sendWhenDurable(from, .voteResponse(VoteResponse(term: term, granted: true)))
@@ -252,7 +258,8 @@ extension Raft {
         rebuildPeers()
         setLeader(id)
         effects.append(.becameLeader(term: term))
-        // The AppendEntries message with this entry announces the new leader to every peer (sections 5.4.2 and 8).
+        // Append the no-op entry that starts the term, with the id of this process as its payload. The AppendEntries
+        // message that carries the entry announces the new leader to every peer (sections 5.4.2 and 8).
         var mark = ByteWriter()
         if let run = options.run { mark.u64(run.rawValue) }
         appendOwn(.noop, mark.bytes)

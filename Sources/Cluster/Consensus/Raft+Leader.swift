@@ -111,8 +111,9 @@ extension Raft {
         switch response.outcome {
         case .accepted(let match):
             guard match <= log.lastIndex else {
-                // The peer has committed what this leader never had. The next message names this log's last entry, and
-                // the peer finds the conflict.
+                // The peer acknowledges an index beyond the end of this leader's log, so it has committed entries that
+                // this leader never had. Probe from the end of this log: the peer then detects the conflict with its
+                // own entries.
                 peers[i].forget()
                 peers[i].becomeProbe(next: log.lastIndex + 1)
                 throw .matchBeyondLog(match: match, last: log.lastIndex, from: peers[i].id)
@@ -134,9 +135,10 @@ extension Raft {
         case .rejected(let rejected, let hint):
             receiveRejection(rejected, hint: hint, peer: i)
         case .shortened(let last):
-            // The peer's disk lost entries that it had acknowledged. Committed entries stay committed: the peer's vote
-            // floor protects them in elections until it has them again. But its old acknowledgements must not commit
-            // further entries. If this message is a delayed duplicate, it costs one probe.
+            // The peer's disk lost entries that it had acknowledged, so reset its match index: the old acknowledgements
+            // must not help to commit further entries. Entries that are already committed stay safe, because the peer
+            // refuses to vote for a candidate that lacks them (see Raft+Recovery.swift). If this message is a delayed
+            // duplicate, the reset only costs one probe.
             peers[i].forget()
             if case .snapshot = peers[i].state { return }
             peers[i].becomeProbe(next: min(log.lastIndex + 1, firstDifference(from: last)))
@@ -152,15 +154,15 @@ extension Raft {
         case .probe:
             guard rejected == peers[i].next - 1 else { return }
         }
-        // The log ends before an entry that the peer acknowledged. Either its disk was damaged, or this message is
-        // late. Assuming that the entries are missing is always safe; etcd panics here (etcd-io/etcd#3504).
+        // The peer's log ends before an entry that the peer acknowledged. Either its disk was damaged, or this message
+        // is late. Assuming that the entries are missing is always safe; etcd panics here (etcd-io/etcd#3504).
         if hint.index < peers[i].match { peers[i].forget() }
         peers[i].becomeProbe(next: min(rejected, firstDifference(from: hint)))
     }
 
     /// The first index at which the follower's log may differ from this one. `hint` is the last entry that both may
-    /// have in common. If it lies before the entries in memory, any index at or below the base will do, because the
-    /// follower needs a snapshot anyway.
+    /// have in common. If that entry has been compacted here, the follower needs a snapshot. Then the result is some
+    /// compacted index, which triggers the snapshot transfer.
     private func firstDifference(from hint: LogPosition) -> UInt64 {
         guard hint.index >= log.base.index else { return hint.index + 1 }
         let common = log.lastPosition(atMost: hint)

@@ -1,8 +1,8 @@
 // Writes to stable storage without waiting for them. `takeEffects` combines all changes of term, vote and log into one
-// persist request with a ticket. A message that promises something (a vote, an acknowledgement, a candidacy) is held
-// back until the disk has acknowledged the ticket that covers it. AppendEntries messages are sent at once, so that
-// followers and the leader's own disk write in parallel. The leader counts itself towards a commit only when its own
-// write is durable.
+// persist request with a sequence number, its ticket. A message that promises something (a vote, an acknowledgement, a
+// candidacy) is held back until the disk has acknowledged the ticket that covers it. AppendEntries messages are sent at
+// once, so that followers and the leader's own disk write in parallel. The leader counts itself towards a commit only
+// when its own write is durable.
 import Model
 
 extension Raft {
@@ -35,7 +35,7 @@ extension Raft {
     }
 
     private mutating func release(_ item: Held) {
-        // A promise made in an older term is worthless now.
+        // Drop a vote or acknowledgement of an older term, because it no longer counts.
         guard item.message.term == term else { return }
         if item.to == id {
             if case .voteResponse(let response) = item.message { receiveVoteResponse(response, from: id) }
@@ -84,7 +84,7 @@ extension Raft {
         if role == .leader { advanceCommit() } else { commitByTwoCopies() }
     }
 
-    /// Whether this node's disk is so late that the node should not lead.
+    /// Whether a disk write has been pending for so long that the node should not lead.
     var isDiskStalled: Bool {
         guard let oldest = outstanding.first else { return false }
         return now - oldest.since > timing.diskStallLimit
@@ -124,7 +124,8 @@ extension Raft {
         pendingReset = metadata.position
         pendingTruncate = nil
         requestedIndex = metadata.index
-        // The snapshot itself is durable. If the journal's log ends before it, the next start discards that log.
+        // The stored snapshot makes everything up to its index durable, even before the journal has recorded the reset.
+        // After a crash in between, the next start discards the journal's old log in favor of the snapshot.
         durableIndex = metadata.index
         for i in outstanding.indices { outstanding[i].lastIndex = 0 }
         configurations = [ConfigurationPoint(index: metadata.index, configuration: metadata.configuration)]

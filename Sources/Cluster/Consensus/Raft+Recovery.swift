@@ -17,20 +17,22 @@
 //
 // **Unknown floor.** If nothing readable follows the damage, the last acknowledged entry is unknown. But its term is at
 // most that of the hard state, which is stored before any acknowledgement. So (highest possible index, that term) is a
-// valid floor. The log passes it as soon as the leader of a later term has replicated its first entry: that leader was
-// elected without this member's vote, and therefore has everything that was committed with this member's help. If the
-// leader of that very term still leads, all entries of the term came from it, so the current end of its log is a valid
-// floor too. The member asks the leader for it (``Inquiry``). A nonce excludes answers to an earlier run, which may be
-// too low. The commit index that a leader sends would not suffice instead. A leader that has not committed an entry of
-// its own term may send one that is too low, since it does not know that its older entries are committed. And a leader
-// that led before this member restarted may still count the member's old acknowledgements.
+// valid floor. There are two ways to reach this floor. First, the leader of a later term replicates its first entry to
+// the member. That leader was elected without this member's vote, and therefore has everything that was committed with
+// this member's help. Second, the leader of the floor's term still leads. All entries of that term came from this
+// leader, so the current end of its log is a valid floor too, and the member asks for that position (``Inquiry``). The
+// inquiry carries a nonce, because a delayed answer from before the member's restart may name too low a position. The
+// leader's commit index cannot serve as the floor, for two reasons. A new leader's commit index may be too low until it
+// has committed an entry of its own term. And a leader that already led before the member's restart may still commit
+// further entries by counting the member's old acknowledgements.
 //
 // **What the leader remembers.** The leader's `match` for this member may be too high. No committed entry is lost by
-// that, because the floor stands for the old acknowledgements in every election. But `match` also limits the commit
-// index in heartbeats, which means "committed, and in your log", and here that may be false. The log before the damage
-// may even contain entries that had been replaced, if the truncation was lost. So in a run that started with damage, a
-// heartbeat's commit index counts only as far as this run has compared its log with that leader's. Until then the
-// member answers with ``AppendResponse/Outcome/shortened(last:)``, and the leader resets `match`.
+// that, because the floor stands for the old acknowledgements in every election. But the leader also uses `match` to
+// cap the commit index in a heartbeat, and a follower normally trusts that its own entries up to that index are the
+// committed ones. After damage that may be false: if a truncation record was lost, the member's log contains entries
+// that had been replaced. So a process that started with damage commits only entries that it has compared with the
+// current leader's log since its start. If it has compared none, or a heartbeat names a higher index, the member
+// answers with ``AppendResponse/Outcome/shortened(last:)``, and the leader resets `match`.
 //
 // **Lost term and vote.** Without them even an acknowledgement is dangerous: a leader of an old term could use it to
 // commit, although this member had voted for the leader's successor. So the member ignores all messages except answers
@@ -38,12 +40,13 @@
 // configurations that the answers name. Each candidate that this member may have voted for, and each leader that it may
 // have followed, stored its term before it contacted the member. So the highest reported term is an upper bound for the
 // member's promises. The member enters that term with its vote used, and votes only in higher terms. A member in this
-// state answers no inquiries, so two of them wait for a human. There is one remaining gap: a vote for a voter whose
-// configuration is unknown to everyone who answered.
+// state answers no inquiries, so if two voters lose their terms, an operator must intervene. One case is not covered:
+// the member may have voted for a candidate that is a voter only in a configuration which none of the answering nodes
+// knows.
 //
-// **A majority damaged at the same place.** None of these members reaches its floor with the help of the others, none
-// is elected, and none helps to elect a log without the entry. So there is no leader until an intact copy returns,
-// which all of them may elect.
+// **A majority damaged at the same place.** If a majority has lost the same entry, none of those members can reach its
+// floor or be elected, and none votes for a candidate that lacks the entry. So there is no leader until a member with
+// an intact log returns. The damaged members may all vote for that one.
 import Model
 
 extension Raft {
@@ -72,7 +75,8 @@ extension Raft {
     mutating func settleRecovery() {
         guard let recovery, recovery.isSettled(by: log.last) else { return }
         self.recovery = nil
-        // Votes that follow wait for the same disk write, like every message that depends on the log.
+        // The next persist request records the end of the recovery. Votes granted from now on are sent only after that
+        // request is durable.
         pendingRecovered = true
         effects.append(.recovered(through: log.last))
     }
@@ -122,7 +126,7 @@ extension Raft {
 
     // MARK: Lost term and vote
 
-    /// All other voters that this node's log or an answer names.
+    /// All other voters that this node knows of, from its own configuration or from the answers to its inquiries.
     private var knownVoters: [NodeID] {
         var all = otherVoters
         for voter in votersTold where voter != id && !all.contains(voter) { all.append(voter) }
@@ -150,7 +154,8 @@ extension Raft {
             }
             termMayBeKnown()
         case .heartbeat, .append:
-            // A leader that contacts this node can be asked too, even if the log has lost the configuration.
+            // Ask a leader that contacts this node for its term too. The damaged log may have lost the configuration,
+            // so this leader may be the only voter that the node can find.
             if !termsToldBy.contains(peer) { ask(peer) }
         default: break
         }
@@ -158,7 +163,8 @@ extension Raft {
 
     private mutating func termMayBeKnown() {
         guard var current = recovery, current.isTermLost else { return }
-        // The only voter of its group made promises to nobody else, so it need not ask anyone.
+        // Wait for at least one answer, unless this node is the only voter. A sole voter cannot have voted for or
+        // followed another node, so it need not ask anyone.
         guard configuration.voters == [id] || !termsToldBy.isEmpty else { return }
         guard knownVoters.allSatisfy({ termsToldBy.contains($0) }) else { return }
         term = max(term, highestTermTold, current.floor.term)

@@ -54,7 +54,8 @@ extension Raft {
     // MARK: Sending (leader)
 
     mutating func startSnapshot(to i: Int) {
-        // There always is a snapshot here: if the log no longer starts at its first entry, a snapshot covers the rest.
+        // There always is a snapshot here: if the log no longer starts at its first entry, a snapshot covers the
+        // compacted entries.
         peers[i].becomeSnapshot(snapshot, now: now)
         continueSnapshot(to: i, offset: 0)
     }

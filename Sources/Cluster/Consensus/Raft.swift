@@ -140,10 +140,11 @@ public struct Raft: Sendable {
     var storageFailed = false
 
     // State after damage to the disk, see Raft+Recovery.swift.
-    /// Whether this run started with a damaged disk. Other nodes may count on acknowledgements for entries that are
-    /// missing here.
+    /// Whether this process started with a damaged disk. If so, it may have acknowledged entries before its restart
+    /// that are now missing here, and that other nodes still count on.
     let isSalvaged: Bool
-    /// Up to `agreedIndex`, this run has verified that its log equals that of the leader of `agreedTerm`.
+    /// Since its start, this process has verified that its log equals the leader's up to `agreedIndex`. `agreedTerm` is
+    /// that leader's term.
     var agreedTerm: UInt64 = 0
     var agreedIndex: UInt64 = 0
     var inquiryNonce: UInt64 = 0
@@ -165,16 +166,18 @@ public struct Raft: Sendable {
     var deadLeader: NodeID?
     /// Number of elections that may still use the short timeout after evidence of the leader's death.
     var fastAttempts = 0
-    /// When this voter, having just started, asks the others whether they would elect it. `.distantFuture` once it
-    /// heard a leader or took part in an election.
-    var firstQuestionDue: MonotonicTime = .distantFuture
-    /// Whether this node already used its grace period for a stalled process. A leader's message allows a new one.
+    /// When this voter, having just started, next asks the other voters for a pre-vote without waiting for the election
+    /// timeout. `.distantFuture` once it has heard a leader or taken part in an election.
+    var firstPreVoteDue: MonotonicTime = .distantFuture
+    /// Whether this node has already extended its timeouts because its own process was stalled, see `graceForOwnStall`.
+    /// A message from a leader resets the flag.
     var stallGraceUsed = false
     /// Who has granted the current pre-vote.
     var votesFor: [NodeID] = []
-    /// Who has voted for this node in this term; nil if it is no candidate of this term, or has followed or led since.
+    /// The nodes that have voted for this node in the current term. Nil if this node did not stand in this term's
+    /// election, or has become a follower or the leader since.
     var ballots: [NodeID]?
-    /// How long this candidate waits for votes, apart from the time of the disks.
+    /// How long this candidate waits for votes, apart from the time that disk syncs take.
     var campaignTimeout: TimeSpan = .zero
     /// For each peer, the last pre-vote request that was refused only because the leader seemed alive.
     var deferredPreVotes: [(from: NodeID, request: VoteRequest, at: MonotonicTime)] = []
@@ -185,11 +188,13 @@ public struct Raft: Sendable {
     // State of leaders.
     var peers: [Progress] = []
     var heartbeatDue: MonotonicTime = .distantFuture
-    /// Position among the learners of the one that gets the next regular heartbeat.
+    /// Learners get their regular heartbeats in turn. This is the position, in the list of learners, of the one that is
+    /// next.
     var nextLearner = 0
     /// When to tell idle followers of a new commit index.
     var commitNoticeDue: MonotonicTime = .distantFuture
-    /// Until then this leader does not step down for a lost quorum, because it was stalled itself.
+    /// Until this time, the leader does not step down for a lost quorum. Set after its own process was stalled and
+    /// could not read the followers' answers.
     var quorumGraceUntil: MonotonicTime = .zero
     /// Highest index that this leader has reported as durable on its own disk. Followers may already have
     /// committed up to here.
@@ -229,8 +234,8 @@ public struct Raft: Sendable {
                 configurations.append(ConfigurationPoint(index: entry.index, configuration: configuration))
             }
         }
-        // If the last entry has a higher term than the hard state, this node was in that term but did not vote in it: a
-        // vote would have been stored.
+        // Take the term of the last entry if it is higher than the term in the hard state. The node cannot have voted
+        // in that higher term, because a vote would have updated the hard state.
         let lastTerm = log.last.term
         term = max(recovered.hardState.term, lastTerm)
         vote = recovered.hardState.term >= lastTerm ? recovered.hardState.vote : nil
@@ -244,11 +249,12 @@ public struct Raft: Sendable {
         isSalvaged = recovered.recovery != nil
         resetElectionTimer()
         if isSalvaged { beginRecovery() }
-        beginFirstQuestion()
+        scheduleFirstPreVote()
     }
 
     /// Processes one event. If this throws a ``RaftViolation``, the state is still valid; the driver should log the
-    /// error. After `conflictsWithCommitted` it must also find out which of the two histories is to stay.
+    /// error. After `conflictsWithCommitted` the sender's log contradicts an entry committed here, and the driver must
+    /// also find out which of the two logs the cluster keeps.
     public mutating func handle(_ input: RaftInput, now: MonotonicTime) throws(RaftViolation) {
         self.now = max(self.now, now)
         switch input {
@@ -314,10 +320,11 @@ public struct Raft: Sendable {
     /// When the driver must pass the next `.timer`; ``MonotonicTime/distantFuture`` if never.
     public var nextDeadline: MonotonicTime {
         if storageFailed { return .distantFuture }
-        return min(protocolDeadline, role == .leader ? commitNoticeDue : firstQuestionDue)
+        return min(protocolDeadline, role == .leader ? commitNoticeDue : firstPreVoteDue)
     }
 
-    /// The next heartbeat, transfer or election timeout. If it is long past, this process was stalled.
+    /// The time of the next heartbeat, or of the timeout of a leadership transfer or an election. If that time is long
+    /// past, this process was stalled.
     private var protocolDeadline: MonotonicTime {
         switch role {
         case .leader: min(heartbeatDue, transfer?.deadline ?? .distantFuture)
@@ -339,7 +346,7 @@ public struct Raft: Sendable {
         switch role {
         case .leader: leaderTick()
         case .follower, .preCandidate, .candidate:
-            if now >= electionDeadline { electionTimedOut() } else if now >= firstQuestionDue { askFirstQuestion() }
+            if now >= electionDeadline { electionTimedOut() } else if now >= firstPreVoteDue { sendFirstPreVote() }
         }
     }
 
@@ -364,7 +371,9 @@ public struct Raft: Sendable {
             return
         }
         switch message {
-        // An answer would depose the leader before this candidate can ask for votes, and others would start campaigns.
+        // Ignore the old leader while this candidate writes its own vote to disk. An answer would carry the higher term
+        // and depose the leader before this candidate can ask for votes. The other voters would then start competing
+        // elections.
         case .append where isOvertaking(message), .heartbeat where isOvertaking(message): break
         case .preVote(let request): receivePreVote(request, from: from)
         case .vote(let request): receiveVote(request, from: from)
@@ -435,7 +444,8 @@ public struct Raft: Sendable {
     private mutating func hearLeader(_ from: NodeID, term messageTerm: UInt64) throws(RaftViolation) -> Bool {
         if messageTerm < term { return false }
         if messageTerm == term && role == .leader {
-            // A voter has forgotten its vote. Only a new term ends two leaderships of one term.
+            // Two nodes lead the same term, so a voter must have forgotten its vote. Start a new term, which deposes
+            // both.
             becomeFollower(term: term + 1, leader: nil)
             throw .twoLeaders(term: messageTerm, other: from)
         }
@@ -443,11 +453,11 @@ public struct Raft: Sendable {
         if messageTerm > term || role != .follower { becomeFollower(term: messageTerm, leader: from) }
         setLeader(from)
         lastLeaderContact = now
-        firstQuestionDue = .distantFuture
+        firstPreVoteDue = .distantFuture
         deadLeader = nil
         fastAttempts = 0
         stallGraceUsed = false
-        electionDeadline = now + leaderPatience
+        electionDeadline = now + leaderTimeout
         return true
     }
 

@@ -45,8 +45,8 @@ public enum RaftInput: Sendable {
 public enum RaftEffect: Sendable {
     case persist(PersistRequest)
     case send(to: NodeID, RaftMessage)
-    /// Newly committed entries of all kinds. The entries are contiguous and start after the snapshot that this run
-    /// started from. Each entry is delivered once per run of the process.
+    /// Newly committed entries of all kinds. The entries are contiguous and start after the snapshot that the process
+    /// loaded at its start. Each entry is delivered once per process, and so again after a restart.
     case committed([LogEntry])
     /// The reads may be answered from a state that has applied `index`.
     case readReady(contexts: [UInt64], index: UInt64)
@@ -67,7 +67,7 @@ public enum RaftEffect: Sendable {
     /// Replace the state machine's state with this stored snapshot.
     case restoreSnapshot(SnapshotMetadata)
     /// The node has received everything again that its damaged disk had lost. From now on it votes normally and may
-    /// lead. `through` is the end of its log. Use this effect for log messages; the journal learns the fact from
+    /// lead. `through` is the end of its log. This effect is only for diagnostics; the journal learns the fact from
     /// ``PersistRequest/recovered``.
     case recovered(through: LogPosition)
 }
@@ -116,7 +116,7 @@ public struct PersistRequest: Hashable, Sendable {
         self.recovered = recovered
     }
 
-    /// The request that a founding member writes before its first start.
+    /// The request that a member that bootstraps the cluster writes before its first start.
     public static func founding(_ recovered: RecoveredLog) -> PersistRequest {
         PersistRequest(ticket: 0, hardState: recovered.hardState, entries: recovered.entries)
     }
@@ -134,7 +134,7 @@ public struct SnapshotSend: Hashable, Sendable {
 /// The reason why a proposal was refused. Nothing has changed.
 public enum ProposeError: Error, Hashable, Sendable, CustomStringConvertible {
     case notLeader(hint: NodeID?)
-    /// Leadership is being transferred to this node.
+    /// Leadership is being transferred to the node `to`.
     case transferring(to: NodeID)
     /// Too many bytes are waiting to be committed. Try again later.
     case overloaded(uncommittedBytes: Int, limit: Int)
@@ -157,8 +157,8 @@ public enum ProposeError: Error, Hashable, Sendable, CustomStringConvertible {
     }
 }
 
-/// A message that a correct peer would never send. The log did not change. Log it as an error: it indicates a bug, a
-/// confused identity, or a disk that lost data.
+/// A message that a correct peer would never send. The Raft log did not change. Report the violation as an error: it
+/// indicates a bug, a confused identity, or a disk that lost data.
 public enum RaftViolation: Error, Hashable, Sendable, CustomStringConvertible {
     case twoLeaders(term: UInt64, other: NodeID)
     case conflictsWithCommitted(index: UInt64, from: NodeID)

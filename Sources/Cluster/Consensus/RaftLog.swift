@@ -25,8 +25,9 @@ struct RaftLog: Sendable {
 
     func contains(_ position: LogPosition) -> Bool { term(at: position.index) == position.term }
 
-    /// Whether a log with an entry at this position certainly has another entry there than this one. Before `base` only
-    /// the term can tell, because terms never decrease along a log.
+    /// Whether this log certainly conflicts with a log that contains an entry at `position`. For an index before
+    /// `base`, the entry here is compacted and its term unknown. Then a conflict is certain only if `position` has a
+    /// higher term than `base`, because terms never decrease along a log.
     func contradicts(_ position: LogPosition) -> Bool {
         if position.index < base.index { return position.term > base.term }
         guard let known = term(at: position.index) else { return false }
@@ -43,7 +44,8 @@ struct RaftLog: Sendable {
         return Array(entries[offset(first)...offset(last)])
     }
 
-    /// Entries from `first` on, up to the limits but at least one if there is any, and their total cost.
+    /// Entries from `first` on, up to the limits but at least one if there is any, and their total size
+    /// (``LogEntry/cost``).
     func batch(from first: UInt64, maxEntries: Int, maxBytes: Int) -> (entries: [LogEntry], bytes: Int) {
         guard first <= lastIndex else { return ([], 0) }
         let start = offset(first)
@@ -88,8 +90,9 @@ struct RaftLog: Sendable {
         bytes = 0
     }
 
-    /// The last entry at or below `position.index` whose term is at most `position.term`, or `base` if there is none.
-    /// Two conflicting logs can agree up to there at most. Leader and follower use it to skip a whole term per message.
+    /// The last entry at or below `position.index` whose term is at most `position.term`, or `base` if there is none. A
+    /// log that contains `position` cannot match this log beyond the returned entry. In their search for the last
+    /// common entry, leader and follower can thus skip a whole term with each message.
     func lastPosition(atMost position: LogPosition) -> LogPosition {
         var index = min(position.index, lastIndex)
         while index > base.index {
@@ -102,7 +105,7 @@ struct RaftLog: Sendable {
 }
 
 extension RaftLog {
-    /// Total cost of the entries after `index`.
+    /// Total size (``LogEntry/cost``) of the entries after `index`.
     func bytesAfter(_ index: UInt64) -> Int {
         var total = 0
         var i = entries.count - 1

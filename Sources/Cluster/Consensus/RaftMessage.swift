@@ -17,7 +17,7 @@ public enum RaftMessage: Hashable, Sendable {
     case installSnapshotResponse(InstallSnapshotResponse)
     /// Tells the receiver to start an election at once, because the leader hands over leadership.
     case timeoutNow(TimeoutNow)
-    /// A question from a node whose disk was damaged. Changes no state at the receiver.
+    /// A request from a node whose disk was damaged. Changes no state at the receiver.
     case inquiry(Inquiry)
     case inquiryResponse(InquiryResponse)
 }
@@ -27,7 +27,8 @@ public struct VoteRequest: Hashable, Sendable {
     public var term: UInt64
     /// The last entry in the candidate's log.
     public var last: LogPosition
-    /// Set if the leader itself asked for this election. Voters then grant it although they hear the leader.
+    /// Set if the leader itself asked for this election. Voters then grant their votes even though they still hear the
+    /// leader.
     public var isTransfer: Bool
 
     public init(term: UInt64, last: LogPosition, isTransfer: Bool) {
@@ -174,7 +175,8 @@ public struct Inquiry: Hashable, Sendable {
 }
 
 public struct InquiryResponse: Hashable, Sendable {
-    /// At least as high as every term in which the sender has asked for votes, voted or acknowledged.
+    /// The sender's current term. It is at least as high as every term in which the sender has asked for votes, voted
+    /// or acknowledged entries.
     public var term: UInt64
     public var nonce: UInt64
     /// The last index in the leader's log. Nil if the sender does not lead `term`.

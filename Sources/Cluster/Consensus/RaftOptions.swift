@@ -5,10 +5,11 @@ import Model
 public struct RaftOptions: Hashable, Sendable {
     /// Time between two heartbeats of a leader.
     public var heartbeat: TimeSpan = .milliseconds(50)
-    /// Time between two heartbeats to a learner that is up to date. Longer if there are so many learners that
-    /// ``learnersPerHeartbeat`` limits them; see ``Raft/learnerRound``.
+    /// Time between two heartbeats to a learner that is up to date. The time is longer if ``learnersPerHeartbeat`` does
+    /// not allow all learners a heartbeat within it; see ``Raft/learnerRound``.
     public var learnerHeartbeat: TimeSpan = .seconds(1)
-    /// Maximum number of learners that are up to date and still get a heartbeat at the same time as the voters.
+    /// Maximum number of learners that get their regular heartbeat along with one heartbeat to the voters. The learners
+    /// take turns.
     public var learnersPerHeartbeat = 10
     /// A follower starts an election after a random time in this range without a message from the leader. The minimum
     /// is five heartbeats, and the range is wide enough that two followers seldom start at the same time.
@@ -33,12 +34,14 @@ public struct RaftOptions: Hashable, Sendable {
     public var maxPendingReads = 65_536
     /// How long a leader waits for the acknowledgement of a snapshot chunk before it sends the chunk again.
     public var snapshotRetry: TimeSpan = .seconds(2)
-    /// Number and size of entries kept behind a snapshot, so that a follower that is a little behind needs no snapshot.
+    /// Maximum number and size of entries that the log keeps although a snapshot covers them, so that a follower that
+    /// is a little behind needs no snapshot.
     public var trailingEntries = 16_384
     public var trailingBytes = 8 << 20
 
-    /// The process that this node runs in. Stands in the first entry of each term that the process leads, so that the
-    /// leaders of one term can be told apart: there are two if a data directory was copied and both nodes voted.
+    /// The id of the process that this node runs in. A leader writes it into the first entry of its term, so that two
+    /// leaders of the same term can be told apart. A term can have two leaders if a data directory was copied and both
+    /// copies voted.
     public var run: RunID?
 
     public init() {}

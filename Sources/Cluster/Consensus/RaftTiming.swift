@@ -2,14 +2,14 @@
 import Model
 
 struct RaftTiming: Sendable {
-    /// Round trips up to this are covered by the options.
+    /// The timeouts in ``RaftOptions`` already allow for round trips up to this length.
     private static let localRoundTrip = TimeSpan.milliseconds(20)
-    /// Bounds the effect of a wrong measurement.
+    /// Measured round trips and syncs are capped at these values, so that a wrong measurement has a bounded effect.
     private static let longestRoundTrip = TimeSpan.seconds(1)
     private static let longestSync = TimeSpan.seconds(5)
 
     private let options: RaftOptions
-    /// The part of the round trip that the options do not cover.
+    /// The amount by which the measured round trip exceeds ``localRoundTrip``.
     private(set) var distance = TimeSpan.zero
     /// How long the last two writes took, including their time in the disk's queue.
     private(set) var lastSync = TimeSpan.zero
@@ -23,16 +23,19 @@ struct RaftTiming: Sendable {
 
     mutating func noteSync(_ span: TimeSpan) { (syncBefore, lastSync) = (lastSync, min(span, RaftTiming.longestSync)) }
 
-    /// One slow write says nothing about the next.
+    /// The shorter of the last two sync times, so that a single slow write does not lengthen the timeouts.
     private var usualSync: TimeSpan { min(lastSync, syncBefore) }
 
-    /// The range grows with the round trip, so that one candidate still tends to finish before the next begins.
+    /// The range of the election timeout grows with the round trip, so that one candidate still tends to finish before
+    /// the next begins.
     var electionMin: TimeSpan { options.electionTimeoutMin + distance * 2 }
     var electionMax: TimeSpan { options.electionTimeoutMax + distance * 4 }
 
-    /// The target of a transfer writes the last entries, then its vote, and then this node writes its own.
+    /// The timeout of a leadership transfer. It allows for three syncs in a row: the target writes the last entries,
+    /// then its vote, and then this node writes its own vote.
     var transferLimit: TimeSpan { electionMax + usualSync * 3 }
 
-    /// A disk that is always slow does not hang.
+    /// How long a sync may take before the disk counts as hung. The limit grows with the usual sync time, so that a
+    /// disk that is always slow is not mistaken for a hung one.
     var diskStallLimit: TimeSpan { max(options.diskStallLimit, usualSync * 4) }
 }

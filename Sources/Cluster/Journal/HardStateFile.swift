@@ -54,8 +54,8 @@ struct HardStateFile: Sendable {
             for copy in 0..<2 {
                 let start = slot * slotBytes + copy * copyOffset
                 guard let found = try decode(Array(bytes[start..<start + RecordFormat.sector])) else { continue }
-                // Ignore a copy that belongs to the other slot. The disk wrote it to the wrong place, perhaps over
-                // a newer one.
+                // Odd sequence numbers belong in slot 0, and even ones in slot 1. Ignore a copy in the wrong slot: the
+                // disk misplaced that write, and may have overwritten a newer copy.
                 guard found.sequence % 2 == (slot == 0 ? 1 : 0) else { continue }
                 if found.sequence > newest?.sequence ?? 0 { newest = found }
             }
@@ -136,7 +136,8 @@ struct HardStateFile: Sendable {
     }
 
     /// Opens an existing file and writes both copies of the newest record again. A crash may have left only one valid
-    /// copy, so that the next damage would lose the record. The caller must sync before it makes any promise.
+    /// copy, so that the next damage would lose the record. The caller must sync before it sends a vote or an
+    /// acknowledgement.
     static func open(_ disk: any Disk, found: Copy) throws(DiskError) -> HardStateFile {
         let hardState = HardStateFile(
             file: try disk.open(name, .readWrite), state: found.state, sequence: found.sequence,

@@ -1,7 +1,7 @@
 // Makes a damaged journal usable again without deleting any data. The part of the log before the damage moves to a new
 // segment. The old segments are kept under other names: they contain acknowledged entries that may exist nowhere else
-// at the moment. The damaged segments are deleted only after the log has reached the vote floor (see
-// `Raft+Recovery.swift` in Consensus).
+// at the moment. They are deleted only after the log has again reached the vote floor, the last position that this node
+// may have acknowledged (see `Raft+Recovery.swift` in Consensus).
 //
 // A crash at any point leaves either the old journal, damaged as before, or the new one with its recovery record:
 //
@@ -49,7 +49,7 @@ extension Journal {
         }
     }
 
-    /// Writes the whole known log as a single batch into a segment of its own.
+    /// Writes the usable part of the log, `log`, as a single batch into a new segment named `salvage.tmp`.
     private static func writeSalvaged(
         _ disk: any Disk, _ options: JournalOptions, serial: UInt64, _ log: RecoveredLog
     ) throws(DiskError) {
@@ -96,8 +96,8 @@ extension Journal {
                 try disk.rename(name, to: setAsideName(name))
                 changed = true
             } else if name == salvageName {
-                // The segment is complete, because the recovery record names it. Delete it if it belongs to an
-                // earlier recovery.
+                // If the recovery record names the serial of this temporary segment, the segment is complete and gets
+                // its final name. Otherwise the file is left over from an earlier recovery, and is deleted.
                 let file = try disk.open(name, .readOnly)
                 let sector = try disk.read(file, at: 0, count: RecordFormat.sector)
                 disk.close(file)
@@ -112,8 +112,8 @@ extension Journal {
         if changed { try disk.syncDirectory() }
     }
 
-    /// Ends the recovery when the log is complete again: deletes the damaged segments, then the record. If a crash
-    /// comes in between, the next run repeats it.
+    /// Ends the recovery when the log is complete again: deletes the damaged segments, then the recovery record. After
+    /// a crash between the two steps, the next run calls this function again.
     static func endRecovery(_ disk: any Disk) throws(DiskError) {
         for name in try disk.list() where name.hasPrefix(setAsidePrefix) { try disk.remove(name) }
         try disk.syncDirectory()

@@ -23,12 +23,12 @@ import Wire
 ///     segment-2   | header | batch | batch | 0 0 0 |    the active segment
 ///     spare-3     | 0 0 0 0 0 0 0 0 0 0 0 0 0 0 0 0 |    prepared while the disk is idle
 ///
-/// A batch consists of entries, truncations and resets, and ends with a mark. The mark tells a complete batch from one
-/// that a crash cut short.
+/// A batch consists of entries, truncations and resets (records that discard the whole log in favor of a snapshot), and
+/// ends with a record called the mark. The mark tells a complete batch from one that a crash cut short.
 ///
 /// Literature: Mohan et al., "ARIES" (1992), for write-ahead logging; Alagappan et al., "Protocol-aware recovery for
 /// consensus-based storage" (FAST '18), for telling a crash from corruption; Rebello et al., "Can applications recover
-/// from fsync failures?" (ATC '20), for fencing.
+/// from fsync failures?" (ATC '20), for fencing, which here means refusing all writes after one has failed.
 public struct Journal: Sendable {
     let disk: any Disk
     public let options: JournalOptions
@@ -115,8 +115,8 @@ public struct Journal: Sendable {
     }
 
     /// Syncs everything that was read. If the previous process died between a write and its sync, the data came from
-    /// the system's memory. A power failure could still take it back, so it must be durable before the node makes any
-    /// promise based on it.
+    /// the page cache and could still be lost in a power failure. It must be durable before the node sends a vote or an
+    /// acknowledgement that depends on it.
     private func syncWhatWasRead() throws(DiskError) {
         if hardStateFile.file.descriptor >= 0 { try disk.sync(hardStateFile.file) }
         if let active { try disk.sync(active.file) }
@@ -143,7 +143,7 @@ public struct Journal: Sendable {
         chain = loaded.tail?.chain ?? 0
         spares = []
         for name in loaded.spares {
-            // A spare that is too large is created anew.
+            // A spare file that is larger than a segment is not reused, but created again.
             let file = try disk.open(name, .readOnly)
             let size = try disk.size(file)
             disk.close(file)
@@ -195,14 +195,15 @@ public struct Journal: Sendable {
     ///
     /// After `noSpace`, `notContiguous` or `tooLarge`, none of the requests counts and the journal remains usable. Term
     /// and vote may have been stored already, which is harmless, because Raft had decided them. After `failed` the
-    /// journal is fenced.
+    /// journal is fenced: it refuses all further writes.
     @discardableResult
     public mutating func write(_ requests: [PersistRequest]) throws(JournalError) -> JournalPosition {
         if let fence { throw .fenced(fence) }
         if isDamaged { throw .damaged }
         let after = try check(requests)
         if let state = requests.last(where: { $0.hardState != nil })?.hardState {
-            // Write term and vote first. A log that is older than its term is always valid.
+            // Write term and vote before the entries. After a crash in between, the current term is ahead of the log,
+            // which is a valid state in Raft.
             try guarded { journal throws(DiskError) in try journal.hardStateFile.write(state, to: journal.disk) }
         }
         if requests.contains(where: { $0.reset != nil || $0.truncateFrom != nil || !$0.entries.isEmpty }) {
@@ -219,7 +220,7 @@ public struct Journal: Sendable {
         return JournalPosition(segment: active?.serial ?? 0, offset: active?.offset ?? 0, last: terms.last)
     }
 
-    /// Runs a disk operation. Any error except a full disk fences the journal.
+    /// Runs a disk operation. Any error except a full disk fences the journal: all later writes are refused.
     private mutating func guarded(_ body: (inout Journal) throws(DiskError) -> Void) throws(JournalError) {
         do throws(DiskError) {
             try body(&self)
@@ -230,7 +231,8 @@ public struct Journal: Sendable {
         }
     }
 
-    /// Returns the terms of the log as they will be after the requests. Throws if the entries do not continue the log.
+    /// Returns the term of each log entry as it will be after the requests are applied. Throws if the new entries do
+    /// not continue the log.
     private func check(_ requests: [PersistRequest]) throws(JournalError) -> TermRuns {
         var after = terms
         for request in requests {
@@ -365,7 +367,7 @@ public struct Journal: Sendable {
             index = spares.count - 1
         }
         guard let index else { preconditionFailure("a spare was just added") }
-        // Each slice costs a sync, and the write waits for all of them.
+        // Zero the spare in large slices, because each slice costs a sync and the pending write waits for all slices.
         let slice: Int = max(options.maintenanceBytes, spares[index].bytes / 8)
         while !spares[index].isReady { try spares[index].prepareSlice(disk, limit: slice) }
         return index
@@ -433,7 +435,8 @@ public struct Journal: Sendable {
             let name = SpareSegment.name(nextSpare)
             nextSpare += 1
             try disk.rename(segment.name, to: name)
-            // Make the removal of the old name durable before the content is overwritten.
+            // Sync the rename before the file is zeroed. Otherwise a crash could leave a zeroed file under a segment's
+            // name.
             try disk.syncDirectory()
             spares.append(SpareSegment(name: name, bytes: segment.bytes, mayBeZero: true))
         } else {

@@ -40,8 +40,8 @@ extension Journal {
         }
     }
 
-    /// Returns the same result as a start would, without changing anything. Entries lost by damage are missing;
-    /// `outcome` and `report` list them.
+    /// Returns the same result as opening the journal would, without changing anything. Entries lost by damage are
+    /// missing; `outcome` and `report` list them.
     public static func read(
         disk: any Disk, identity: JournalIdentity, snapshot: SnapshotMetadata
     ) throws(JournalError) -> RecoveredJournal {

@@ -21,11 +21,13 @@ struct LoadedJournal {
     var hardState: HardStateFile.Contents
     var torn: TornTail?
     var record = RecoveryRecord.Contents.absent
-    /// The highest serial of all segments, including those set aside.
+    /// The highest serial number of all segments, including damaged ones that a salvage has set aside (renamed and
+    /// taken out of the log).
     var highestSerial: UInt64 = 0
     var report = JournalReport()
 
-    /// Segments with a lower serial have been set aside.
+    /// The serial of the first valid segment according to the recovery record, or 0 without a valid record. Segments
+    /// with a lower serial have been set aside.
     var recordedFirstSerial: UInt64 { if case .valid(let record) = record { record.firstSerial } else { 0 } }
 
     /// Reads all files. Calls `visit` with every event of every segment, oldest first.
@@ -138,7 +140,8 @@ struct LoadedJournal {
                     entry.firstIndex = min(entry.firstIndex ?? .max, record.header.index)
                     entry.lastIndex = max(entry.lastIndex ?? 0, record.header.index)
                 case .reset:
-                    // The reset replaced everything in earlier segments.
+                    // A reset record discards the whole log in favor of a snapshot, so the earlier segments are no
+                    // longer needed.
                     wasReset = true
                     maxIndex = record.header.index
                 case .truncate, .mark: break
@@ -175,7 +178,8 @@ struct LoadedJournal {
         case .damaged(let reason):
             damages.append(Damage(place: .hardState, reason: reason, firstIndex: 0, lastIndex: 0, term: nil))
         }
-        // Damage below the snapshot loses nothing, provided that the end of the log is certain.
+        // Ignore damage that only affects entries which the snapshot covers. That is safe only if the replay is certain
+        // where the log ends.
         if !replay.isEndDoubtful {
             damages.removeAll { damage in
                 guard damage.place != .hardState, let last = damage.lastIndex else { return false }
@@ -185,7 +189,8 @@ struct LoadedJournal {
         let (base, entries, needsReset) = retained(snapshot, &damages)
         let last = entries.last?.position ?? base
         let recovery = owed(damages, hardTerm: hard.term, snapshot: snapshot, last: last)
-        // After damage, use only a commit index that was recorded before it or after the repair, see LogReplay.
+        // After damage, use only a commit index that was recorded before the damaged place, or after the journal was
+        // salvaged. `LogReplay.prefixCommit` explains why.
         hard.commit = recovery == nil ? max(hard.commit, replay.commit) : replay.undamagedCommit
         if hardStateIsLost { hard.term = max(hard.term, last.term) }
         if record != .absent, let recovery {
@@ -234,11 +239,13 @@ struct LoadedJournal {
                 Damage(
                     place: .gapBehindSnapshot, reason: "gap", firstIndex: snapshot.index + 1, lastIndex: base.index,
                     term: nil))
-            (base, entries) = (snapshot.position, [])
+            base = snapshot.position
+            entries = []
         } else if snapshot.index > 0 {
             let atSnapshot =
                 snapshot.index == base.index ? base.term : entries[Int(snapshot.index - base.index - 1)].term
-            // If the run of entries started after damage below the snapshot, the term of its base is unknown.
+            // If the replay resumed after damage exactly at the snapshot's index, it does not know the term of that
+            // entry and has recorded 0. Take the term from the snapshot.
             if snapshot.index == base.index && base.term == 0 {
                 base = snapshot.position
             } else if atSnapshot != snapshot.term {
@@ -259,15 +266,18 @@ struct LoadedJournal {
         }
     }
 
-    /// Combines the damage found now with earlier damage from the recovery record: what the node must recover before it
-    /// is a full member again. Nil if nothing.
+    /// Combines the damage found now with earlier damage from the recovery record. The result says what the node must
+    /// recover before it may vote normally and lead again, and is nil if nothing was lost. Its `floor` is the last log
+    /// position that the node may have acknowledged.
     private func owed(_ damages: [Damage], hardTerm: UInt64, snapshot: SnapshotMetadata, last: LogPosition)
         -> LogRecovery?
     {
         var owed: LogRecovery?
         if !damages.isEmpty {
             let isTermLost = damages.contains { $0.place == .hardState }
-            // If everything else is gone, the snapshot still provides a term.
+            // The floor to use if the end of the log is unknown: any index, in the highest term found anywhere. `last`
+            // is at least the snapshot's position, so it supplies a term even if the hard state and all segments are
+            // lost.
             let unknown = LogPosition(
                 index: LogRecovery.unknownIndex, term: max(hardTerm, replay.highestTerm, last.term))
             // The hard state is lost and there is no log at all, so the log may have contained anything.
@@ -275,8 +285,9 @@ struct LoadedJournal {
             // The term of the last entry is unknown, because its segment ends right after the damage.
             let isNameless = replay.last.index > 0 && replay.last.term == 0
             let end = max(replay.last, snapshot.position)
-            // If the log before the damage goes further than the last readable position, either a truncation was lost,
-            // or that position is not the real end. Only a leader can tell which.
+            // Decide whether the end of the log is unknown. `last > end` means that the entries before the damage reach
+            // further than the last readable record. Then either a truncation record was lost, or the last readable
+            // record is not the real end. Only a leader can tell which.
             let isUnknown = replay.endsInDamage || replay.isEndDoubtful || isLogGone || isNameless || last > end
             let floor = isUnknown ? unknown : end
             owed = LogRecovery(floor: floor, isTermLost: isTermLost)
@@ -285,7 +296,8 @@ struct LoadedJournal {
         case .absent: return owed
         case .valid(let record): return owed.map { record.recovery.joined(with: $0) } ?? record.recovery
         case .damaged:
-            // The record may have contained any floor, so assume the worst.
+            // The recovery record is unreadable, so the floor that it stored is unknown. Assume the worst: any entry
+            // may have been acknowledged, and term and vote are lost.
             let unknown = LogPosition(
                 index: LogRecovery.unknownIndex, term: max(hardTerm, replay.highestTerm, last.term))
             let worst = LogRecovery(floor: unknown, isTermLost: true)
@@ -295,11 +307,13 @@ struct LoadedJournal {
 }
 
 extension LogRecovery {
-    /// Combines two recoveries into one that satisfies both.
+    /// Combines the requirements of two recoveries: the higher floor applies, and the term is lost if it is lost in
+    /// either.
     func joined(with other: LogRecovery) -> LogRecovery {
         var floor = max(floor, other.floor)
         let isTermLost = isTermLost || other.isTermLost
-        // If the term is lost, an unknown floor may lie in any term. So no known position can replace it.
+        // If the node has lost its current term, the term of an unknown floor is only a lower bound. The real floor may
+        // be above any known position, so the combined floor must stay unknown.
         if isTermLost && !(isFloorKnown && other.isFloorKnown) { floor.index = LogRecovery.unknownIndex }
         return LogRecovery(floor: floor, isTermLost: isTermLost)
     }

@@ -42,8 +42,8 @@ public struct RecoveredJournal: Sendable {
         /// A crash cut the last batch short. The batch had not been acknowledged, and was removed.
         case tornTail(TornTail)
         /// Data that may have been acknowledged is unreadable or missing. `log.entries` is the part before the damage.
-        /// Unless the journal was opened for salvage, it refuses to write: the node must not vote, lead or acknowledge
-        /// with an incomplete log.
+        /// Unless the journal was opened with `salvage`, which continues from that part, it refuses to write: the node
+        /// must not vote, lead or acknowledge with an incomplete log.
         case damaged([Damage])
     }
 
@@ -53,13 +53,14 @@ public struct RecoveredJournal: Sendable {
     /// The last readable entry, even if it lies after damage.
     public var lastReadable: LogPosition
     public var report: JournalReport
-    /// Whether the journal was damaged and opened for salvage. Then it accepts writes, and `log.recovery` tells what
-    /// the node must recover.
+    /// Whether the journal was damaged and has been salvaged: its log now ends before the damage. Then it accepts
+    /// writes, and `log.recovery` tells what the node must recover.
     public internal(set) var isSalvaged = false
     /// The newest readable configuration, even if it lies after damage. Empty if there is none.
     public var configuration = RaftConfiguration()
 
-    /// Whether only other members could restore the lost data, but there is no other voter.
+    /// Whether the loss is permanent: entries are missing, and `node` is the only voter, so no other voter can send
+    /// them again.
     public func isBeyondRepair(for node: NodeID) -> Bool {
         guard let recovery = log.recovery, configuration.voters == [node], !configuration.isJoint else { return false }
         return log.last < recovery.floor
@@ -87,7 +88,7 @@ public struct Damage: Hashable, Sendable, CustomStringConvertible {
         /// A segment is missing in the sequence.
         case missingSegment(serial: UInt64)
         case hardState
-        /// The log begins after the entries that the snapshot covers.
+        /// There is a gap: entries are missing between the end of the snapshot and the beginning of the log.
         case gapBehindSnapshot
         /// The other members have not yet replaced the data lost by earlier damage.
         case unfinishedRecovery

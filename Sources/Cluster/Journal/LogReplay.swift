@@ -5,21 +5,22 @@ import Consensus
 import Model
 
 struct LogReplay {
-    /// Contiguous entries after `base`. After damage, a new run starts.
+    /// The current run: the contiguous entries read since the last damage. `base` is the position before its first
+    /// entry.
     private(set) var base: LogPosition = .zero
     private(set) var entries: [LogEntry] = []
     /// The log before the first damage.
     private var prefix: (base: LogPosition, entries: [LogEntry])?
     private(set) var damages: [Damage] = []
-    /// Index in `damages` of a damage after which nothing readable was found yet.
+    /// Index in `damages` of the open damage: the one after which no readable record has been found yet.
     private var openDamage: Int?
-    /// The ends of the runs that damage cut off. A run is dropped from this list if a readable truncation
-    /// removes its end.
+    /// For each run of entries that ended at damage, the position of its last entry. A position is removed from this
+    /// list when a later truncation record deletes that entry.
     private var cutOff: [LogPosition] = []
     private(set) var commit: UInt64 = 0
-    /// The commit index that was known when the damaged place was written. The log before the damage may contain
-    /// entries that were replaced, if the truncation was lost. But no entry up to this index was replaced. A commit
-    /// index that was recorded after the damage does not prove that.
+    /// The commit index recorded before the first damage. The damage may hide a truncation record, so entries in
+    /// `prefix` may since have been replaced. Entries up to this index are safe, because committed entries are never
+    /// replaced. A commit index recorded after the damage cannot be used, because it may refer to the replacements.
     private var prefixCommit: UInt64?
     private(set) var highestTerm: UInt64 = 0
     /// The payload of the newest configuration, even if its entry was truncated later.
@@ -30,11 +31,12 @@ struct LogReplay {
     /// The part of the log that may be used despite the damage.
     var undamagedPrefix: (base: LogPosition, entries: [LogEntry]) { prefix ?? (base, entries) }
     var undamagedCommit: UInt64 { prefixCommit ?? commit }
-    /// Whether nothing readable follows some damage.
+    /// Whether the log ends in a damaged place, with no readable record after it.
     var endsInDamage: Bool { openDamage != nil }
-    /// Whether the log seems to end at or before entries that precede damage. Either a truncation of these entries was
-    /// lost, or the records read last were not written last, because a sector is in the wrong place. So the real end of
-    /// the log is unknown.
+    /// Whether the real end of the log is unknown. That is the case if the last record read is not ahead of an entry
+    /// that was read before some damage: for example, entry 90, then damage, then entry 80 of the same term. Either the
+    /// damage hides a truncation, or the disk wrote an old sector to the wrong place, so that the records read last
+    /// were not written last.
     var isEndDoubtful: Bool { cutOff.contains { $0 >= last } }
 
     private mutating func noteCommit(_ payload: [UInt8]) {
@@ -68,7 +70,7 @@ struct LogReplay {
 
     mutating func addDamage(_ place: Damage.Place, reason: String, lost: RecordHeader?) {
         if let lost, lost.type == .mark, openDamage == nil, lost.index == last.index, lost.term == last.term {
-            // Only the mark at the end of a batch is lost. All its entries are readable.
+            // Only the mark, the record that ends a batch, is lost. All entries of the batch are readable.
             damages.append(
                 Damage(place: place, reason: reason, firstIndex: lost.index + 1, lastIndex: lost.index, term: nil))
             return
@@ -92,8 +94,9 @@ struct LogReplay {
         entries = []
     }
 
-    /// Ends the open damage, because the entry `next` is known again. The lost range ends before it, and may start
-    /// below the previous end of the log, if a truncation was lost.
+    /// Records where the open damage ends, now that the log is readable again from index `next`. The lost range of
+    /// indexes ends at `next - 1`. If `next` is below the indexes read before the damage, the damage hides a
+    /// truncation, and the start of the range is lowered to `next`.
     private mutating func closeDamage(before next: UInt64, restartAt position: LogPosition) {
         guard let open = openDamage else { return }
         cutOff.append(last)
@@ -105,15 +108,16 @@ struct LogReplay {
         restart(at: position)
     }
 
-    /// Applies a readable truncation to the log before the damage too, since it replaces all entries from `index` on.
+    /// Applies a truncation record to `prefix`, the log before the damage. A truncation removes all entries from
+    /// `index` on, including those that were read before the damage.
     private mutating func truncatePrefix(from index: UInt64) {
         guard let before = prefix, index > before.base.index,
             index <= before.base.index + UInt64(before.entries.count) + 1
         else { return }
         let kept = Array(before.entries.prefix(Int(index - before.base.index - 1)))
         if damages.allSatisfy({ $0.term != nil }) {
-            // The truncation removes all lost entries, and the following entries continue the log before the damage. So
-            // nothing is missing.
+            // Each damage lost a single known entry, and this truncation removes those entries anyway. The entries that
+            // follow continue `prefix`, so nothing is missing.
             (base, entries) = (before.base, kept)
             prefix = nil
             prefixCommit = nil
@@ -146,7 +150,8 @@ struct LogReplay {
                 closeDamage(before: header.index, restartAt: LogPosition(index: header.index &- 1, term: 0))
             }
             if header.index <= base.index {
-                // The run started above this index, which happens only after damage.
+                // The truncation removes the whole current run and more. A run starts this high only if it began after
+                // damage.
                 restart(at: LogPosition(index: header.index &- 1, term: 0))
             } else if header.index <= last.index {
                 entries.removeSubrange(Int(header.index - base.index - 1)...)
@@ -154,7 +159,7 @@ struct LogReplay {
             cutOff.removeAll { $0.index >= header.index }
             truncatePrefix(from: header.index)
         case .reset:
-            // A stored snapshot replaced everything before, damaged or not.
+            // A reset record means that a stored snapshot replaced the whole log, so earlier damage no longer matters.
             damages = []
             openDamage = nil
             cutOff = []
@@ -167,7 +172,8 @@ struct LogReplay {
             if openDamage != nil {
                 closeDamage(before: position.index + 1, restartAt: position)
             } else if entries.isEmpty && base.index == position.index {
-                // After damage, the run started without a term. The mark provides it.
+                // The current run began after damage, with 0 for the unknown term of `base`. The mark supplies the real
+                // term.
                 base = position
             }
             noteCommit(record.payload)

@@ -15,7 +15,8 @@ enum RecordFormat {
     static let sector = 512
     static let headerBytes = 40
     static let markPayloadBytes = 24
-    /// Last bytes of a mark. With them, no sector that contains a part of a mark is all zero.
+    /// The last bytes of a mark, the record that ends a batch. They are nonzero so that a sector with the end of a mark
+    /// is never all zero, which would look like a sector that was never written.
     static let markEnd: UInt32 = 0x4B52_414D
     static let segmentMagic: UInt64 = 0x314C_4E52_4A54_4F43
     static let version: UInt32 = 1
@@ -29,7 +30,7 @@ enum RecordFormat {
         withUnsafeBytes(of: serial.littleEndian) { CRC32C.checksum($0) }
     }
 
-    /// The chain value before the first record of a segment.
+    /// The value of the chained checksum before the first record of a segment.
     static func chainStart(previous: UInt32, serial: UInt64) -> UInt32 {
         withUnsafeBytes(of: serial.littleEndian) { CRC32C.checksum($0, continuing: previous) }
     }

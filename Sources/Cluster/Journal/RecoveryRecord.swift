@@ -1,7 +1,7 @@
 // The file `recovery`, which exists exactly as long as a node recovers from a damaged journal. The file stores what the
-// node must remember until its log is complete again (`LogRecovery`), and which segments are valid meanwhile. The file
-// is written under a temporary name, synced and renamed. The same record is stored twice, in two sectors, so that a
-// flipped bit or a lost sector does no harm.
+// node must remember until its log is complete again (`LogRecovery`, whose floor is the last log position that the node
+// may have acknowledged), and which segments are valid meanwhile. The file is written under a temporary name, synced
+// and renamed. The same record is stored twice, in two sectors, so that a flipped bit or a lost sector does no harm.
 //
 //     0 magic u64 | 8 version u32 | 12 CRC u32 of the rest | 16 floor index u64 (all ones: unknown) |
 //     24 floor term u64 | 32 flags u32 (1: term and vote are lost) | 36 zero u32 |
@@ -17,8 +17,9 @@ struct RecoveryRecord: Hashable, Sendable {
     private static let version: UInt32 = 1
 
     var recovery: LogRecovery
-    /// Serial of the first valid segment; those with a lower serial have been set aside. The segment is written as
-    /// ``Journal/salvageName`` before this record, and renamed afterwards.
+    /// Serial number of the first valid segment. Segments with a lower serial belong to the damaged log and are no
+    /// longer read. The first valid segment is written under the name ``Journal/salvageName`` before this record is
+    /// written, and renamed afterwards.
     var firstSerial: UInt64
     var identity: JournalIdentity
 

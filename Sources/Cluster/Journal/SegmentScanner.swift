@@ -7,10 +7,10 @@
 // use. If no zero sector explains the unreadable place, it is damage too. So a flipped bit never makes acknowledged
 // entries look like a torn batch.
 //
-// **Misplaced sectors.** A disk may write a sector to the wrong place. The sector then contains genuine records of
-// this segment, which could pretend that the log ended long ago. Batch numbers only increase within a segment, and a
-// mark says where its batch was written. So after a batch in its right place, records of the same or an earlier batch
-// are ignored.
+// **Misplaced sectors.** A disk may write a sector to the wrong place. The sector then contains genuine records of this
+// segment, which could pretend that the log ended long ago. Batch numbers only increase within a segment, and the mark
+// (the record that ends a batch) stores the offset at which its batch was written. Once the scan has found a batch at
+// its stored offset, it ignores any further records with the same or a lower batch number.
 import Consensus
 import Wire
 
@@ -59,8 +59,8 @@ struct SegmentScanner {
         self.isLast = isLast
     }
 
-    /// Scans the segment. `chain` is nil if the segment's header is unreadable. Then the first record's chain value
-    /// is accepted.
+    /// Scans the segment. `chain` is the initial value of the checksum that links each record to the previous one. It
+    /// is nil if the segment's header is unreadable; then the value in the first record is accepted unchecked.
     func scan(chain startChain: UInt32?, _ visit: (ScanEvent) -> Void) -> SegmentScan {
         bytes.withUnsafeBytes { scan($0, startChain, visit) }
     }
@@ -77,7 +77,7 @@ struct SegmentScanner {
         var offset = RecordFormat.sector
         var batchStart = offset
         var expectedBatch: UInt32 = 1
-        /// The last batch that is known to be in its right place.
+        /// The number of the last batch that was found at the offset which its mark stores.
         var placedBatch: UInt32 = 0
         var batch: [ScannedRecord] = []
         while true {
@@ -157,7 +157,8 @@ struct SegmentScanner {
             || isZero(UnsafeRawBufferPointer(rebasing: b[offset..<offset + RecordFormat.headerBytes]))
         {
             if inBatch { return .bad(reason: "a batch without its end", header: nil) }
-            // A shorter rest cannot hold a record, so nothing is missing there unless the file was cut short.
+            // A remainder of the file that is shorter than a header cannot hold a record, so nothing is missing there
+            // unless the file was cut short.
             if room < RecordFormat.headerBytes && isCutShort {
                 return .bad(reason: "the file is cut short", header: nil)
             }
@@ -233,8 +234,8 @@ struct SegmentScanner {
                 return zeros > Int(payload.u32(4))
             }
         }
-        // The mark is unreadable too. Then the batch is torn only if the unreadable record touches a sector that was
-        // never written.
+        // The mark is unreadable too, so its count of zero sectors is not available. Then the batch is torn only if the
+        // unreadable record overlaps a sector that is still all zero.
         let length =
             bad.map { min($0.recordBytes, b.count - offset) } ?? min(RecordFormat.headerBytes, b.count - offset)
         var position = offset

@@ -276,7 +276,8 @@ public struct SnapshotWriter: Sendable {
     private var dataBytes: UInt64 = 0
     private var chunks: UInt32 = 0
     private var crc: UInt32 = 0
-    /// The first error. It closed the file, whose descriptor may belong to another file since.
+    /// The first write error. The file was closed then, and must not be used again: its descriptor may now belong to
+    /// another file.
     private var failure: JournalError?
 
     fileprivate init(_ store: SnapshotStore, _ metadata: SnapshotMetadata) throws(JournalError) {

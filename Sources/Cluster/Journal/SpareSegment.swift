@@ -1,6 +1,6 @@
 // Spare segments: files of zeros that are prepared while the disk is idle, from retired segments where possible. So the
-// log never waits for disk space or for the file system to extend a file. Overwriting zeroed blocks costs a third of
-// extending a file, because the sync need not write metadata.
+// log never waits for disk space or for the file system to extend a file. Overwriting zeroed blocks takes a third of
+// the time of extending a file, because the sync need not write metadata.
 import Model
 
 struct SpareSegment: Sendable {
@@ -8,7 +8,8 @@ struct SpareSegment: Sendable {
     let bytes: Int
     /// The file contains zeros and is synced up to here.
     private(set) var preparedBytes: Int
-    /// The file may already contain zeros, so read before writing.
+    /// Whether the file is being reused and parts of it may be zero already. If so, each part is read first, and
+    /// written only if it is not zero.
     private let mayBeZero: Bool
 
     var isReady: Bool { preparedBytes == bytes }

@@ -10,7 +10,7 @@ import Consensus
 import Model
 import Wire
 
-/// The description of the state at the start of the file.
+/// The header of a state file, which describes the saved state.
 public struct StateFileHeader: Hashable, Sendable {
     public var cluster: String
     public var lineage: UInt64

@@ -14,8 +14,8 @@ struct Broadcasts: Sendable {
         var bytes: [UInt8]
         var transmissions: Int
         var serial: UInt64
-        /// Order among statements that were sent equally often: 0 is about this node itself, 1 about failures,
-        /// 2 other news.
+        /// Order among statements that were sent equally often, lowest first: 0 for statements about this node itself,
+        /// 1 for failures, 2 for other news.
         var priority: UInt8
     }
 
@@ -25,7 +25,8 @@ struct Broadcasts: Sendable {
     var isEmpty: Bool { entries.isEmpty }
     var count: Int { entries.count }
 
-    /// Queues a statement and drops weaker ones about the same member. Does nothing if a stronger one is queued.
+    /// Queues a statement, and drops those about the same member that it supersedes. Statements are compared by
+    /// incarnation, then by `rank` (alive, suspect, dead, left). Does nothing if a superseding one is queued.
     mutating func add(
         subject: UInt64, incarnation: UInt64, rank: UInt8, accuser: UInt64, priority: UInt8, record: Record
     ) {
@@ -61,7 +62,8 @@ struct Broadcasts: Sendable {
             guard taken < most, left >= 12 else { break }
             guard entries[index].bytes.count <= left else { continue }
             if entries[index].subject == receiver && entries[index].rank == 0 {
-                // Count it as sent. With a single peer it would otherwise stay in the queue forever.
+                // Count the skipped statement as sent. With a single peer the statement would otherwise stay in the
+                // queue forever.
                 entries[index].transmissions += 1
                 if entries[index].transmissions >= limit { spent = true }
                 continue

@@ -34,7 +34,8 @@ public enum MemberState: String, Hashable, Sendable, CaseIterable {
         }
     }
 
-    /// Whether the member is alive or suspect. Present members are probed, receive gossip and count in the view digest.
+    /// Whether the member is alive or suspect. Present members are probed, receive gossip and count in the view digest,
+    /// a hash by which nodes compare their member lists.
     public var isPresent: Bool { self == .alive || self == .suspect }
 }
 

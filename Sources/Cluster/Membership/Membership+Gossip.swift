@@ -1,6 +1,6 @@
-// Sending and receiving datagrams. The body of a datagram comes first; the remaining bytes carry records. A suspect or
-// dead receiver always gets the accusation against itself, so that it can refute (Lifeguard's buddy system). News
-// fills the rest.
+// Sending and receiving datagrams. The body of a datagram comes first; the remaining bytes carry records, which are
+// statements about members. A suspect or dead receiver always gets the accusation against itself, so that it can refute
+// (Lifeguard's buddy system). Queued records that still have to spread (news) fill the rest.
 import Model
 import Wire
 
@@ -132,9 +132,10 @@ extension Membership {
             counters.malformed += 1
             return
         }
-        // This node's own datagram comes back if a seed is this node's own address under another name, or if a stranger
-        // at the seed's address reflects datagrams, which needs no key. Because the second case must not end the search
-        // for the cluster, such a seed counts as one that does not answer.
+        // Ignore this node's own datagrams. One arrives if a seed address is this node's own address under another
+        // name. It also arrives if some program at a seed address echoes datagrams, which it can do without the key.
+        // Such an echo must not end the search for the cluster, so in both cases the seed address counts as not
+        // answering.
         guard datagram.from != me.id.short, datagram.from != 0 else { return }
         if datagram.to != me.id.short {
             guard case .ping(let sequence) = datagram.body else {

@@ -2,11 +2,11 @@
 import Model
 
 /// An address at which to look for the cluster. The node's id is unknown until it answers.
-struct Seed: Hashable, Sendable {
+struct SeedAddress: Hashable, Sendable {
     var address: SocketAddress
     var nextTry: MonotonicTime
     var wait: TimeSpan
-    /// Short id of the node that last answered at this address.
+    /// Short id (the first 64 bits of the id) of the node that last answered at this address.
     var answeredBy: UInt64?
     /// The address is the one that this node announces as its own, so it is not tried.
     var isMe = false
@@ -39,14 +39,15 @@ extension Membership {
                 seeds[index].wait = options.seedRetry
             } else if seeds.count < Membership.seedLimit {
                 seeds.append(
-                    Seed(address: address, nextTry: now, wait: options.seedRetry, isMe: address == me.address))
+                    SeedAddress(address: address, nextTry: now, wait: options.seedRetry, isMe: address == me.address))
             }
         }
         for index in seeds.indices where seeds[index].isMe { seeds[index].nextTry = .distantFuture }
     }
 
-    /// Pings the seeds that are due. A seed rests while a present member is at its address. All others are retried
-    /// forever, so that a cluster that was split, or started in the wrong order, comes together.
+    /// Pings the seed addresses that are due. An address is skipped while an alive or suspect member is there. All
+    /// other addresses are retried forever, so that a cluster that was split, or started in the wrong order, comes
+    /// together.
     mutating func trySeeds(now: MonotonicTime) {
         for index in seeds.indices where seeds[index].nextTry <= now {
             let seed = seeds[index]
@@ -69,8 +70,8 @@ extension Membership {
     mutating func seedAnswered(_ address: SocketAddress, by short: UInt64, source: SocketAddress, now: MonotonicTime) {
         if let index = seeds.firstIndex(where: { $0.address == address }) { seeds[index].answeredBy = short }
         guard isActive else { return }
-        // First contact: request the whole view now. Waiting for a lasting difference between the digests would
-        // take longer.
+        // This is the first contact, so exchange the whole member list now. The regular exchange would begin only after
+        // the hashes of the two lists had differed for a while.
         if let peer = peer(short), peer.member.state.isPresent { synchronise(with: peer, now: now) }
     }
 
@@ -79,13 +80,14 @@ extension Membership {
     func isNewcomer(now: MonotonicTime) -> Bool { newcomerSince.map { now - $0 < options.probeInterval * 2 } ?? false }
 
     /// Pings one random dead member now and then. After a partition each side considers the other dead, and no other
-    /// message would cross the old border.
+    /// message would pass between the two sides.
     mutating func retryDead(now: MonotonicTime) {
         nextDeadRetry = .distantFuture
         guard let peer = dead.randomElement(using: &generator).flatMap(peer) else { return }
         nextDeadRetry = now + options.deadRetry / 2 + random(below: options.deadRetry)
         ping(peer.short, at: peer.member.address, purpose: .retryDead, timeout: options.probeInterval, now: now)
-        // The member still sends datagrams, but does not learn from the answers that it was declared dead.
+        // If datagrams have arrived from the member since it was declared dead, it runs but has not refuted its death.
+        // Datagrams to it probably get lost, so repeat the ping over a stream.
         if peer.heard > peer.changed { pingByStream(peer, sequence) }
     }
 

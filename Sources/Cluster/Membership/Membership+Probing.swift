@@ -22,7 +22,7 @@ struct Outstanding: Sendable {
         /// A ping on behalf of `requester`, which numbered its request `sequence`. If the target has not answered by
         /// `nackAt`, the requester gets a nack.
         case relay(requester: UInt64, address: SocketAddress, sequence: UInt64, nackAt: MonotonicTime)
-        /// A ping to a seed address; the id of the node there is unknown.
+        /// A ping to a seed address; the id of the node at that address is unknown.
         case seed
         /// A ping to a dead member, which may have returned.
         case retryDead
@@ -30,7 +30,7 @@ struct Outstanding: Sendable {
 
     var sequence: UInt64
     var purpose: Purpose
-    /// Short id of the pinged member, 0 if unknown.
+    /// Short id (the first 64 bits of the id) of the pinged member, 0 if unknown.
     var target: UInt64
     var address: SocketAddress
     var sent: MonotonicTime
@@ -41,7 +41,8 @@ struct Outstanding: Sendable {
     /// Members that were asked to ping the target, and those among them that answered with a nack or refusal.
     var asked: [UInt64] = []
     var nacks: [UInt64] = []
-    /// The deadlines were postponed after a stall of this process, so the answer gives no valid round-trip time.
+    /// Whether the deadlines were postponed after a stall of this process. If so, the answer gives no valid round-trip
+    /// time.
     var shifted = false
 
     var nextAction: MonotonicTime {
@@ -108,9 +109,10 @@ extension Membership {
         }
     }
 
-    /// Moves the member that has been silent longest to the front, among the next eight of the round. The round still
-    /// reaches every member, so SWIM's time bound holds. The choice matters in small clusters: a random order may leave
-    /// a dead member unprobed for many seconds, although it soon is the only silent one.
+    /// Among the next eight members of the round, moves the one that has been silent longest to the front. The round
+    /// still reaches every member, so SWIM's time bound holds. This matters in small clusters, where live members are
+    /// heard from often, so that a dead one soon stands out as the most silent. A purely random order could leave it
+    /// unprobed for many seconds.
     private mutating func preferUnheard() {
         var best = probeIndex
         var oldest = MonotonicTime.distantFuture
@@ -122,7 +124,7 @@ extension Membership {
         probeOrder.swapAt(probeIndex, best)
     }
 
-    /// Pings a member against which there is evidence, directly and, if `askOthers` is set, through other members.
+    /// Pings a member whose process seems to have ended, directly and, if `askOthers` is set, through other members.
     mutating func check(_ peer: Peer, askOthers: Bool, now: MonotonicTime) {
         ping(peer.short, at: peer.member.address, purpose: .check, timeout: options.probeInterval, now: now)
         if askOthers, let position = outstanding.indices.last, outstanding[position].target == peer.short {
@@ -175,8 +177,8 @@ extension Membership {
         guard isActive, let peer = peer(item.target), peer.member.state.isPresent else { return }
         counters.probesFailed += 1
         suspect(item.target, accuser: me.id.short, evidence: .silence, now: now)
-        // Without helpers, a failed probe may be this node's own fault. With helpers, only missing nacks point
-        // to this node.
+        // Lower this node's own health if the failure may be its fault: either no other member was asked to ping the
+        // target, or a member that was asked sent no nack.
         changeHealth(item.asked.isEmpty ? 1 : min(1, item.asked.count - item.nacks.count))
     }
 

@@ -4,8 +4,9 @@
 import Model
 
 extension Membership {
-    /// How a record arrived. A node forwards records that arrive by gossip. Records from a synchronisation are
-    /// forwarded too, unless this node is a newcomer: then the other members already have them.
+    /// How a record arrived: by gossip, or by a synchronisation, in which two nodes compare their whole views. A node
+    /// passes on records of both kinds. The exception is the synchronisation of a node that has just joined, because
+    /// the other members already have those records.
     enum Learned: Hashable, Sendable {
         case gossip, sync
     }
@@ -67,7 +68,8 @@ extension Membership {
                 return
             }
             guard record.incarnation > old.incarnation else {
-                // A stale peer still lists this dead or departed member: correct it.
+                // If this member is dead or has left, the sender's view is out of date. Send the sender the newer
+                // statement.
                 if how == .sync && !old.state.isPresent && sender != short {
                     answer(want: short, to: sender, at: source)
                 }
@@ -124,8 +126,8 @@ extension Membership {
         emit(.join, member)
     }
 
-    /// Replaces a peer's record. Ends its suspicion and proof, and updates the digest and the number of
-    /// present members.
+    /// Replaces a peer's record. Ends its suspicion, drops any evidence that its process ended, and updates the digest
+    /// and the number of present members.
     mutating func replace(_ index: Int, with member: Member, now: MonotonicTime) {
         let old = peers[index].member
         if old.state.isPresent {
@@ -164,15 +166,16 @@ extension Membership {
         }
         guard let index = index(of: short), incarnation >= peers[index].member.incarnation else { return }
         if incarnation > peers[index].member.incarnation {
-            // Accept an accusation only for a known record. Ask the sender for the member's record of this incarnation.
+            // The accusation concerns a newer incarnation than this node knows. Do not accept it yet, but ask the
+            // sender for the member's current record.
             if isPlausible(incarnation, after: peers[index].member.incarnation) {
                 send(.delta, to: sender, at: source, records: [.want(subject: short)], news: false)
             }
             return
         }
         suspect(short, accuser: accuser, evidence: evidence, now: now)
-        // The suspect recently failed to answer a ping that this node sent on behalf of another one. Count this as a
-        // confirmation.
+        // If the suspect recently failed to answer a ping that this node sent on behalf of another node, add this node
+        // as a further accuser. That confirms the suspicion.
         if let failed = self.index(of: short).flatMap({ peers[$0].relayFailed }),
             now - failed < options.probeInterval * 2
         {
@@ -228,7 +231,8 @@ extension Membership {
     mutating func refute(_ incarnation: UInt64, toldBy sender: UInt64, at source: SocketAddress, now: MonotonicTime) {
         guard isActive else { return }
         guard incarnation >= me.incarnation else {
-            // The accusation was refuted long ago, but the sender missed the refutation: send the current record.
+            // This node has already refuted the accusation, but the sender missed the refutation: send the current
+            // record.
             send(.delta, to: sender, at: source, records: [.alive(AliveRecord(me))], news: false)
             return
         }

@@ -16,7 +16,8 @@ struct Suspicion: Hashable, Sendable {
     var accusers: [UInt64]
     var floor: TimeSpan
     var ceiling: TimeSpan
-    /// Number of confirmations that shorten the timeout to `floor`. With 0 the timeout is `floor` from the start.
+    /// Number of confirmations that shorten the timeout from its maximum, `ceiling`, to its minimum, `floor`. If the
+    /// number is 0, the timeout is `floor` from the start.
     var needed: Int
 
     /// Whether the suspect has received its last ping before the deadline.
@@ -45,7 +46,8 @@ struct Suspicion: Hashable, Sendable {
 
 /// Evidence that a member's process has ended. Checked until `deadline`, then it either suffices or is dropped.
 struct Proof: Hashable, Sendable {
-    /// Weight of the refusals that this node received itself: the first, and at most one for each check.
+    /// The refusals that this node received itself, weighted as in `refusedByTarget`. Of refused datagrams, only the
+    /// first counts, and then at most one for each check (a repeated ping).
     var refusals: Int
     /// Other members whose pings were refused too.
     var reporters: [UInt64] = []
@@ -56,7 +58,8 @@ struct Proof: Hashable, Sendable {
     var awaitsRefusal = false
 
     var nextAction: MonotonicTime { min(nextCheck, deadline) }
-    /// Enough to declare the member dead: two refusals seen by this node, or three reports in total.
+    /// Whether the evidence is enough to declare the member dead: two refusals seen by this node, or three when those
+    /// that other members report are included.
     var suffices: Bool { refusals >= 2 || refusals + reporters.count >= 3 }
 
     mutating func shift(by lag: TimeSpan) {
@@ -195,7 +198,7 @@ extension Membership {
         }
         outstanding = rest
         if relayed { return }
-        // A dead member that is asked whether it is back refuses every time.
+        // Ignore refusals of the pings that check whether a dead member is back: such refusals are expected.
         let asked = outstanding.filter { $0.address == address }
         if !asked.isEmpty, asked.allSatisfy({ $0.purpose == .retryDead }) { return }
         let found = peers.filter { $0.member.address == address && $0.member.state.isPresent }.map(\.short)

@@ -30,18 +30,19 @@ extension Membership {
         let since = mismatchSince ?? now
         mismatchSince = since
         let age = now - since
-        let patience = options.mismatchPatience
-        let isQuiet = now - viewChanged >= patience
-        // After a long quiet time no news is on its way, so a difference is repaired at once. Measuring its age would
-        // not work between two groups of nodes with different views: each datagram from the own group matches and
-        // resets the clock.
-        let isLongQuiet = now - viewChanged >= patience * 4
-        guard (age >= patience && isQuiet) || isLongQuiet || age >= patience * 4, nextSync <= now else { return }
+        let timeout = options.mismatchTimeout
+        let isQuiet = now - viewChanged >= timeout
+        // If this node's view has not changed for a long time, no gossip is on its way that could explain the
+        // difference, so synchronise at once. Waiting for the difference to last would not work if two groups of nodes
+        // have different views: each datagram from this node's own group has a matching digest, and resets
+        // `mismatchSince`.
+        let isLongQuiet = now - viewChanged >= timeout * 4
+        guard (age >= timeout && isQuiet) || isLongQuiet || age >= timeout * 4, nextSync <= now else { return }
         synchronise(with: peer, now: now)
     }
 
     mutating func synchronise(with peer: Peer, now: MonotonicTime) {
-        nextSync = now + options.mismatchPatience + random(below: options.mismatchPatience)
+        nextSync = now + options.mismatchTimeout + random(below: options.mismatchTimeout)
         mismatchSince = nil
         let entries = summary()
         // Start with room for the header, and for records about the receiver.
@@ -57,7 +58,7 @@ extension Membership {
         max(1, (UInt64.bitWidth - value.leadingZeroBitCount + 6) / 7)
     }
 
-    /// Lists the present members, as the digest does.
+    /// Lists the members that are alive or suspect, which are the same members that the digest covers.
     private func summary() -> [SummaryEntry] {
         var entries = [SummaryEntry(subject: me.id.short, incarnation: me.incarnation, state: .alive)]
         for peer in peers where peer.member.state.isPresent {

@@ -3,9 +3,10 @@
 // buddy system. Three things go beyond the papers:
 //
 // - Every datagram carries a digest of the sender's view, so that nodes notice and repair differences within a second.
-// - Seeds and dead members are pinged forever, so that a healed partition or a wrong start order repairs itself.
-// - Evidence that a process ended, such as a refused datagram or stream, declares a member dead sooner than
-//   silence does.
+// - Seed addresses and dead members are pinged forever, so that a healed partition or a wrong start order repairs
+//   itself.
+// - Evidence that a process ended, such as a refused datagram or stream, declares a member dead sooner than silence
+//   does.
 //
 // The core is pure: the driver passes in events and the time, and carries out the effects. Equal inputs give equal
 // effects, because nothing depends on the order of a hash table.
@@ -17,8 +18,8 @@
 //     // Then wait for a datagram or for membership.nextDeadline, and call handle again.
 //
 // The extensions hold one part of the protocol each: Probing finds silent members, Suspicion declares them dead,
-// Records merges statements into the view, Gossip spreads news, Sync repairs differences, Joining handles seeds,
-// joins and leaves, and Streams reaches members that datagrams do not.
+// Records merges statements into the view, Gossip spreads news, Sync repairs differences, Joining handles seed
+// addresses, joins and leaves, and Streams reaches members that datagrams do not.
 import Model
 import Wire
 
@@ -26,8 +27,9 @@ import Wire
 public struct Membership: Sendable {
     /// Maximum size of a member's metadata, which gossip carries without reading it.
     public static let metaBytes = 256
-    /// Number of members up to which each member makes a full exchange in every interval. In larger clusters most members
-    /// skip most intervals, so that the traffic of a member does not grow with the view.
+    /// Up to this cluster size, each member exchanges its whole view with another once per
+    /// ``MembershipOptions/pushPullInterval``. In larger clusters a member skips intervals at random, so that its
+    /// traffic does not grow with the size of the view.
     static let exchangedMembers = 16
     /// Maximum number of seed addresses.
     public static let seedLimit = 64
@@ -67,8 +69,8 @@ public struct Membership: Sendable {
         /// Send these bytes to the member over a stream, as one message; the receiver's driver passes them to
         /// ``Input/pushPull(_:from:)``. The driver treats requests and replies alike.
         case pushPull([UInt8], to: NodeID, address: SocketAddress)
-        /// The same message as a datagram, but for a member that datagrams may not reach. Send it over a stream. The
-        /// receiver's driver passes it to ``Input/streamed(_:from:)``.
+        /// The bytes of a datagram for a member that datagrams may not reach. Send them over a stream instead. The
+        /// receiver's driver passes them to ``Input/streamed(_:from:)``.
         case streamed([UInt8], to: NodeID, address: SocketAddress)
         case event(MemberEvent)
         /// The leave has been announced often enough: the process may end.
@@ -110,13 +112,14 @@ public struct Membership: Sendable {
     var generator: SeededGenerator
     /// All other members, sorted by short id (the first 64 bits of the id), which is the key.
     var peers = Peers()
-    /// Short ids of peers with a suspicion or a proof, sorted. Only these peers have timers of their own.
+    /// Short ids of peers with a suspicion or with evidence that their process ended, sorted. Only these peers have
+    /// timers of their own.
     var watched: [UInt64] = []
     /// Short ids of the dead peers, sorted.
     var dead: [UInt64] = []
     /// Digest of the view: XOR of ``digestPart(_:_:)`` over all present members, this node included.
     public internal(set) var digest: UInt64 = 0
-    /// Number of present members. Includes this node while it is active.
+    /// Number of present members, those that are alive or suspect. Includes this node while it is active.
     public internal(set) var presentCount = 0
     /// Lifeguard's local health score. 0 is healthy; probe intervals and timeouts are multiplied by score + 1.
     public internal(set) var healthScore = 0
@@ -135,7 +138,7 @@ public struct Membership: Sendable {
     var sequence: UInt64
     var nextGossip = MonotonicTime.distantFuture
     var lastGossip: MonotonicTime
-    var seeds: [Seed] = []
+    var seeds: [SeedAddress] = []
     var nextDeadRetry = MonotonicTime.distantFuture
     var nextPushPull: MonotonicTime
     var nextReap = MonotonicTime.distantFuture
@@ -200,8 +203,8 @@ public struct Membership: Sendable {
         return total <= recordBytes
     }
 
-    /// Processes one input. `now` must never go backwards. Resulting events describe other members, and of this node
-    /// only its own updates.
+    /// Processes one input. `now` must never go backwards. The resulting events are about other members. The only event
+    /// about this node itself is an update of its tags or metadata.
     public mutating func handle(_ input: Input, now: MonotonicTime) {
         noticeStall(now: now)
         switch input {

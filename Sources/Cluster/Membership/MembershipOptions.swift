@@ -3,7 +3,8 @@ import Model
 /// Intervals, timeouts and limits of the gossip protocol. The defaults suit a local network; an idle member costs two
 /// datagrams per second. All members of a cluster should use the same values.
 public struct MembershipOptions: Hashable, Sendable {
-    /// Time between two probes, each of one member. Multiplied by the health multiplier.
+    /// Time between two probes, each of one member. Multiplied by Lifeguard's health multiplier, which rises while this
+    /// node itself seems slow.
     public var probeInterval = TimeSpan.seconds(1)
     /// How long a direct ping may take before other members are asked to ping the target. Multiplied by the health
     /// multiplier. Must be shorter than `probeInterval`.
@@ -29,13 +30,13 @@ public struct MembershipOptions: Hashable, Sendable {
     public var evidenceDelay = TimeSpan.milliseconds(400)
     /// Maximum health score. The health multiplier is score + 1.
     public var healthMaximum = 7
-    /// How long two views may differ, while nothing else changes, before the difference is repaired. Views are compared
-    /// by the digest in each datagram.
-    public var mismatchPatience = TimeSpan.milliseconds(200)
-    /// Average time between two full exchanges with a random member, which happen even if the digests agree. In a
-    /// cluster of more than 16 members the time is longer in proportion.
+    /// How long two nodes' member lists (views) may differ, while nothing else changes, before the nodes synchronise
+    /// them. Views are compared by a hash that each datagram carries.
+    public var mismatchTimeout = TimeSpan.milliseconds(200)
+    /// Average time between two exchanges of the whole view with a random member, which happen even if the hashes
+    /// agree. In a cluster of more than 16 members the time is longer in proportion.
     public var pushPullInterval = TimeSpan.seconds(60)
-    /// Delay before an unanswered seed is tried again. Doubles with jitter up to `seedRetryCeiling`; the
+    /// Delay before an unanswered seed address is tried again. Doubles with jitter up to `seedRetryCeiling`; the
     /// retries never end.
     public var seedRetry = TimeSpan.milliseconds(250)
     public var seedRetryCeiling = TimeSpan.seconds(4)
@@ -66,7 +67,7 @@ public struct MembershipOptions: Hashable, Sendable {
         options.suspicionFloor = .milliseconds(500)
         options.suspicionCeiling = .milliseconds(2_000)
         options.evidenceDelay = .milliseconds(90)
-        options.mismatchPatience = .milliseconds(50)
+        options.mismatchTimeout = .milliseconds(50)
         options.pushPullInterval = .seconds(5)
         options.seedRetry = .milliseconds(50)
         options.seedRetryCeiling = .milliseconds(500)

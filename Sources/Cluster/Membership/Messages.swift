@@ -25,7 +25,7 @@ enum Record: Hashable, Sendable {
     case suspect(subject: UInt64, incarnation: UInt64, accuser: UInt64, evidence: Evidence)
     case dead(subject: UInt64, incarnation: UInt64, accuser: UInt64, evidence: Evidence)
     case left(subject: UInt64, incarnation: UInt64)
-    /// Requests the subject's record; a delta answers.
+    /// Requests the subject's record. The answer is a datagram of kind `delta`.
     case want(subject: UInt64)
 
     var subject: UInt64 {
@@ -69,7 +69,8 @@ struct AliveRecord: Hashable, Sendable {
     }
 }
 
-/// A member in a summary: just enough to see which side has the newer record.
+/// An entry of a summary, the short member list that a node sends to find differences between two views. It holds just
+/// enough to see which side has the newer record.
 struct SummaryEntry: Hashable, Sendable {
     var subject: UInt64
     var incarnation: UInt64
@@ -83,7 +84,8 @@ struct Datagram: Hashable, Sendable {
         /// Asks the receiver to ping `target`. The answer has the same sequence number: relayed ack, nack or refusal.
         case indirectPing(sequence: UInt64, target: UInt64, address: SocketAddress)
         case relayedAck(sequence: UInt64, target: UInt64)
-        /// The helper is healthy, but got no answer from the target either (Lifeguard).
+        /// The helper (the member that was asked for an indirect ping) is healthy, but got no answer from the target
+        /// either (Lifeguard).
         case nack(sequence: UInt64, target: UInt64)
         /// The target's address refused the helper's ping.
         case refusal(sequence: UInt64, target: UInt64)

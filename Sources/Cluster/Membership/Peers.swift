@@ -18,9 +18,9 @@ extension Membership {
         var short: UInt64 { member.id.short }
     }
 
-    /// An array of peers that holds a reference to each. A newcomer moves 8 bytes for each peer behind its place instead
-    /// of some hundred, and copies of the table share every peer that was not changed since. A simulation of 10 000
-    /// members has 10⁸ peers: only shared do they fit into memory.
+    /// An array of peers that holds a reference to each. Inserting a peer moves 8 bytes for each later peer instead of
+    /// several hundred, and copies of the table share every peer that was not changed since. A simulation of 10 000
+    /// members has 10⁸ peers, which fit into memory only if they are shared.
     struct Peers: RandomAccessCollection, MutableCollection, RangeReplaceableCollection, Sendable {
         /// `@unchecked Sendable`: the peer is only changed in `Peers.subscript`, and only while no other table refers to
         /// the box, so that nobody else can read it then.
@@ -35,7 +35,8 @@ extension Membership {
         var endIndex: Int { boxes.count }
 
         subscript(index: Int) -> Peer {
-            // With `_read`, Swift 6.3 lets a constant that was read before a change see the change.
+            // Do not use a `_read` accessor here: with it, Swift 6.3 lets a constant that was read before a change see
+            // the change.
             get { boxes[index].peer }
             _modify {
                 if !isKnownUniquelyReferenced(&boxes[index]) { boxes[index] = Box(boxes[index].peer) }

@@ -23,11 +23,11 @@
 import Model
 import Wire
 
-/// A virgin node's durable promise to join one attempt at founding a cluster.
+/// A virgin node's durable promise to join one attempt to bootstrap a cluster.
 public struct BootstrapPromise: Hashable, Sendable {
     public var initiator: NodeID
     public var attempt: UInt64
-    /// Sorted.
+    /// The voters of the planned cluster, sorted.
     public var voters: [NodeID]
 
     public init(initiator: NodeID, attempt: UInt64, voters: [NodeID]) {
@@ -100,8 +100,8 @@ struct Bootstrap: Sendable {
         self.expect = expect
         promise = kept
         attempts = startCounter << 20
-        // The process restarted during its own attempt. Give the attempt up, because the promises received for it are
-        // forgotten.
+        // This node was the initiator of an attempt when its previous process ended. Give the attempt up, because the
+        // promises received for it were kept in memory only.
         if let kept, kept.initiator == id {
             promise = nil
             effects.append(.persist(nil))
@@ -138,7 +138,8 @@ struct Bootstrap: Sendable {
         guard !persisting else { return }
         if let promise {
             guard promise.initiator == id else { return }
-            // Same set: ask again, because an answer may have been lost. Different set: one of the nodes is gone.
+            // If the set of candidates is unchanged, ask again, because an answer may have been lost. Otherwise one of
+            // the nodes is gone, and the attempt is given up.
             if promise.voters == candidates { askRest(promise) } else { giveUp(promise) }
             return
         }
@@ -189,8 +190,8 @@ struct Bootstrap: Sendable {
                 } else {
                     effects.append(.send(.refused(attempt: asked.attempt, to: promise.initiator), to: sender))
                     if promise.initiator != id {
-                        // The holder may have given up, and its release may be lost. The reminder makes the holder send
-                        // the release again.
+                        // The initiator that holds this node's promise may have given up, and its release may be lost.
+                        // The reminder makes that initiator send the release again.
                         effects.append(.send(.granted(attempt: promise.attempt), to: promise.initiator))
                     } else if sender < id {
                         giveUp(promise)
@@ -211,7 +212,8 @@ struct Bootstrap: Sendable {
             askRestIfComplete(promise)
         case .refused(let attempt, let other):
             guard let promise, promise.initiator == id, promise.attempt == attempt, !persisting, !formed else { return }
-            // Give way to a smaller initiator, or to an existing cluster (`other` is nil).
+            // Give the attempt up if the refusing node has promised itself to an initiator with a smaller id, or
+            // already belongs to a cluster (`other` is nil).
             if let other, other >= id { return }
             giveUp(promise)
         case .release(let attempt):
@@ -220,7 +222,8 @@ struct Bootstrap: Sendable {
         }
     }
 
-    /// Only for this node's own attempt: no other node uses its promises.
+    /// Abandons an attempt and releases its promises. Call it only for this node's own attempt, whose promises no other
+    /// node uses.
     private mutating func giveUp(_ promise: BootstrapPromise) {
         granted = []
         persist(nil, then: promise.voters.filter { $0 != id }.map { .send(.release(attempt: promise.attempt), to: $0) })

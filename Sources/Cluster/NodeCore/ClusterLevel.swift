@@ -1,29 +1,33 @@
-// The feature level of the cluster (see `Protocol/FeatureLevel.swift`): the leader raises it when every member is ready, commands
-// that need a higher one are refused, and a node that meets what it does not know stops instead of applying it wrongly.
+// The feature level of the cluster, a number that says which commands its log may contain (see
+// `Protocol/FeatureLevel.swift`). The leader raises the level when every member's release supports a higher one.
+// Commands that need a higher level are refused. A node that meets a log entry of an unknown level stops instead of
+// applying the entry wrongly.
 import Consensus
 import Model
 import Protocol
 import Wire
 
-/// A node's notes about feature levels. The level itself is in ``ReplicatedState``.
+/// A node's local state about feature levels. The level itself is in ``ReplicatedState``.
 struct LevelNotes: Sendable {
-    /// A proposal that changed nothing is repeated after this time.
+    /// If a proposal to raise the level has had no effect after this time, the leader repeats it.
     fileprivate static let repetition = TimeSpan.seconds(1)
 
     /// The level that this leader proposed last, and when.
     fileprivate(set) var proposed: (level: Int, at: MonotonicTime)?
-    /// The log goes on with an entry that this node can not apply. It applies nothing more, and its process ends.
+    /// The log continues with an entry that this node cannot apply. The node applies nothing more, and its process
+    /// ends.
     fileprivate(set) var isBeyond = false
 
-    /// This node begins to lead.
+    /// Resets the state when this node begins to lead.
     mutating func beginsToLead() { proposed = nil }
 }
 
 extension NodeCore {
-    /// The highest level that each voter and learner knows, as far as gossip tells. Those that are down count as they were when
-    /// they were heard last.
+    /// The highest level that each voter and learner knows, as far as gossip tells. A member that is down counts with
+    /// the level that it announced last.
     private func knownLevels() -> [(id: NodeID, level: Int)] {
-        // An absent worker is refused when it returns with an older release.
+        // Worker nodes that are down do not count. If such a node returns with a release that is too old, it is
+        // refused.
         let counting: [NodeID] = (raft?.configuration.members ?? []).filter {
             !state.scheduling.has(.worker, $0) || membership.member($0)?.state.isPresent == true
         }
@@ -48,8 +52,8 @@ extension NodeCore {
         else { return }
         guard let level = knownLevels().map(\.level).min(), level > state.level else { return }
         levels.proposed = (level, now)
-        // An entry of its own, which no client waits for. If this node stops leading, nobody repeats it: the next leader decides
-        // by what it knows of the members.
+        // The raise gets a log entry of its own, which no client waits for. If this node stops leading, nobody repeats
+        // it: the next leader decides by what it knows of the members.
         let raise = ClientCommand(
             session: SessionID(high: 0, low: 0), sequence: 0, firstOutstanding: 0, command: .level(.raise(level)))
         propose([raise], state.milliseconds)
@@ -60,13 +64,14 @@ extension NodeCore {
 
     // MARK: - Clients and other nodes
 
-    /// Why the cluster does not take the command at its level; nil if it does. Because this node asks its own applied state, the
-    /// entry that raised the level is committed before the command can reach any leader.
+    /// The error for a command that needs a higher level than the cluster's; nil if the level is high enough. The check
+    /// uses this node's applied state. So if the command passes, the entry that raised the level is already committed,
+    /// and precedes the command in every leader's log.
     func levelRefusal(needing needed: Int) -> CoterieError? {
         guard needed > state.level else { return nil }
         let behind = laggards(below: needed)
         if behind.isEmpty, !state.isLevelHeld {
-            // The client asks again by itself.
+            // Clients retry `noLeader` automatically, so the command succeeds once the level is raised.
             return CoterieError(.noLeader, "the cluster is about to take feature level \(needed)", hint: "try again")
         }
         return CoterieError(
@@ -76,8 +81,8 @@ extension NodeCore {
                 : "run the newest release on every node; an older one runs on \(behind.joined(separator: ", "))")
     }
 
-    /// Why a node whose release knows feature levels up to this one can not take part; nil if it can. Drivers ask when another
-    /// node opens a stream.
+    /// The error for a node whose release supports feature levels only up to `level`; nil if that is enough for this
+    /// cluster. The driver calls this when another node opens a stream.
     public func refusal(ofNodeAtLevel level: Int) -> CoterieError? {
         guard level < state.level else { return nil }
         return CoterieError(
@@ -86,12 +91,13 @@ extension NodeCore {
             hint: "start it with the release that the other nodes run")
     }
 
-    /// The level that clients can use: the cluster's, or the one that it is about to take. Commands wait for that.
+    /// The level that clients can use: the cluster's, or the one that it is about to take. Commands that need the
+    /// coming level wait until it is raised.
     var usableLevel: Int {
         state.isLevelHeld ? state.level : max(state.level, knownLevels().map(\.level).min() ?? options.highestLevel)
     }
 
-    /// For the status document.
+    /// The feature levels, for the status document.
     var levelDocument: JSONValue {
         [
             "cluster": JSONValue(state.level), "node": JSONValue(options.highestLevel),
@@ -102,8 +108,8 @@ extension NodeCore {
 
     // MARK: - From the log
 
-    /// The commands of an entry. Nil if this node can not apply it; then the process ends, and the state stays as it was before
-    /// the entry.
+    /// The commands of an entry. Nil if this node cannot apply it; then the process ends, and the state stays as it was
+    /// before the entry.
     mutating func readable(_ entry: LogEntry) -> LogPayload? {
         guard let payload = try? LogPayload(decoding: entry.payload) else {
             stopApplying("entry \(entry.index) of the log was written by a newer release")
@@ -111,7 +117,8 @@ extension NodeCore {
         }
         var needed = 0
         if case .level(.raise(let level))? = payload.commands.first?.command, !state.isLevelHeld { needed = level }
-        // A release that is older in earnest cannot even read newer commands. Tests lower the level of this one.
+        // A real older release cannot even decode newer commands. This check is for tests, which imitate an older
+        // release by lowering `highestLevel`.
         if options.highestLevel < FeatureLevel.highest {
             needed = payload.commands.reduce(needed) { max($0, $1.neededLevel) }
         }
@@ -122,11 +129,11 @@ extension NodeCore {
         return nil
     }
 
-    /// The cluster goes on with what this release does not know.
+    /// Stops this node, because the log continues with entries that this release does not understand.
     mutating func stopApplying(_ why: String) {
         levels.isBeyond = true
         backlog = []
-        // As after a failure of the disk, this node must not lead, because its state stands still.
+        // As after a failure of the disk, this node must not lead, because its state no longer advances.
         raftInput(.storageFailed)
         fence(
             CoterieError(

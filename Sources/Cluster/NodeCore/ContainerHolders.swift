@@ -1,5 +1,6 @@
-// The numbers under which containers hold jobs and leases. Every node can compute them, so that a new agent knows them again, and
-// the leader can give back what the containers of a dead node held.
+// A holder number identifies the party that has reserved a job or holds a lease. This file computes the holder numbers
+// of containers. Every node gets the same numbers, so that a restarted agent finds them again, and the leader can
+// release what the containers of a dead node held.
 import Model
 import Queues
 import Scheduling
@@ -18,11 +19,12 @@ extension PodRecord {
 }
 
 extension ConnectionHolders {
-    /// Connections count from 1 and stay below this.
+    /// This bit distinguishes containers from real connections, whose numbers count from 1 and stay below it.
     fileprivate static let containerBit: UInt64 = 1 << 31
 
-    /// The number of a container that ends with its agent, and so holds jobs as one of the agent's connections. It keeps 31
-    /// bits of the container's own number, by which ``WorkerIndex`` finds the pod.
+    /// The holder number for a container that does not outlive its agent. Such a container is treated like one of the
+    /// agent's client connections, so that its jobs are released when the agent ends. The result keeps 31 bits of the
+    /// container's own number, by which ``WorkerIndex`` finds the pod.
     public func holder(ofContainer number: UInt64) -> UInt64 {
         holder(ofConnection: ConnectionHolders.containerBit | (number >> 1) % ConnectionHolders.containerBit)
     }
@@ -31,7 +33,7 @@ extension ConnectionHolders {
 /// Finds the numbers under which pods hold jobs, whether or not they outlive their agent.
 struct WorkerIndex {
     private let queues: QueueMachine
-    /// The agents whose connections hold jobs.
+    /// The agent processes whose connections hold jobs.
     private let runs: Set<ConnectionHolders>
 
     init(_ queues: QueueMachine) {

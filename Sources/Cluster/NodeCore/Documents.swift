@@ -73,14 +73,15 @@ extension NodeCore {
         case .volumeClaims: return .success(state.scheduling.volumeClaimListDocument(node: nodeForPod))
         case .volumeClaim(let name):
             return found(state.scheduling.volumeClaimDocument(name, node: nodeForPod), "PersistentVolumeClaim \(name)")
-        case .configs(let kind): return .success(state.scheduling.configListDocument(kind))
+        case .configs(let kind):
+            return .success(ReplicatedHostList.hidden(in: state.scheduling.configListDocument(kind)))
         case .config(let object):
             return found(state.scheduling.configDocument(object), "\(object.kind.rawValue) \(object.name)")
         case .configData(let object):
             return found(state.scheduling.configDataDocument(object), "\(object.kind.rawValue) \(object.name)")
         case .services:
-            return .success(
-                state.scheduling.serviceListDocument(address: addressOfNode, holders: state.leases.podThatHolds))
+            let list = state.scheduling.serviceListDocument(address: addressOfNode, holders: state.leases.podThatHolds)
+            return .success(addingDownNodes(to: list))
         case .service(let name):
             return found(
                 state.scheduling.serviceDocument(name, address: addressOfNode, holders: state.leases.podThatHolds),
@@ -97,9 +98,9 @@ extension NodeCore {
             let keys = keyRegister.revision > 0 ? keyRegister : options.keys
             return .success(keys?.document ?? ["keys": []])
         case .problems, .metrics, .snapshot, .snapshotPiece, .tubeUse, .reservations, .attempts, .ownArchive, .ownPod,
-            .notice, .ownTraffic, .traffic, .storedLogs:
+            .notice, .ownTraffic, .traffic, .ownFlow, .flows, .storedLogs:
             return .failure(CoterieError(.badInput, "\(query.path) is served by the driver"))
-        case .usage, .queueHistory, .runningErrors:
+        case .usage, .queueHistory, .runningErrors, .shardTimings:
             return .failure(CoterieError(.badInput, "\(query.path) is measured by the driver"))
         case .podLog, .events: return .failure(CoterieError(.badInput, "\(query.path) can only be watched"))
         }
@@ -140,12 +141,13 @@ extension NodeCore {
 
     private var leaderDocument: JSONValue {
         guard case .object(var members) = leaderJSON else { return .null }
-        members.append(.init("term", JSONValue(raft?.term ?? 0)))
+        members.value("term", JSONValue(raft?.term ?? 0))
         return .object(members)
     }
 
-    /// Which cluster this is, whatever its name: its founding, or the recovery with which its history began anew. Nil before the
-    /// node belongs to one.
+    /// A number that identifies this cluster independently of its name. It is chosen when the cluster is bootstrapped,
+    /// and again whenever `coterie recover` or a restore restarts it from an earlier state. Nil before the node belongs
+    /// to a cluster.
     public var clusterNumber: UInt64? {
         if lineage != .original { return lineage.rawValue }
         return state.founding == 0 ? nil : state.founding
@@ -289,19 +291,20 @@ extension NodeCore {
     /// The pods bound to this node, as far as it has applied the log.
     public var ownPods: [PodRecord] { history.fence == nil ? state.scheduling.pods(on: options.id) : [] }
 
-    /// Whether a pod holds its election, as far as this node has applied the log.
+    /// Whether a pod has won its leader election, as far as this node has applied the log.
     public func leads(_ pod: PodSpec) -> Bool { pod.leads(state.leases.podThatHolds) }
 
     /// The name of the CronJob to which a pod belongs, if any.
     public func cronJob(of pod: PodRecord) -> String? { state.scheduling.cronJob(of: pod) }
 
-    /// What to do about the volumes on this node's disk, as far as it has applied the log; nil if its log is not the cluster's.
+    /// What to do about the volumes on this node's disk, as far as it has applied the log. Nil if the node belongs to
+    /// no cluster yet, or is fenced because its log conflicts with the cluster's.
     public func ownVolumes(stored: [VolumeID], wasReset: Bool = false) -> NodeVolumes? {
         guard history.fence == nil, let members = raft?.configuration.members else { return nil }
         return state.scheduling.volumes(on: options.id, stored: stored, wasReset: wasReset) { other in
             if state.scheduling.isRetired(other) { return true }
             guard let member = membership.member(other) else { return !members.contains(other) }
-            // This node has taken the other's place.
+            // The other node also counts as gone if it is down and this node has taken over its name or address.
             return !member.state.isPresent
                 && (member.name == options.name || member.address == membership.member(options.id)?.address)
         }
@@ -326,7 +329,7 @@ extension NodeCore {
         Set(membership.members.compactMap { GossipMeta(decoding: $0.meta)?.architecture }).subtracting([""])
     }
 
-    /// The values are sealed.
+    /// The Secret with this name. Its values are encrypted.
     public func secret(named name: String) -> ConfigObject? { state.scheduling.config(ConfigReference(.secret, name)) }
 
     /// The image for which a name stands; nil for an unknown name.
@@ -339,7 +342,8 @@ extension NodeCore {
 
     public func credential(_ id: CredentialID) -> Credential? { state.credentials[id] }
 
-    /// Why the credential opens no door at this time; nil if it does. `isKnown` is false if this node may only be behind.
+    /// Why the credential gives no access at this time; nil if it is valid. `isKnown` is false if the credential is
+    /// unknown here, which may only mean that this node lags behind the log.
     public func refusal(of credential: CredentialID, seconds: UInt64) -> (error: CoterieError, isKnown: Bool)? {
         guard let record = state.credentials[credential] else {
             return (AccessTable.invalidCredential, false)
@@ -353,8 +357,9 @@ extension NodeCore {
         return (error, true)
     }
 
-    /// Why a client may not use the credential, although it has a key for it: that key was made with another issuing key than the
-    /// credential's. Whoever has stolen a replaced issuing key can make such keys.
+    /// The error if a client's key for this credential was derived from `issuer`, but the credential was created with
+    /// another issuing key; otherwise nil. This stops someone who has stolen an old issuing key from deriving keys for
+    /// newer credentials.
     public func refusal(of credential: CredentialID, issuedBy issuer: String) -> CoterieError? {
         guard let record = state.credentials[credential], !record.issuer.isEmpty, record.issuer != issuer else {
             return nil
@@ -375,15 +380,15 @@ extension NodeCore {
 }
 
 extension NodeCore {
-    /// Answers a query of the queue protocol after `localReadReady`. `node` holds the figures that only the driver
+    /// Answers a query of the queue protocol after `localReadReady`. `node` holds the statistics that only the driver
     /// knows.
-    public func queueAnswer(_ query: BeanstalkSession.Query, node: NodeFigures, by authority: Authority)
+    public func queueAnswer(_ query: BeanstalkSession.Query, node: NodeStatistics, by authority: Authority)
         -> BeanstalkSession.Outcome
     {
         switch AccessTable.verdict(on: .queueQuery(query), by: authority, state) {
         case .allowed: break
         case .refused(let error): return .result(.refused(error.code, error.message))
-        // After `localReadReady` this node knows all jobs that there are.
+        // After `localReadReady` this node is up to date, so an unknown job does not exist.
         case .unknownJob: return .notFound
         }
         return state.queues.answer(query, node: node, now: queueTime)

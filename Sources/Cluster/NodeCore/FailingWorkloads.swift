@@ -1,4 +1,4 @@
-// Which workloads need a person, for `status` and the console's headline.
+// Finds the workloads that are failing and need an operator's attention, for `status` and the console's headline.
 import Model
 import Scheduling
 import Wire
@@ -6,8 +6,9 @@ import Wire
 extension SchedulingMachine {
     private static let listedFailures = 20
 
-    /// `{"total","failing","failures":[{"kind","name","reason"}]}`. A pod without an owner counts as a workload. A Job fails
-    /// only when it has given up, and a CronJob when its last Job to end has.
+    /// `{"total","failing","failures":[{"kind","name","reason"}]}`. A pod without an owner counts as a workload. A Job
+    /// counts as failing only once it has stopped retrying and failed. A CronJob counts as failing if its most recently
+    /// ended Job has failed.
     var workloadHealthDocument: JSONValue {
         var (known, reasons): (Set<WorkloadID>, [WorkloadID: String]) = ([], [:])
         var jobs: Set<WorkloadID> = []
@@ -52,7 +53,7 @@ extension PodRecord {
             ? status.reason : nil
     }
 
-    /// Nil for a pod that is well, done, or starting for the first time.
+    /// Why the pod is failing. Nil for a pod that is healthy, has succeeded, or is starting for the first time.
     fileprivate var failure: String? {
         if status.phase == .succeeded { return nil }
         if status.phase == .failed { return status.reason.isEmpty ? "Failed" : status.reason }

@@ -7,40 +7,48 @@ import Wire
 public struct GossipMeta: Hashable, Sendable {
     public enum State: UInt8, Sendable { case virgin = 0, member = 1 }
     public var state: State
-    /// K of `--expect`; 0 for a node that only joins.
+    /// The value of `--expect`, the number of nodes that bootstrap the cluster together; 0 for a node that only joins.
     public var expect: UInt8
     /// Ports of the HTTP and queue services; 0 if the service is off or has no port of its own.
     public var httpPort: UInt16
     public var queuePort: UInt16
     /// The node accepts no new pods.
     public var cordoned: Bool
-    /// The history of the cluster that the node belongs to. Meaningful for members only.
+    /// Identifies the history of the cluster that the node belongs to; each recovery or restore starts a new history.
+    /// Meaningful for members only.
     public var lineage: Lineage
-    /// What Kubernetes calls it: `amd64`, `arm64`; empty if the node does not say.
+    /// The processor architecture by its Kubernetes name, such as `amd64` or `arm64`; empty if the node does not report
+    /// it.
     public var architecture: String
-    /// How many bytes of jobs the node has memory for; 0 if the node does not say.
+    /// How many bytes of queue jobs the node has memory for; 0 if the node does not say.
     public var queueMemory: UInt64
-    /// Which reserved jobs belong to connections of this process; 0 if the node does not say. See ``ConnectionHolders``.
+    /// A number that identifies this process. The process includes it in the ids under which its client connections
+    /// reserve jobs, so that a reserved job can be traced to the process. 0 if the node does not report it. See
+    /// ``ConnectionHolders``.
     public var connectionRun: UInt32
-    /// The node's pods go on when its process ends.
+    /// Whether the node's pods keep running when its agent process ends.
     public var keepsPods: Bool
     /// How much memory and CPU the node has for pods; zero if it does not say.
     public var capacity: ResourceAmounts
-    /// The highest feature level that the node can apply; 0 for releases before the first level. See ``FeatureLevel``.
+    /// The highest feature level (version of the log's commands) that the node can apply; 0 for releases before the
+    /// first level. See ``FeatureLevel``.
     public var level: Int
     /// Why the node should get no pods; nil if it is healthy, or does not say.
     public var ailment: Ailment?
-    /// The host has no `nft`, so its pods cannot use Services. It still gets pods.
+    /// Whether the host lacks the program `nft`, so that its pods cannot use Services. The node still gets pods.
     public var lacksNftables: Bool = false
     public var role: Role = .member
     public var unenforced: UnenforcedResources = []
     /// A live node to which this one cannot connect. See ``PortWatch``.
     public var closedNode: NodeID?
+    /// Whether some of the node's flows are in trouble. See ``FlowBook``.
+    public var hasTroubledFlows: Bool = false
 
-    /// The raw values are gossiped.
+    /// Whether the node is a full member, or a worker node that neither votes nor keeps copies of stored data. The raw
+    /// values are gossiped.
     public enum Role: UInt8, Sendable {
         case member = 0
-        /// It was started as a worker node, and may still have logs or images that no member has.
+        /// The node was started as a worker node, and may still have logs or images that no member has.
         case becomingWorker = 1
         case worker = 2
     }
@@ -73,7 +81,7 @@ public struct GossipMeta: Hashable, Sendable {
         writer.u16(queuePort)
         writer.bool(cordoned)
         writer.u64(lineage.rawValue)
-        let hasRole: Bool = role != .member || !unenforced.isEmpty || closedNode != nil
+        let hasRole: Bool = role != .member || !unenforced.isEmpty || closedNode != nil || hasTroubledFlows
         let hasCapacity = capacity != ResourceAmounts() || ailment != nil || lacksNftables || hasRole
         let isLater = level > 0 || keepsPods || hasCapacity
         if !architecture.isEmpty || queueMemory > 0 || connectionRun > 0 || isLater { writer.string(architecture) }
@@ -93,21 +101,24 @@ public struct GossipMeta: Hashable, Sendable {
             writer.u8(capacity.gpuVendor?.rawValue ?? 0)
         }
         if hasRole { writer.u8(role.rawValue) }
-        if !unenforced.isEmpty || closedNode != nil { writer.u8(unenforced.rawValue) }
+        if !unenforced.isEmpty || closedNode != nil || hasTroubledFlows { writer.u8(unenforced.rawValue) }
         if let closedNode { writer.nodeID(closedNode) }
+        // A single byte is too short for a node id, so readers that expect `closedNode` here find none.
+        if hasTroubledFlows { writer.bool(true) }
         return writer.bytes
     }
 
-    /// Nil if the bytes have an unknown format. Such a node then counts as a plain member of the gossip.
+    /// Nil if the bytes have an unknown format. Such a node still takes part in gossip, but nothing more is known about
+    /// it.
     public init?(decoding bytes: [UInt8]) {
         var reader = ByteReader(bytes)
         guard (try? reader.u8()) == 1, let state = (try? reader.u8()).flatMap(State.init(rawValue:)),
             let expect = try? reader.u8(),
             let http = try? reader.u16(), let queue = try? reader.u16(), let cordoned = try? reader.bool()
         else { return nil }
-        // Older builds, without recovery, do not send the lineage.
+        // Older builds do not send the lineage, because they cannot recover a cluster.
         let lineage = (try? reader.u64()).map { Lineage(rawValue: $0) } ?? .original
-        // Neither do older builds send what follows.
+        // Older builds omit the following fields too, so each field has a default.
         let architecture = (try? reader.string(max: 32)) ?? ""
         self.init(
             state: state, expect: expect, httpPort: http, queuePort: queue, cordoned: cordoned, lineage: lineage,
@@ -122,6 +133,7 @@ public struct GossipMeta: Hashable, Sendable {
         capacity.gpuVendor = (try? reader.u8()).flatMap(GPUVendor.init(rawValue:))
         role = (try? reader.u8()).flatMap(Role.init(rawValue:)) ?? .member
         unenforced = UnenforcedResources(rawValue: (try? reader.u8()) ?? 0)
-        closedNode = try? reader.nodeID()
+        if reader.remaining > 1 { closedNode = try? reader.nodeID() }
+        hasTroubledFlows = (try? reader.bool()) ?? false
     }
 }

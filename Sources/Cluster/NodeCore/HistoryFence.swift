@@ -9,15 +9,15 @@
 // Only a committed entry that conflicts with the leader's is proof. The other violations of Raft's rules are not:
 // - `commitBeyondLog`: this disk lost entries that it had acknowledged. The leader has them and sends them again.
 // - `matchBeyondLog`: the peer has committed what this leader lacks. The peer finds the conflict and fences itself. If
-//   leaders did it, one bad disk could stop each of them in turn.
+//   the leader fenced itself instead, one peer with a bad disk could stop every new leader in turn.
 // - `twoLeaders`: a voter forgot its vote. Both leaders step down, and a new term decides. If everybody who hears of two
 //   leaders were fenced, nobody would be left.
 // - `badEntries` and `unknownTicket` show errors in programs.
 //
 // **Who fences itself.** A follower cannot know that a majority elected the sender. A node whose disk lost even the
-// entries that made others voters elects itself, and must not stop a healthy majority. So the follower first asks the
-// leader for its voters, and is fenced only if a majority of the voters that it knows itself is among them. Otherwise it
-// stops following that leader. The majority then elects another one, whose entries fence the damaged node.
+// entries that made other nodes voters elects itself, and must not stop a healthy majority. So the follower first asks
+// the leader for its voters, and is fenced only if a majority of the voters that it knows itself is among them.
+// Otherwise it stops following that leader. The majority then elects another one, whose entries fence the damaged node.
 import Consensus
 import Model
 import Protocol
@@ -35,7 +35,7 @@ public struct HistoryFence: Hashable, Sendable {
         self.leader = leader
     }
 
-    /// The answer to all commands and queries. The code makes clients try other nodes.
+    /// The answer to all commands and queries. Its error code, `noLeader`, makes clients try other nodes.
     func error(dataDirectory: String) -> CoterieError {
         CoterieError(
             .noLeader,
@@ -55,7 +55,7 @@ struct HistoryGuard: Sendable {
         var nonce: UInt64
     }
 
-    /// A leader that no majority can have elected, in its term.
+    /// A leader that no majority can have elected, and the term that it claims to lead.
     struct Usurper: Hashable, Sendable {
         var leader: NodeID
         var term: UInt64
@@ -64,10 +64,11 @@ struct HistoryGuard: Sendable {
     fileprivate(set) var fence: HistoryFence?
     fileprivate var usurper: Usurper?
     fileprivate var dispute: Dispute?
-    /// Whether the fence is on disk. Until then nothing is answered.
+    /// Whether the fence is on disk. Until then, requests are kept in `waiting` and not answered.
     fileprivate var isDurable = false
     fileprivate var waiting: [NodeInput] = []
-    /// The last violation in the log. A peer usually repeats the message that caused it.
+    /// The violation that was last written to the agent's log. It is not logged again, because a peer usually repeats
+    /// the message that caused it.
     fileprivate var told: RaftViolation?
 }
 
@@ -76,7 +77,7 @@ extension NodeCore {
 
     // MARK: - Proof
 
-    /// Raft has refused a message that a correct peer would never send.
+    /// Handles a message that Raft has refused, one that a correct peer would never send.
     mutating func violated(_ violation: RaftViolation) {
         if case .conflictsWithCommitted(let entry, let leader) = violation, let raft, raft.leader == leader {
             let nonce = history.dispute?.nonce ?? generator.next()
@@ -88,15 +89,16 @@ extension NodeCore {
         effects.append(.log(.error, "raft: \(violation)"))
     }
 
-    /// Returns whether Raft must not see the message: it comes from a usurper, or answers the question that a conflict
-    /// raised. The answer decides the conflict.
+    /// Intercepts the messages that concern a conflict, and returns true if Raft must not see the message. Messages of
+    /// a leader that is known to lack a majority are dropped. The leader's answer to this node's inquiry decides
+    /// whether this node fences itself or stops following that leader.
     mutating func settlesDispute(_ message: RaftMessage, from: NodeID) -> Bool {
         if history.usurper == HistoryGuard.Usurper(leader: from, term: message.term) { return true }
         guard let dispute = history.dispute, case .inquiryResponse(let response) = message, let raft,
             response.nonce == dispute.nonce, from == dispute.leader
         else { return false }
         history.dispute = nil
-        // Another leader may have been elected meanwhile. It will raise the conflict again.
+        // Another leader may have been elected meanwhile. The conflict will then show up again with that leader.
         guard response.term == raft.term, response.leaderLast != nil else { return true }
         if raft.configuration.hasQuorum({ response.voters.contains($0) }) {
             beginFence(HistoryFence(entry: dispute.entry, leader: displayName(from)))
@@ -111,7 +113,8 @@ extension NodeCore {
     // MARK: - The fence
 
     mutating func beginFence(_ fence: HistoryFence) {
-        // Answers of this turn may be wrong already. Their clients lose their connections, and ask again.
+        // Drop the pending effects, because answers of this turn may already be wrong. The affected clients lose their
+        // connections, and ask again.
         effects = effects.filter { if case .log = $0 { true } else { false } }
         backlog = []
         history.fence = fence
@@ -119,7 +122,7 @@ extension NodeCore {
         withdraw()
     }
 
-    /// The process was started with the data of a fenced node.
+    /// Restores the fence when the process was started with the data of a fenced node.
     mutating func resumeFence(_ fence: HistoryFence) {
         history.fence = fence
         history.isDurable = true

@@ -1,16 +1,17 @@
 // Explains why a node is not part of a cluster. Gossip cannot tell: a wrong port, key or cluster name all look like
-// silence. So the driver also asks each seed for its status over TCP, and this file compares both views.
+// silence. So the driver also asks each seed address for its status over TCP, and this file compares both views.
 import Consensus
 import Membership
 import Model
 import Wire
 
-/// The result of asking one seed for its status over TCP.
+/// The result of asking the node at one seed address for its status over TCP.
 public struct SeedAnswer: Sendable {
-    /// The seed as HOST:PORT.
+    /// The seed address as HOST:PORT.
     public var seed: String
     public var status: Result<JSONValue, CoterieError>
-    /// The number of successful answers in a row. After the second, gossip has had time to arrive too.
+    /// The number of successful answers in a row. By the second answer, gossip from that node should have arrived too,
+    /// unless UDP is blocked.
     public var successes: Int
 
     public init(seed: String, status: Result<JSONValue, CoterieError>, successes: Int = 0) {
@@ -38,8 +39,8 @@ struct JoinDiagnosis: Sendable {
     var peers: [Peer] = []
     var answers: [SeedAnswer] = []
 
-    /// Nil if nothing is wrong, or nothing is known yet.
-    var obstacle: CoterieError? {
+    /// Why the node has not joined; nil if nothing is wrong, or nothing is known yet.
+    var blocker: CoterieError? {
         if isMember {
             guard peers.isEmpty else { return nil }
             return mismatch ?? (hasLeader ? nil : loopback ?? silence)
@@ -54,7 +55,7 @@ struct JoinDiagnosis: Sendable {
 
     private var lacksFounders: Bool { !peers.contains(where: \.isMember) && peers.count + 1 < expect }
 
-    /// A seed runs, but with another key or cluster name.
+    /// The error if a node runs at a seed address, but with another key or cluster name.
     private var mismatch: CoterieError? {
         for answer in answers {
             guard case .failure(let error) = answer.status, error.code == .notAllowed else { continue }
@@ -69,7 +70,7 @@ struct JoinDiagnosis: Sendable {
         return nil
     }
 
-    /// One side advertises an address that means something else on the other's host.
+    /// The error if this node or the seed node advertises a loopback address, which the other host cannot reach.
     private var loopback: CoterieError? {
         for answer in answers where SocketAddress(text: answer.seed)?.isLoopback == false {
             if address.isLoopback {
@@ -89,7 +90,7 @@ struct JoinDiagnosis: Sendable {
         return nil
     }
 
-    /// Gossip sees nobody.
+    /// The error if gossip sees no other node.
     private var silence: CoterieError? {
         if let reached = statuses.first(where: { $0.answer.successes > 1 }) {
             return CoterieError(
@@ -102,7 +103,7 @@ struct JoinDiagnosis: Sendable {
             hint: "check that a node runs there, and that its port is open for TCP and UDP")
     }
 
-    /// Gossip works, but no log has arrived.
+    /// The error if gossip works, but this node has not received the log yet.
     private var admission: CoterieError? {
         guard peers.contains(where: \.isMember) else { return founders }
         let members = statuses.filter { $0.status["quorum"]?["voters"]?.intValue ?? 0 > 0 }
@@ -139,11 +140,12 @@ struct JoinDiagnosis: Sendable {
 }
 
 extension NodeCore {
-    /// Whether this node has no cluster yet, or has found none of its peers. Then the driver asks the seeds.
+    /// Whether this node has no cluster yet, or has found none of its peers. Then the driver queries the seed
+    /// addresses.
     public var isJoining: Bool { gossipMeta.state == .virgin || membership.presentCount <= 1 }
 
     /// Why this node is not part of a cluster; nil if it is, or if the driver has not looked yet.
-    public var joinObstacle: CoterieError? {
+    public var joinBlocker: CoterieError? {
         if isAddressLost {
             return CoterieError(
                 .unavailable, "this host no longer has the address of \(options.address)",
@@ -158,10 +160,10 @@ extension NodeCore {
         return JoinDiagnosis(
             cluster: options.cluster, address: options.address, expect: options.expect,
             isMember: gossipMeta.state == .member, hasLeader: raft?.leader != nil, peers: peers, answers: seedAnswers
-        ).obstacle
+        ).blocker
     }
 
     var joiningDocument: JSONValue {
-        joinObstacle.map { ["reason": .string($0.message), "hint": JSONValue($0.hint)] } ?? .null
+        joinBlocker.map { ["reason": .string($0.message), "hint": JSONValue($0.hint)] } ?? .null
     }
 }

@@ -1,21 +1,22 @@
 // Log time: the milliseconds that a leader stamps on each entry. Log time passes only while there is a leader, so no
-// lease burns while nobody could renew it.
+// lease runs out while nobody could renew it.
 import Model
 import Queues
 
 struct LogClock: Sendable {
     /// Log time when this node became ready to lead, and the clock's time at that moment.
     private var start: (milliseconds: UInt64, at: MonotonicTime)?
-    /// The index that was applied when this leader last proposed a tick.
+    /// The applied index at the time when this leader last proposed a tick, an entry that only advances log time.
     private var lastTickAt: UInt64 = .max
 
     var isRunning: Bool { start != nil }
 
-    /// This node has begun or ended to lead.
+    /// Call when this node starts or stops leading.
     mutating func reset() { start = nil }
 
-    /// Current log time: the time of the last entry, plus the time that the leader's clock has advanced since. Only for
-    /// a leader that is ready: before that, the log may hold entries with later times that are not applied here.
+    /// Current log time: the time of the last entry, plus the time that the leader's clock has advanced since. Call it
+    /// only on a leader that has committed an entry of its own term. Before that, the log may hold entries with later
+    /// times that are not applied here.
     mutating func time(_ state: ReplicatedState, now: MonotonicTime) -> UInt64 {
         let clock = start ?? (state.milliseconds, now)
         start = clock
@@ -30,7 +31,9 @@ struct LogClock: Sendable {
         return start.at + .milliseconds(Int64(clamping: due - min(due, start.milliseconds)))
     }
 
-    /// Whether the leader must write a tick now: something is due, or deadlines in real time need a new stamp. True once.
+    /// Whether the leader must write a tick now. It must if something has expired. It must also if the queues have
+    /// deadlines in real time (which also passes without a leader), and the real time that the state derives from log
+    /// time is wrong. Returns true at most once for each applied index.
     mutating func ticks(_ state: ReplicatedState, _ real: RealClock, now: MonotonicTime) -> Bool {
         guard let due = state.nextDeadline, lastTickAt != state.appliedIndex else { return false }
         let time = time(state, now: now)

@@ -6,7 +6,7 @@ import Protocol
 import Scheduling
 import Wire
 
-/// What has changed since the driver was told last, and what it was told.
+/// The changes that have not been published to the driver yet, and the values that were published last.
 struct ChangeNotes: Sendable {
     var topics: Set<ChangeTopic> = []
     /// Whether to add `.queues` to ``topics``. A flag, because it is set for every queue command and a set would cost
@@ -16,9 +16,10 @@ struct ChangeNotes: Sendable {
     /// Scatter jobs whose progress has changed since it was last published, and when that was.
     var untoldJobs: Set<String> = []
     var jobsToldAt: MonotonicTime?
-    /// Nil before the first time: a node that has pods of an earlier process must hear that it has none.
+    /// The pod assignments that were last published. Nil before the first publication, so that even an empty list is
+    /// published: pods of an earlier process may still run, and the driver must learn that they are no longer assigned.
     fileprivate var assignments: [PodRecord]?
-    /// What was last told of each pod, so that an event says what changed and nothing is told twice.
+    /// The last published state of each pod, so that an event says what changed and no event is repeated.
     fileprivate var toldPods: [String: PodNews] = [:]
 
     fileprivate struct PodNews: Hashable, Sendable {
@@ -31,7 +32,7 @@ struct ChangeNotes: Sendable {
         var updates: Int = 0
     }
 
-    /// The commands of this entry are being applied.
+    /// Records which topics the commands of an applied entry change.
     mutating func note(_ payload: LogPayload) {
         for position in payload.commands.indices {
             switch payload.commands[position].command {
@@ -79,7 +80,8 @@ extension NodeCore {
             for name in pods { podEvent(name) }
         }
         let gathers = state.scheduling.takeChangedGathers()
-        // The reconciler had its turn before the log was applied, and these notes are gone before its next one.
+        // Schedule another run of the reconciler now. Its last run came before these entries were applied. It would not
+        // notice them by itself, because this function clears the record of changes.
         if raft?.isLeader ?? false, haveWorkloadsChanged || !pods.isEmpty || !gathers.isEmpty {
             reconciler.runSoon(now: now)
         }

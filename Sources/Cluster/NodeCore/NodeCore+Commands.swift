@@ -22,7 +22,7 @@ extension NodeCore {
 
     // MARK: - From clients, and back
 
-    /// Submits a command of the node itself, or of an operator's order.
+    /// Submits a command of the node itself, or of an operator's admin request.
     mutating func submit(_ command: StateCommand, origin: CommandOrigin = .own) {
         let command: StateCommand = command.fitted(to: state.level)
         if let refusal = levelRefusal(needing: command.neededLevel) { return answer(origin, .failure(refusal)) }
@@ -33,7 +33,9 @@ extension NodeCore {
     mutating func submit(_ command: ClientCommand, origin: CommandOrigin) {
         var command: ClientCommand = command
         command.command = command.command.fitted(to: state.level)
-        // During an upgrade, idempotency keys work without the check for a different request.
+        // A fingerprint is a hash of the request, which detects the reuse of an idempotency key for a different
+        // request. Below feature level 3 the log cannot hold fingerprints, so drop it. Idempotency keys then still
+        // work, but without that check.
         if command.fingerprint != 0, state.level < 3, usableLevel < 3 { command.fingerprint = 0 }
         if let refusal = levelRefusal(needing: command.neededLevel) { return answer(origin, .failure(refusal)) }
         router.submit(command, origin: origin, now: now)
@@ -54,7 +56,7 @@ extension NodeCore {
         submit(.scheduling(.report(reports)), origin: .podReports)
     }
 
-    /// Nobody waits any more for the results of these commands and reads.
+    /// Cancels the commands and reads whose origin matches, because nobody waits for their results any more.
     mutating func cancel(_ matches: (CommandOrigin) -> Bool) {
         held.cancel(matches)
         withheld.removeAll { matches($0.origin) }
@@ -105,7 +107,7 @@ extension NodeCore {
 
     // MARK: - To the leader, and to the log
 
-    /// Number of leases and delays of jobs that may end with one log entry.
+    /// The number of job leases and job delays that may expire with one log entry.
     private static let endingAtOnce = 1_000
 
     /// Sends unsent commands to the leader. If this node leads, writes them to the log.
@@ -127,13 +129,15 @@ extension NodeCore {
         performRouted()
     }
 
-    /// Whether this leader has applied all entries of earlier leaders, so that its clocks can go on from theirs.
+    /// Whether this leader has applied all entries of earlier leaders. Only then does it know the last time stamps in
+    /// the log, from which its own time stamps must continue.
     private var isCurrentLeader: Bool {
         raft?.isReady ?? false && (logClock.isRunning || state.appliedIndex >= raft?.commitIndex ?? 0)
     }
 
-    /// The latest time at which the gathered commands are proposed. During a leadership transfer, commands gather for
-    /// the next leader or, if the transfer fails, for this node's log.
+    /// The latest time at which the commands that wait for the next log entry are proposed. Nothing is proposed during
+    /// a leadership transfer: the commands go to the next leader or, if the transfer fails, into this node's log
+    /// afterwards.
     var nextProposal: MonotonicTime {
         guard !router.leading.gathered.isEmpty, let raft, raft.transferTarget == nil else { return .distantFuture }
         if realClock.reliesOnWall(state.queues), !isCurrentLeader { return .distantFuture }
@@ -147,7 +151,7 @@ extension NodeCore {
         let stamp = state.level >= 2 ? realClock.stamp(state.queues, isCurrent: isCurrentLeader, now: now) : nil
         let payload = LogPayload(milliseconds: time, stamp: stamp, commands: commands).encoded
         guard case .failure(let refusal)? = raft?.propose([payload], now: now) else {
-            if let raft { measures.proposed(raft.lastIndex, now: now) }
+            if let raft { metrics.proposed(raft.lastIndex, now: now) }
             if traces.isOn, let raft { traces.proposed(commands, raft.lastIndex, now: now) }
             return
         }
@@ -205,9 +209,9 @@ extension NodeCore {
 
     mutating func stopLeading() {
         logClock.reset()
-        measures.stopsLeading()
+        metrics.stopsLeading()
         traces.stopsLeading()
-        state.queues.measures.isOn = false
+        state.queues.metrics.isOn = false
         router.stopLeading(now: now)
         performRouted()
     }
@@ -227,7 +231,7 @@ extension NodeCore {
         case .forwarded:
             let response = try ClientResponse(decoding: Array(reader.rest()))
             if case .failure(let error) = response, error.code == .noLeader { raftInput(.peerDoubted(from)) }
-            if !answerOrder(id, response) { try router.receive(response, for: id, now: now) }
+            if !answerAdminRequest(id, response) { try router.receive(response, for: id, now: now) }
         case .forwardCancel:
             var key = CommandKey(session: try SessionID(decoding: &reader), sequence: try reader.varint())
             if !reader.isAtEnd { key.fingerprint = try reader.u64() }

@@ -24,7 +24,7 @@ extension NodeCore {
             case .send(let to, let message): sendRaft(message, to: to)
             case .committed(let entries):
                 if let last = entries.last {
-                    measures.committed(through: last.index, now: now)
+                    metrics.committed(through: last.index, now: now)
                     if traces.isOn { traceCommitted(through: last.index) }
                 }
                 if isPostponing {
@@ -41,8 +41,8 @@ extension NodeCore {
             case .becameLeader(let term):
                 applyBacklog()
                 logClock.reset()
-                measures.beginsToLead()
-                state.queues.measures.isOn = true
+                metrics.beginsToLead()
+                state.queues.metrics.isOn = true
                 levels.beginsToLead()
                 termComparison = TermComparison()
                 effects.append(.log(.info, "leading term \(term)"))
@@ -69,11 +69,12 @@ extension NodeCore {
 
     private mutating func leaderChanged(to leader: NodeID?, term: UInt64) {
         changes.topics.insert(.leader)
-        measures.leads(leader, now: now)
+        metrics.leads(leader, now: now)
         leaderSince = leader == nil ? nil : leaderSince ?? now
         if leader == nil { leaderLost = now }
-        // After a split in which a copy of a node took part, the leader may take this node for the copy, and send it no entry that
-        // would show the difference.
+        // Tell the new leader which process led each of the last terms (see `TermLeaders.swift`), so that it can detect
+        // diverged logs. This matters if a copy of this node's data directory ran on the other side of a partition. The
+        // leader may then mistake this node for the copy, and send it no entry that would reveal the difference.
         if leader != nil, !termLeaders.leaders.isEmpty { termLeaders.isUntold = true }
         if leader != nil { router.leaderAppeared() } else { router.leaderVanished(now: now) }
         guard leader != leaderTold || leader == nil else { return }

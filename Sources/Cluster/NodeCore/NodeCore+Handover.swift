@@ -1,4 +1,4 @@
-// What is still on a node that gives up its data or its work, as far as the replicated state tells.
+// The data and work that remain on a node that is being drained or removed, according to the replicated state.
 import Membership
 import Model
 import ScatterJobs
@@ -13,12 +13,13 @@ extension NodeCore {
     public func givesUpCopies(_ id: NodeID) -> Bool { roster.givesUpCopies(id) }
     public func isUnreached(_ id: NodeID) -> Bool { state.scheduling.has(.unreached, id) }
 
-    /// The members of a `handover` document that need no look at the node's disk.
-    public func handoverMembers(of id: NodeID) -> [JSONValue.Member] {
+    /// The fields of the `handover` document, which lists the data and pods that remain on a node. Covers only the
+    /// fields that can be computed without reading the node's disk.
+    public func handoverMembers(of id: NodeID) -> JSONMembers {
         let roster: Roster = roster
         let data: DepartingData = roster.departure(of: id, from: state.scatter)
         let pods: [PodRecord] = state.scheduling.pods(on: id).filter { !$0.status.phase.isTerminal }
-        let workers: WorkerIndex = WorkerIndex(state.queues)
+        let workers = WorkerIndex(state.queues)
         let census: LeafCensus? = leafCensus
         func names(where isListed: (PodRecord) -> Bool) -> JSONValue {
             .array(pods.filter(isListed).map { .string($0.name) })
@@ -37,17 +38,14 @@ extension NodeCore {
             guard case .gather(let job) = pod.owner else { return pod.isPinned || !fitsElsewhere }
             return census?.hasOtherNodes(job, than: id) != true
         }
-        return [
-            .init("id", .string(id.description)), .init("name", .string(displayName(id))),
-            .init("running", .bool(membership.member(id)?.state.isPresent ?? false)),
-            .init("joined", .bool(roster.meta(of: id)?.state != .virgin)),
-            .init("cordoned", .bool(state.scheduling.isCordoned(id))),
-            .init("emptying", .bool(state.scheduling.has(.emptying, id))),
-            .init("homes", JSONValue(roster.homes.count { $0 != id })),
-            .init("jobBytes", JSONValue(data.bytes)), .init("soleJobBytes", JSONValue(data.soleBytes)),
-            .init("soleJobs", .array(data.soleJobs.map { .string($0) })),
-            .init("pods", names { _ in true }), .init("working", names(where: isWorking)),
-            .init("tied", names(where: isTied)),
-        ]
+        return .pairs([
+            "id": .string(id.description), "name": .string(displayName(id)),
+            "running": .bool(membership.member(id)?.state.isPresent ?? false),
+            "joined": .bool(roster.meta(of: id)?.state != .virgin), "cordoned": .bool(state.scheduling.isCordoned(id)),
+            "emptying": .bool(state.scheduling.has(.emptying, id)), "homes": JSONValue(roster.homes.count { $0 != id }),
+            "jobBytes": JSONValue(data.bytes), "soleJobBytes": JSONValue(data.soleBytes),
+            "soleJobs": .strings(data.soleJobs), "pods": names { _ in true }, "working": names(where: isWorking),
+            "tied": names(where: isTied),
+        ])
     }
 }

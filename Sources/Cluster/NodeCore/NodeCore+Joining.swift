@@ -1,5 +1,5 @@
-// How this node comes to a cluster, and how it learns that its data no longer belong to one. Founding is the work of
-// ``Bootstrap``; here its decisions are carried out.
+// How this node joins a cluster, and how it learns that its data no longer belongs to that cluster. ``Bootstrap``
+// decides when a new cluster is formed; this file carries out its decisions.
 import Consensus
 import Membership
 import Model
@@ -14,8 +14,10 @@ extension NodeCore {
         "if the host's address has changed, follow it with: coterie init --interface NAME, "
         + "or name the new one with: coterie init --advertise HOST, or in the agent's bind and advertise"
 
-    /// Whether messages of that history are for this node. A node without a cluster joins the history, but only after
-    /// the history is on disk: entries stored later must never be mistaken for part of another history.
+    /// Whether this node accepts Raft messages of the given lineage. A lineage identifies one history of the cluster;
+    /// each recovery or restore starts a new history. A node without a cluster adopts the lineage, but accepts messages
+    /// only after the lineage is on disk. Otherwise, after a crash, it could attribute its stored entries to the wrong
+    /// history.
     mutating func belongs(to other: Lineage) -> Bool {
         guard other != lineage else { return adopting == nil }
         if raft == nil, adopting == nil {
@@ -48,11 +50,11 @@ extension NodeCore {
 
     mutating func updateBootstrap() {
         guard bootstrap != nil, raft == nil, founding == nil else { return }
-        // If a cluster of this name exists already, found none: wait to be admitted.
-        let standings = membership.members.filter { $0.state == .alive || $0.state == .suspect }
+        // If a cluster of this name exists already, do not bootstrap another one, but wait to be admitted.
+        let announced = membership.members.filter { $0.state == .alive || $0.state == .suspect }
             .map { ($0.id, GossipMeta(decoding: $0.meta)) }
-        let virgins = standings.filter { $0.1?.state == .virgin && Int($0.1?.expect ?? 0) == options.expect }.map(\.0)
-        let exists = standings.contains { $0.1?.state == .member }
+        let virgins = announced.filter { $0.1?.state == .virgin && Int($0.1?.expect ?? 0) == options.expect }.map(\.0)
+        let exists = announced.contains { $0.1?.state == .member }
         bootstrap?.update(virgins: exists ? [] : virgins, now: now)
         for effect in bootstrap?.takeEffects() ?? [] {
             switch effect {
@@ -79,7 +81,7 @@ extension NodeCore {
         effects.append(.log(.info, "founded the cluster \(options.cluster)"))
     }
 
-    mutating func updateStanding() {
+    mutating func updateGossipMeta() {
         let isMember = raft.map { $0.lastIndex > 0 || $0.snapshot.index > 0 || $0.recovery != nil } ?? false
         let cordoned = state.scheduling.isCordoned(options.id)
         var current = gossipMeta
@@ -88,6 +90,7 @@ extension NodeCore {
         current.lineage = lineage
         current.ailment = ownAilment
         current.lacksNftables = health.lacksNftables
+        current.hasTroubledFlows = health.hasTroubledFlows
         current.unenforced = health.unenforced
         current.capacity = health.capacity
         if health.ports.hasFailed { health.ports.follow(watchedMember?.id) }
@@ -100,7 +103,7 @@ extension NodeCore {
 
     // MARK: - Exclusion
 
-    /// Another member reports that this node was removed by an operator.
+    /// Handles another member's report that this node was removed by an operator.
     mutating func wasRemoved(by member: NodeID) {
         guard raft != nil else { return }
         guard now >= orders.leavingUntil else { return endLeaving() }
@@ -110,23 +113,27 @@ extension NodeCore {
                 hint: NodeCore.resetHint))
     }
 
-    /// How long a node without a leader waits for another one, before it believes that it is the double.
-    private static let doublePatience = TimeSpan.seconds(1)
+    /// How long a node that has lost its leader waits for a new one, before it believes a member that refuses it as a
+    /// duplicate, that is, as a second process with the same id or name.
+    private static let doubleTimeout = TimeSpan.seconds(1)
 
-    /// Ends this process if its cluster does not know it. The leader accepts no double. So if it accepts this process, the
-    /// other one is the newcomer, and only the member that refuses this one met the other one first. Heartbeats prove no
-    /// acceptance, because they also travel as datagrams: what counts is whether the leader itself refuses.
+    /// Handles a member's refusal of this process as a duplicate of another process with the same id or name, and ends
+    /// this process if the refusal counts. While there is a leader, only the leader's refusal counts. Each member
+    /// accepts whichever of the two processes it met first, so members can disagree, and one of them must decide.
+    /// Heartbeats from the leader do not prove that it accepts this process, because they also travel as datagrams,
+    /// which need no accepted connection.
     mutating func refusedAsDouble(_ why: CoterieError, by member: NodeID) {
         if let leader = raft?.leader {
             guard leader == member else { return }
         } else {
-            guard leaderLost.map({ now - $0 >= NodeCore.doublePatience }) ?? true else { return }
+            guard leaderLost.map({ now - $0 >= NodeCore.doubleTimeout }) ?? true else { return }
         }
         isDouble = true
         fence(CoterieError(.notAllowed, why.message, hint: why.hint))
     }
 
-    /// Tells a removed node that gossip has found again. A learner sends no Raft messages that could be refused.
+    /// Tells a removed node that it was removed, when gossip sees that node again. This is needed for learners, which
+    /// send no Raft messages that could be refused.
     mutating func refuseIfRemoved(_ member: Member) {
         guard member.id != options.id, member.state == .alive, state.scheduling.isRetired(member.id),
             raft?.configuration.members.contains(member.id) == false,
@@ -135,7 +142,8 @@ extension NodeCore {
         effects.append(.peerFrame(.removed, [], to: member.id, address: member.address))
     }
 
-    /// A single message can be lost, and gossip may not notice a quick restart. So the leader repeats it while such a node is alive.
+    /// The leader repeats the removal notice while a removed node is alive, because a single message can be lost, and
+    /// gossip may not notice a quick restart.
     mutating func remindRemovedMembers() {
         guard raft?.isLeader ?? false, now >= remindRemovedAfter else { return }
         remindRemovedAfter = now + NodeCore.reminderInterval
@@ -152,7 +160,7 @@ extension NodeCore {
         effects.append(.peerFrame(.removed, [], to: node, address: address))
     }
 
-    /// This node's data no longer belongs to the cluster: the driver must end the process.
+    /// Tells the driver to end the process, because this node's data no longer belongs to the cluster.
     mutating func fence(_ why: CoterieError) {
         guard !isFenced else { return }
         isFenced = true

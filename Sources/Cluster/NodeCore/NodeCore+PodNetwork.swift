@@ -4,10 +4,11 @@ import Protocol
 import Scheduling
 
 extension NodeCore {
-    /// Nil below feature level 2.
+    /// The cluster's range of pod addresses. Nil below feature level 2.
     public var podNetwork: CIDR? { state.scheduling.podNetwork }
 
-    /// Returns false while pods should wait, because the cluster is about to reach the level at which they get addresses.
+    /// Proposes the cluster's range of pod addresses if necessary. Returns false while the placement of pods should
+    /// wait, because the cluster is about to reach feature level 2, from which on pods get addresses.
     mutating func tendPodNetwork() -> Bool {
         guard let wanted = options.podNetwork, raft?.isReady ?? false else { return true }
         guard state.level >= 2 else {

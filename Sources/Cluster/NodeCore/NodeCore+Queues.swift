@@ -1,4 +1,5 @@
-// What a node derives from the feature level of the queues.
+// The behavior of the queues that depends on the cluster's feature level, the version of the commands that its log may
+// contain.
 import Model
 import Queues
 
@@ -6,8 +7,9 @@ extension NodeCore {
     /// Whether the cluster takes ``QueueCommand/pipeline(_:)``.
     public var takesQueuePipelines: Bool { state.level >= 2 }
 
-    /// The present by the clock of delays and ages. Below feature level 2 that is log time: the time of the last entry,
-    /// plus what has passed since while there was a leader.
+    /// The current time on the clock that measures the delays and ages of jobs. From feature level 2 on, that clock
+    /// always runs. Below that level it runs only while there is a leader: its value is the time of the last entry,
+    /// plus the time with a leader that has passed since.
     var queueTime: UInt64 {
         if state.level >= 2 { return realClock.time(state.queues, now: now) }
         guard let since = leaderSince, appliedAt > .zero else { return state.milliseconds }

@@ -1,24 +1,25 @@
-// What a node tells clients and its driver about scatter jobs. Jobs of older clients are records of the scheduling
-// machine; documents show both kinds alike.
+// What a node tells clients and its driver about scatter jobs, which documents call gathers. Jobs are kept in
+// `state.scatter`, except that jobs of older clients are kept in `state.scheduling`. Documents show both kinds alike.
 import Membership
 import Model
 import ScatterJobs
 import Scheduling
 import Wire
 
-/// What the content store of a node must know. A copy, for another thread.
+/// The facts about the cluster that a node's content store, which keeps the data of scatter jobs, needs. The view is a
+/// copy, because the store runs on another thread.
 public struct ContentView: Sendable {
     public struct Peer: Sendable {
         public var id: NodeID
         public var address: SocketAddress
         public var isAlive: Bool
-        /// It is down, and a running node has its name or address, as after a reset.
+        /// Whether the peer is down and a running node has its name or address, as after a reset.
         public var isReplaced: Bool
     }
 
     /// Which nodes may get new copies, and in which order.
-    public var stores: [NodeID: ContentStanding]
-    /// For the selectors of jobs.
+    public var stores: [NodeID: StoreRole]
+    /// All nodes, for matching the node selectors of jobs.
     public var nodes: [NodeView]
 
     public var jobs: ScatterJobMachine
@@ -26,7 +27,7 @@ public struct ContentView: Sendable {
     public var peers: [Peer]
     /// The number of full members, those that are down included.
     public var members: Int
-    /// The state is recent enough to remove files by it.
+    /// Whether the state is recent enough to decide which files can be removed.
     public var isCurrent: Bool
     /// The voters and learners, except workers that have handed over their data.
     public var configured: [NodeID]
@@ -38,7 +39,8 @@ public struct ContentView: Sendable {
 
 extension ScatterNode {
     init(_ view: NodeView, member: Member?) {
-        // A batch system gives each of its workers on a host other cores.
+        // Worker nodes count as separate machines even on one host, because a batch system gives each worker its own
+        // cores.
         let hasOwnCores: Bool = member.flatMap { GossipMeta(decoding: $0.meta) }?.role == .worker
         let machine =
             member.map { $0.address.isLoopback ? "" : hasOwnCores ? $0.address.description : $0.address.hostText } ?? ""
@@ -49,13 +51,14 @@ extension ScatterNode {
 extension NodeCore {
     public var scatterJobs: ScatterJobMachine { state.scatter }
 
-    /// The state is recent enough to remove files by it. A node that lacks entries would take the data of newer jobs for garbage.
+    /// Whether the state is recent enough to decide which files can be removed. A node that lacks entries would take
+    /// the data of newer jobs for garbage.
     public var isCurrent: Bool { hasCaughtUp && state.appliedIndex >= raft?.leadersCommitIndex ?? 0 }
 
     public var contentView: ContentView {
         let peers = membership.members.filter { $0.id != options.id && !state.scheduling.isRetired($0.id) }
         let roster: Roster = roster
-        var stores: [NodeID: ContentStanding] = [:]
+        var stores: [NodeID: StoreRole] = [:]
         var nodes: [NodeView] = []
         for member in membership.members {
             let meta: GossipMeta? = GossipMeta(decoding: member.meta)
@@ -68,7 +71,8 @@ extension NodeCore {
             node.capacity = meta?.capacity ?? ResourceAmounts()
             nodes.append(node)
         }
-        let (members, configured): ([Member], [NodeID]) = (membership.members, raft?.configuration.members ?? [])
+        let members: [Member] = membership.members
+        let configured: [NodeID] = raft?.configuration.members ?? []
         func isReplaced(_ peer: Member) -> Bool {
             !peer.state.isPresent
                 && members.contains { $0.state.isPresent && ($0.name == peer.name || $0.address == peer.address) }
@@ -83,7 +87,7 @@ extension NodeCore {
             awaitedNodes: state.scheduling.volumeClaims.awaited?.count ?? 0, level: state.level)
     }
 
-    /// How many shards this node runs at a time, of the jobs that share the cores.
+    /// The number of shards that this node runs at a time, in total for all jobs that share its cores.
     public var scatterSlots: Int {
         let nodes = membership.members.map { member in
             var view = NodeView(id: member.id, name: member.name)
@@ -99,12 +103,13 @@ extension NodeCore {
         }
     }
 
-    /// Nil while no job runs.
+    /// The current distribution of the running jobs' leaf pods over the nodes. Nil while no job runs.
     var leafCensus: LeafCensus? {
         state.scatter.running.isEmpty ? nil : LeafCensus(state.scatter, state.scheduling, nodes: scatterNodes)
     }
 
-    /// The jobs, by key, that must give up leaves on this node.
+    /// For each job that must give up leaf pods on this node, by the job's key: the limit that applies to its leaves
+    /// here.
     public var leafLimits: [UInt64: LeafLimit] { leafCensus.map { LeafAllotment($0).limits(on: options.id) } ?? [:] }
 
     /// The scatter job to which a pod belongs.
@@ -117,7 +122,8 @@ extension NodeCore {
             + state.scatter.jobs { !$0.isDeleted }.map { ($0.state, $0.progress(now: state.milliseconds)) }
     }
 
-    /// An estimate: the time of the last entry, plus what has passed since while there was a leader.
+    /// An estimate of the current log time, the clock that runs only while there is a leader: the time of the last
+    /// entry, plus the time with a leader that has passed since.
     var presentLogTime: UInt64 {
         guard let since = leaderSince, appliedAt > .zero else { return state.milliseconds }
         return state.milliseconds + UInt64(clamping: (now - max(since, appliedAt)).milliseconds)
@@ -136,22 +142,21 @@ extension NodeCore {
         let document = job.document(
             pods: pods.map(\.name), state.scheduling, now: presentLogTime, census: census, among: state.scatter)
         guard !pods.isEmpty else { return document }
-        // From these the root learns how long to wait for a silent leaf.
+        // The job's root pod uses the following fields to decide how long to wait for a leaf pod that has gone silent.
         var podNodes: [String: String] = [:]
         for pod in pods where pod.canBeSpared { podNodes[pod.name] = pod.node.map(membership.displayName) }
         var wantedPods: [String: String] = [:]
         for pod in pods where !pod.shouldStop { wantedPods[pod.name] = pod.node.map(membership.displayName) }
-        // Below this level the leader would not learn which nodes the root has left out.
+        // List the nodes on which the job may get a leaf, but only from this feature level on. Below it, the job's root
+        // could exclude one of these nodes without the leader learning of it.
         let names: [String] = state.level >= NodeMark.featureLevel ? census?.places(for: id) ?? [] : []
-        let places: [JSONValue.Member] = [.init("places", .array(names.map { .string($0) }))]
-        return .object(
-            (document.objectValue ?? []) + [
-                .init("podNodes", JSONValue(podNodes)), .init("wantedPods", JSONValue(wantedPods)),
-                .init("graceMilliseconds", .int(options.silentNodeGrace.milliseconds)),
-            ] + (leafLeases(of: job, pods: pods).map { [$0.member] } ?? []) + places)
+        let placement = PodPlacement(
+            podNodes: podNodes, wantedPods: wantedPods, grace: options.silentNodeGrace,
+            leases: leafLeases(of: job, pods: pods), places: names)
+        return document.adding(placement.members)
     }
 
-    /// Nil without `here`.
+    /// The leases of the job's leaf pods. Nil unless the job runs in its submitter's directory (`here`).
     private func leafLeases(of job: ScatterJob, pods: [PodRecord]) -> LeafLeases? {
         guard job.spec.here != nil else { return nil }
         return LeafLeases(
@@ -178,7 +183,8 @@ extension NodeCore {
             changes.topics.insert(.scatterRecords)
             let isOutgrown: Bool = state.scatter[id].map(reconciler.scatterPods.isOutgrown) ?? false
             if isNewState || isOutgrown, raft?.isLeader ?? false { reconciler.runSoon(now: now) }
-            // A job commits many times a second, which is more than people and the event log need.
+            // Publish progress at most twice a second: a job commits many times a second, which is more than people and
+            // the event log need.
             changes.untoldJobs.insert(id)
             if isNewState { changes.jobsToldAt = nil }
         }

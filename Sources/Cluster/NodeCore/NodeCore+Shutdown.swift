@@ -9,7 +9,8 @@ struct Shutdown: Sendable {
 }
 
 extension NodeCore {
-    /// Commands of the node itself, like what it reports of its pods, are not in the log yet as far as it knows.
+    /// Whether commands of the node itself, such as status reports of its pods, have not been confirmed as committed
+    /// yet.
     public var hasOwnCommands: Bool { router.owned.ownCount > 0 }
 
     mutating func beginShutdown() {

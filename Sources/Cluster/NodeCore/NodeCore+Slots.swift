@@ -1,8 +1,9 @@
-// The size of the cluster, as clients need it to cut a job's input.
+// The size of the cluster, as clients need it to split a job's input into shards.
 import ScatterJobs
 
 extension NodeCore {
-    /// The slots of all members. Those that are down count too, so that the default sharder cuts alike each time.
+    /// The total number of slots (shards that can run at a time) of all members. Members that are down count too, so
+    /// that the default sharder splits an input in the same way each time.
     var clusterSlots: Int {
         let nodes: [ScatterNode] = scatterNodes.map { ScatterNode($0.view, isPresent: true, machine: $0.machine) }
         return Dictionary(grouping: nodes, by: \.machine).values.reduce(0) { sum, sharing in

@@ -2,22 +2,22 @@
 import Consensus
 import Model
 
-/// A node's notes about its snapshots.
+/// The state with which a node decides when to make a snapshot, and tracks snapshots in progress.
 struct SnapshotWork: Sendable {
     /// Size of the entries applied since the last snapshot.
     var appliedBytes = 0
     /// Approximate size of the state in the last snapshot.
     var stateBytes = 0
-    /// The most memory that the jobs have taken since it was last returned to the system.
+    /// The peak memory of the queue jobs since memory was last returned to the system.
     fileprivate var peakBytes = 0
-    /// The snapshot under way frees much memory, once the log is cut.
+    /// Whether the snapshot in progress will free much memory once the log has been compacted.
     fileprivate var isShrinking = false
     fileprivate var isMaking = false
     fileprivate var retryAt = MonotonicTime.zero
     /// A snapshot received from the leader, kept until Raft asks to restore it.
     fileprivate var installed: (metadata: SnapshotMetadata, state: ReplicatedState)?
 
-    /// The node's own snapshot could not be stored.
+    /// Records that the node's own snapshot could not be stored.
     mutating func failed(now: MonotonicTime) {
         isMaking = false
         retryAt = now + .seconds(10)
@@ -38,7 +38,7 @@ extension NodeCore {
             snapshots.installed = (metadata, decoded)
             raftInput(.snapshotInstalled(metadata))
         } catch {
-            // Its checksums are right.
+            // The snapshot's checksums are correct, so it is not damaged: this release does not understand its content.
             stopApplying("the leader's snapshot of entry \(metadata.index) cannot be read: \(error)")
         }
     }
@@ -54,7 +54,7 @@ extension NodeCore {
         snapshots.stateBytes = state.queues.memoryBytes
         state.appliedIndex = metadata.index
         realClock.applied(state.queues, isLeader: false, now: now)
-        // The entries that this node applied before are not in the restored state.
+        // Forget the recorded term leaders, because they come from entries that the restored state replaces.
         termLeaders = TermLeaders()
         changes.topics.formUnion(ChangeTopic.allCases)
         changes.pods = true
@@ -78,8 +78,10 @@ extension NodeCore {
             }
             return
         }
-        // A snapshot contains the whole state. If the log may grow until it is as large as the state, each byte of a
-        // growing state is written about three times, however large the state is: once in the log, twice in snapshots.
+        // A snapshot rewrites the whole state, so snapshots of a large state must be rare. Scale the thresholds with
+        // the size of the state: the log may grow as large as the state before the next snapshot. Then each byte of a
+        // growing state is written about three times in total, once in the log and twice in snapshots, however large
+        // the state gets.
         let factor = max(1, snapshots.stateBytes / max(1, options.snapshotBytes))
         let entries = Int(clamping: state.appliedIndex - raft.snapshot.index)
         guard

@@ -11,8 +11,8 @@
 //     core.handle(.request(id, request, .operator), now: now)
 //     for effect in core.takeEffects() { … }
 //
-// `Node` drives it on libuv, `Simulator` in virtual time. The core reads no clock and rolls no dice, so a simulation
-// with the same seed repeats exactly.
+// `Node` drives it on libuv, `Simulator` in virtual time. The core reads no clock and uses no unseeded randomness, so a
+// simulation with the same seed repeats exactly.
 import Consensus
 import Leases
 import Membership
@@ -32,7 +32,7 @@ public struct NodeCore: Sendable {
     // MARK: Parts
 
     public internal(set) var membership: Membership
-    /// Nil until the node has joined or founded a cluster.
+    /// Nil until the node has joined or bootstrapped a cluster.
     public internal(set) var raft: Raft?
     var raftDatagrams = RaftDatagrams()
     var bootstrap: Bootstrap?
@@ -42,14 +42,15 @@ public struct NodeCore: Sendable {
     var state: ReplicatedState
     var router: CommandRouter
     var reconciler = Reconciler()
-    var orders = Orders()
+    var orders = AdminRequests()
     var podReports = PodReportQueue()
     var held = HeldRequests()
     var withheld: [WithheldReserve] = []
     var logClock = LogClock()
     var realClock: RealClock
 
-    /// The history of the cluster that this node belongs to. Sent as the group id of every Raft message.
+    /// Identifies the history of the cluster that this node belongs to; each recovery or restore starts a new history.
+    /// Sent as the group id of every Raft message.
     public internal(set) var lineage: Lineage
     /// The history that this node is about to join, while it is being written to disk.
     var adopting: Lineage?
@@ -57,7 +58,7 @@ public struct NodeCore: Sendable {
     var founding: RecoveredLog?
     /// The data that this node gossips about itself.
     var gossipMeta: GossipMeta
-    /// The last leader of which an event has told.
+    /// The leader that the last `leader.change` event announced.
     var leaderTold: NodeID?
     /// Since when there has been a leader without a break.
     var leaderSince: MonotonicTime?
@@ -74,22 +75,23 @@ public struct NodeCore: Sendable {
     var shutdown: Shutdown?
     var storageFailure: String?
     private var diskFullSince: MonotonicTime?
-    /// The time of people's clocks, in minutes since 1970; nil until the driver has said it.
+    /// The wall-clock time in minutes since 1970; nil until the driver has supplied it.
     var minute: UInt64?
     /// Earliest time to tell a removed node again that it was removed.
     var tellRemovedAfter = MonotonicTime.zero
     var remindRemovedAfter: MonotonicTime = .zero
-    /// This node's data was given up by the cluster, and the driver was told to end the process.
+    /// Whether the driver was told to end the process, because this node may no longer take part in the cluster, for
+    /// example after its removal.
     var isFenced = false
-    /// Another process has this node's id or name. Then this process ends without a word to the members: they would take
-    /// it for the other one's.
+    /// Whether another process has this node's id or name. This process then ends without announcing its leave, because
+    /// the members would attribute the announcement to the other process.
     var isDouble = false
     var history = HistoryGuard()
     var levels = LevelNotes()
     var termLeaders = TermLeaders()
     var termComparison = TermComparison()
     var queueMemory: QueueMemory
-    var measures = LogMeasures()
+    var metrics = LogMetrics()
     var namedTubes = NamedTubes()
     var traces = Traces()
 
@@ -107,7 +109,8 @@ public struct NodeCore: Sendable {
             queuePort: options.queuePort, lineage: recovery.lineage, architecture: options.architecture,
             queueMemory: UInt64(options.queueMemory ?? 0), connectionRun: options.connectionHolders?.run ?? 0,
             level: options.highestLevel, keepsPods: options.keepsPods, capacity: options.capacity)
-        // A new node has nothing to hand over.
+        // A worker node keeps no copies of data, so a former full member must first hand over its data. A new node has
+        // no data, and is a worker at once.
         if options.isWorker {
             gossipMeta.role = recovery.hasNeverBelonged || options.wasWorker ? .worker : .becomingWorker
         }
@@ -139,7 +142,7 @@ public struct NodeCore: Sendable {
         }
         router = CommandRouter(
             session: SessionID(using: &generator), idsAfter: options.startCounter << 32,
-            patience: options.clientReturn, bodyBytes: QueueMemory.underWay(of: options.queueMemory))
+            timeout: options.clientReturn, bodyBytes: QueueMemory.underWay(of: options.queueMemory))
         self.generator = generator
         if let fence = recovery.fence { resumeFence(fence) }
     }
@@ -158,12 +161,13 @@ public struct NodeCore: Sendable {
         case .datagram(let bytes, let from): receive(datagram: bytes, from: from)
         case .refusedDatagram(let address): membership.handle(.refused(address), now: now)
         case .join(let seeds):
-            // A seed that answers late must not bring back a node that is stopping.
+            // A seed address that answers late must not bring back a node that is stopping.
             if membership.member(options.id)?.state != .left { membership.handle(.join(seeds), now: now) }
         case .seedAnswers(let answers): seedAnswers = answers
         case .addressLost(let isLost): isAddressLost = isLost
         case .ailment(let ailment): health.observed = ailment
         case .lacksNftables(let isMissing): health.lacksNftables = isMissing
+        case .hasTroubledFlows(let hasTrouble): health.hasTroubledFlows = hasTrouble
         case .cannotEnforce(let resources): health.unenforced = resources
         case .gpus(let count, let vendor): (health.capacity.gpus, health.capacity.gpuVendor) = (UInt64(count), vendor)
         case .dialled(let id, let isOpen): health.ports.dialled(id, isOpen: isOpen)
@@ -218,14 +222,14 @@ public struct NodeCore: Sendable {
         case .podReports(let reports):
             queue(reports)
         case .volumeReport(let report):
-            // Reports are repeated, so none needs to wait for a leader.
+            // Drop the report if there is no leader: the driver repeats volume reports.
             if raft?.leader != nil { submit(.scheduling(.reportVolumes(report))) }
         case .containersEnded(let holders, let pod): release(holders, leases: pod)
         case .shutdown: beginShutdown()
         }
     }
 
-    /// Returns what ended containers held, without waiting for the end of their leases.
+    /// Releases the jobs, and optionally the leases, that ended containers held, without waiting for them to expire.
     private mutating func release(_ holders: [UInt64], leases: Bool) {
         for holder in holders {
             submit(.queue(.releaseHolder(holder)))
@@ -253,7 +257,7 @@ public struct NodeCore: Sendable {
                 }
             case .forward, .forwarded, .forwardCancel, .readIndex, .readIndexReply:
                 try receiveCommandFrame(kind, payload, from: from)
-            case .forwardAdmin: try receiveOrder(payload, from: from)
+            case .forwardAdmin: try receiveAdminRequest(payload, from: from)
             case .removed: wasRemoved(by: from)
             case .termLeaders: try receiveTermLeaders(payload, from: from)
             case .traceAsk, .trace: try receiveTrace(kind, payload, from: from)
@@ -304,7 +308,7 @@ public struct NodeCore: Sendable {
             guard drainRaft() else { break }
         }
         drainMembership()
-        updateStanding()
+        updateGossipMeta()
         drainMembership()
         freePurgedJobs()
         compareTermLeaders()
@@ -353,8 +357,9 @@ public struct NodeCore: Sendable {
         }
     }
 
-    /// The error with which this node refuses commands while its disk is full, or nil. Begins after two seconds: until
-    /// then a leader with a full disk can hand over to a node with space, and its followers go on committing.
+    /// The error with which this node refuses commands while its disk is full, or nil. The refusals begin only after
+    /// two seconds. That gives a leader with a full disk time to hand over to a node with space, after which commands
+    /// succeed again.
     var fullDisk: CoterieError? {
         guard let since = diskFullSince, now - since >= .seconds(2) else { return nil }
         return CoterieError(

@@ -31,7 +31,8 @@ public enum NodeInput: Sendable {
     /// The stream to a peer broke. `crashed`: the peer's port refuses connections, so its process has ended.
     case peerLost(NodeID, crashed: Bool)
     case join([SocketAddress])
-    /// What the seeds answered over TCP while ``NodeCore/isJoining``; nil once the node has joined.
+    /// What the nodes at the seed addresses answered over TCP while ``NodeCore/isJoining``; nil once the node has
+    /// joined.
     case seedAnswers([SeedAnswer]?)
     /// Whether the host has lost the address that this node advertises.
     case addressLost(Bool)
@@ -39,13 +40,15 @@ public enum NodeInput: Sendable {
     case ailment(Ailment?)
     /// Whether the host lacks the program that Services need.
     case lacksNftables(Bool)
-    /// The agent is not root, and cannot enforce these limits.
+    /// Whether some of this node's flows are in trouble.
+    case hasTroubledFlows(Bool)
+    /// The agent does not run as root, and so cannot enforce the limits of these resources.
     case cannotEnforce(UnenforcedResources)
-    /// The node has found other GPUs than at its start.
+    /// The node's GPUs differ from those that it found at its start.
     case gpus(count: Int, vendor: GPUVendor?)
     /// The outcome of an attempt to connect to ``NodeCore/watchedMember``.
     case dialled(NodeID, isOpen: Bool)
-    /// A worker node has no stored logs or images that the members lack.
+    /// This worker node has handed over its data: it has no stored logs or images that the full members lack.
     case handedOver
     /// A member refuses this process, because another one has the same id or name and still runs, or because this one's release
     /// does not know the cluster's feature level.
@@ -58,7 +61,7 @@ public enum NodeInput: Sendable {
     case lineagePersisted
     case fencePersisted
     case storageFailed(String)
-    /// People's clocks have reached this minute, counted from 1970. For CronJobs only.
+    /// The wall clock has reached this minute, counted from 1970. For CronJobs only.
     case minute(UInt64)
     /// The wall clock, in milliseconds since 1970. Tells how long the cluster was down: see `RealClock`.
     case wallClock(UInt64)
@@ -84,10 +87,11 @@ public enum NodeInput: Sendable {
     case cancel(RequestID)
     case connectionClosed(UInt64)
     case podReports([PodReport])
-    /// May get lost. The driver repeats it until the state shows its effect.
+    /// A report about the volumes on this node. It may get lost, so the driver repeats it until the state shows its
+    /// effect.
     case volumeReport(VolumeReport)
-    /// No process is left of these containers, which reserved jobs under these numbers. With `pod`, none is left of their
-    /// whole pod, so that it leads nothing any more.
+    /// All processes of some containers have ended, so their reserved jobs can be released. The numbers identify the
+    /// containers as holders of jobs. With `pod`, the whole pod has ended, so its election leases are released too.
     case containersEnded([UInt64], pod: Bool)
     /// SIGTERM: hand over leadership and leave the gossip, but stay a voter, because the node will return.
     case shutdown
@@ -95,21 +99,25 @@ public enum NodeInput: Sendable {
 
 /// An instruction to the driver.
 public enum NodeEffect: Sendable {
-    /// Encrypt and send.
+    /// Encrypt the bytes and send them as a datagram.
     case datagram([UInt8], to: SocketAddress)
     case peerFrame(FrameKind, [UInt8], to: NodeID, address: SocketAddress)
-    // Large values stand behind a reference: there is an effect for each answer, and every effect has the size of the largest.
+    // Cases with large values are `indirect`, because there is an effect for each answer, and every effect has the size
+    // of the largest case.
     indirect case persist(PersistRequest)
     /// Write the first entry of a new cluster. Answered by `.founded`.
     indirect case found(PersistRequest)
-    /// Write the promise to disk, or delete it if nil. Answered by `.promisePersisted`.
+    /// Write to disk this node's promise to join one attempt to bootstrap a cluster, or delete the promise if nil.
+    /// Answered by `.promisePersisted`.
     case persistPromise(BootstrapPromise?)
-    /// Write to disk which history of the cluster the log belongs to. Answered by `.lineagePersisted`.
+    /// Write the lineage to disk. It identifies the history that the log belongs to; each recovery or restore of the
+    /// cluster starts a new history. Answered by `.lineagePersisted`.
     case persistLineage(Lineage)
-    /// Write to disk that this node's history is not that of its cluster. Answered by `.fencePersisted`. From now on the
-    /// node answers nothing but its status, see `HistoryFence.swift`.
+    /// Write to disk that this node is fenced: its committed entries conflict with those of its cluster. Answered by
+    /// `.fencePersisted`. From now on the node answers nothing but its status, see `HistoryFence.swift`.
     case persistFence(HistoryFence)
-    /// The node is fenced: end the queue port and all connections, and refuse new ones of other nodes with this error.
+    /// The node is fenced: close the queue port and all connections, and refuse new connections of other nodes with
+    /// this error.
     case withdraw(CoterieError)
     indirect case makeSnapshot(SnapshotMetadata, StateImage)
     /// Much memory has become free: return it to the system.
@@ -139,7 +147,7 @@ public enum NodeEffect: Sendable {
 /// Groups of documents that a watch can follow.
 public enum ChangeTopic: String, Hashable, Sendable, CaseIterable {
     case pods, gathers, elections, queues, members, leader, credentials
-    /// Every change of a scatter job, while `gathers` changes at most twice a second for its progress.
+    /// Changes with every update of a scatter job's record, whereas `gathers` reports progress at most twice a second.
     case scatterRecords
 }
 

@@ -1,17 +1,18 @@
-// What keeps a live node from doing work. Each node gossips its own ailment, and the leader places no pods on it.
+// What keeps a live node from doing work. Each node gossips its own fault of this kind, called an ailment, and the
+// leader places no pods on it.
 import Consensus
 import Membership
 import Model
 import Wire
 
-/// The raw values are gossiped.
+/// A fault that keeps a node from running pods. The raw values are gossiped.
 public enum Ailment: UInt8, Sendable {
     case diskFull = 1
     case diskFailed = 2
     /// The host cannot start pods, for example because it does not allow user namespaces.
     case noSandbox = 3
 
-    /// Completes "node NAME is unhealthy:".
+    /// The text that follows "node NAME is unhealthy:" in messages.
     var text: String {
         switch self {
         case .diskFull: "the disk is full"
@@ -24,20 +25,22 @@ public enum Ailment: UInt8, Sendable {
 extension Member {
     var ailment: Ailment? { state.isPresent ? GossipMeta(decoding: meta)?.ailment : nil }
 
-    /// Completes "node NAME is unhealthy:".
+    /// The text that follows "node NAME is unhealthy:" if the node accepts no connections.
     var unreachedText: String { "connections do not reach it at \(address) (TCP port \(address.port))" }
 }
 
 /// The health of this node and of the voters' disks.
 struct NodeHealth: Sendable {
-    /// What the driver has found.
+    /// The ailment that the driver has found on the host, if any.
     var observed: Ailment?
     var lacksNftables: Bool = false
+    var hasTroubledFlows: Bool = false
     var unenforced: UnenforcedResources = []
     var capacity: ResourceAmounts = ResourceAmounts()
     var hasHandedOver: Bool = false
     var ports: PortWatch = PortWatch()
-    /// Since when this worker node has known that its cluster has no roles.
+    /// Since when this worker node has known that its cluster's feature level is too low to record which nodes are
+    /// workers.
     var lacksRolesSince: MonotonicTime?
     var faultTimes = NodeFaultTimes()
     /// Set while a majority of the voters is short of disk space. Their journals then write into segments that were
@@ -47,8 +50,9 @@ struct NodeHealth: Sendable {
 }
 
 extension NodeCore {
-    /// What the driver last said about this host.
+    /// Whether the driver last reported that this host lacks `nft`.
     public var lacksNftables: Bool { health.lacksNftables }
+    public var hasTroubledFlows: Bool { health.hasTroubledFlows }
 
     var ownAilment: Ailment? {
         if storageFailure != nil { return .diskFailed }

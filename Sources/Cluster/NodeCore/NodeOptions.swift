@@ -17,13 +17,14 @@ public struct NodeOptions: Sendable {
     public var tags: [String: String]
     /// The processor architecture by its Kubernetes name: `amd64`, `arm64`.
     public var architecture = ""
-    /// K of `--expect K`: found a cluster when K such nodes are there. 0: only join an existing cluster.
+    /// The K of `--expect K`: bootstrap a cluster when K such nodes are there. 0: only join an existing cluster.
     public var expect: Int
     public var startCounter: UInt64
     public var httpPort: UInt16
     public var queuePort: UInt16
     public var version: String
-    /// The highest feature level that this node can apply. Tests of upgrades set others.
+    /// The highest feature level (version of the log's commands) that this node can apply. Tests of upgrades set other
+    /// values.
     public var highestLevel = FeatureLevel.highest
     /// The path of the node's data, for commands in error messages.
     public var dataDirectory = "DIRECTORY"
@@ -31,21 +32,22 @@ public struct NodeOptions: Sendable {
     public var queueMemory: Int?
     /// The size limit of jobs from the queue port, whatever their tube's `job-size`; nil to follow that setting.
     public var queueJobBytes: Int?
-    /// The jobs that connections to this process hold; nil if it serves none.
+    /// The range of ids under which client connections to this process reserve jobs; nil if the process serves no
+    /// connections.
     public var connectionHolders: ConnectionHolders?
     /// How much memory and CPU the node has for pods; zero for no limit.
     public var capacity = ResourceAmounts()
-    /// The node runs pods, but neither votes nor keeps copies.
+    /// Whether this is a worker node, which runs pods but neither votes nor keeps copies of data.
     public var isWorker: Bool = false
-    /// The last run was that of a worker node with nothing left to hand over.
+    /// Whether the node's previous process already ran as a worker node that had handed over all its data.
     public var wasWorker: Bool = false
-    /// The most pods on a node. The same on all nodes.
+    /// The maximum number of pods on a node. Must be the same on all nodes.
     public var podLimit: Int = Limits.podsPerNode
-    /// The node's pods go on when its process ends, and the next process takes them over.
+    /// The node's pods keep running when its process ends, and the next process takes them over.
     public var keepsPods = false
-    /// The length of the leases of pods of which there may be one only. The same on all nodes.
+    /// The lease duration of singleton pods, which must never run twice at a time. Must be the same on all nodes.
     public var podLease = PodRecord.leaseLength
-    /// The keys of this node, for as long as the cluster has replaced none.
+    /// The keys that this node was configured with. They apply until the cluster replaces a key.
     public var keys: KeyRegister?
     public var raft = RaftOptions()
     public var membership = MembershipOptions()
@@ -67,7 +69,8 @@ public struct NodeOptions: Sendable {
     public var deadVoterGrace = TimeSpan.seconds(300)
     /// How long work in progress stays with a node that is declared dead without evidence that its process has ended.
     public var silentNodeGrace = TimeSpan.seconds(60)
-    /// The range that this node, as the leader, gives a cluster that has none. With `isChosen`, it also replaces another one.
+    /// The range of pod addresses that this node, as the leader, gives a cluster that has none. With `isChosen`, the
+    /// range also replaces a different existing one.
     public var podNetwork: (range: CIDR, isChosen: Bool)?
 
     public init(
@@ -95,7 +98,7 @@ public struct NodeRecovery: Sendable {
     public var promise: BootstrapPromise?
     /// The data of `log.snapshot`, if there is a snapshot.
     public var state: [UInt8]?
-    /// The history of the cluster that the log belongs to.
+    /// Identifies the history of the cluster that the log belongs to. Each recovery or restore starts a new history.
     public var lineage: Lineage
     /// Set if the log conflicts with that of its cluster.
     public var fence: HistoryFence?
@@ -112,9 +115,9 @@ public struct NodeRecovery: Sendable {
         self.state = state
     }
 
-    /// True if the node is virgin, or if a crash interrupted the founding of a cluster after the term but before the
-    /// first entry was written: then no other node has heard of that cluster. Only founders write term 1 without a
-    /// vote, because elections begin with term 2.
+    /// Whether the node has never belonged to a cluster. That includes a node that crashed while it bootstrapped one,
+    /// after it wrote the term but before it wrote the first entry: no other node has heard of that cluster. Term 1
+    /// without a vote identifies this case, because only a bootstrap writes it; elections begin with term 2.
     public var hasNeverBelonged: Bool {
         isVirgin
             || state == nil && log.snapshot.index == 0 && log.base == .zero && log.entries.isEmpty

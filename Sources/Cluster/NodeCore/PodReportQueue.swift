@@ -1,9 +1,10 @@
-// The way of a pod's status from its node to the log.
+// Carries the status reports of pods from their node to the log.
 import Model
 import Scheduling
 
-/// The reports about this node's pods that have not reached the log yet. They travel one command at a time: commands that are sent
-/// again, to another leader for example, overtake each other, and the cluster would take an earlier status for the newest.
+/// The reports about this node's pods that have not reached the log yet. Only one command with reports is in flight at
+/// a time: commands that are sent again, to another leader for example, can overtake each other, and the cluster would
+/// take an earlier status for the newest.
 struct PodReportQueue: Sendable {
     /// One run of a pod.
     private struct Run: Hashable {
@@ -18,18 +19,18 @@ struct PodReportQueue: Sendable {
     private var isSending = false
     private var dueAt = MonotonicTime.distantFuture
 
-    /// When ``next(now:)`` has something.
+    /// The time at which ``next(now:)`` has reports to send.
     var nextDeadline: MonotonicTime { isSending ? .distantFuture : dueAt }
 
-    /// How long a report about a pod of a scatter job waits for others. The pods of a short job then cost each node one log entry.
-    /// Trouble is reported at once.
+    /// How long a report about a pod of a scatter job is delayed, so that it can be batched with other reports. The
+    /// pods of a short job then cost each node one log entry. Failures are reported at once.
     static func delay(of report: PodReport, jobPod: PodRecord) -> TimeSpan {
         if report.gone { return .milliseconds(20) }
         guard jobPod.deleting || report.status.phase != .failed && report.status.message.isEmpty else { return .zero }
         return .milliseconds(report.status.phase == .succeeded && !jobPod.deleting ? 100 : 300)
     }
 
-    /// The report takes the place of an earlier one about the same run of its pod.
+    /// Queues a report. It replaces a waiting report about the same run of the same pod.
     mutating func add(_ report: PodReport, dueAt due: MonotonicTime) {
         dueAt = min(dueAt, due)
         if let place = places.updateValue(places[Run(report)] ?? waiting.count, forKey: Run(report)) {
@@ -39,8 +40,8 @@ struct PodReportQueue: Sendable {
         }
     }
 
-    /// The reports for the next command; nil while none is due, or the one before is on its way.
-    /// Call ``done()`` when it has been answered.
+    /// The reports for the next command; nil while none is due, or the previous command is in flight. Call ``done()``
+    /// when the command has been answered.
     mutating func next(now: MonotonicTime) -> [PodReport]? {
         guard !isSending, !waiting.isEmpty, now >= dueAt else { return nil }
         isSending = true

@@ -1,11 +1,13 @@
-// A firewall that is switched on later lets the log's connections live, and drops the new ones that jobs and copies need. So each
-// node connects to the next one in the order of ids now and then, and gossips if that keeps failing.
+// Detects nodes that accept no new connections. A firewall that is switched on later keeps Raft's established
+// connections alive, but drops the new connections that jobs and data copies need. So each node periodically connects
+// to the next node in the order of ids, and announces by gossip if that keeps failing.
 import Membership
 import Model
 import Scheduling
 
 struct PortWatch: Sendable {
-    /// Gossip suspects a node that has merely ended before so many attempts are over.
+    /// The number of failed attempts in a row after which a port counts as closed. If the node has simply stopped,
+    /// gossip suspects it before this limit is reached.
     private static let failureLimit: Int = 3
 
     private var node: NodeID?
@@ -16,7 +18,8 @@ struct PortWatch: Sendable {
         node = id
     }
 
-    /// Forgets failures from before the node was last suspected or replaced.
+    /// Resets the count of failures if the watched node has changed, for example because gossip suspects the previous
+    /// one.
     mutating func follow(_ watched: NodeID?) { if watched != node { self = PortWatch() } }
 
     var hasFailed: Bool { failures > 0 }
@@ -24,7 +27,8 @@ struct PortWatch: Sendable {
 }
 
 extension NodeCore {
-    /// The node whose port this one tries. Earlier releases would count the attempts as intruders.
+    /// The node whose port this node tests: the next live one in the order of ids. Nil while the cluster's feature
+    /// level allows nodes of earlier releases, which would count the test connections as intrusion attempts.
     public var watchedMember: Member? {
         guard state.level >= NodeMark.featureLevel else { return nil }
         let others: [Member] = membership.members.filter { $0.state == .alive && $0.id != options.id }
@@ -33,7 +37,8 @@ extension NodeCore {
 }
 
 extension Membership {
-    /// The live nodes that take no new connections. Empty if that is all of them, because work must run somewhere.
+    /// The live nodes that take no new connections. Empty if all live nodes are affected, because work must run
+    /// somewhere.
     var closedNodes: Set<NodeID> {
         let alive: [Member] = members.filter { $0.state == .alive }
         let closed: Set<NodeID> = Set(alive.compactMap { GossipMeta(decoding: $0.meta)?.closedNode })

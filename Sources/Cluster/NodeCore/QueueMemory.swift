@@ -1,6 +1,7 @@
-// How much memory the jobs of all queues may take. Every node holds all jobs, so the smallest voter decides for the
-// cluster: each node tells its own limit in ``GossipMeta``. At the limit the leader refuses puts before they reach the
-// log; everything else goes on, so that jobs can be worked off or purged. Applying never depends on the limit.
+// How much memory the jobs of all queues may take. Every node holds all jobs, so the voter with the lowest limit
+// decides for the cluster: each node tells its own limit in ``GossipMeta``. At the limit the leader refuses puts before
+// they reach the log; everything else goes on, so that jobs can be worked off or purged. Applying a log entry never
+// depends on the limit.
 import Model
 import Wire
 
@@ -11,12 +12,12 @@ struct QueueMemory: Sendable {
         static func < (a: Self, b: Self) -> Bool { a.rank < b.rank }
     }
 
-    /// In bytes; nil for no limit.
+    /// The cluster's memory limit for jobs, in bytes; nil for no limit.
     private(set) var limit: Int?
-    /// The highest level that the log has told of since there was room.
+    /// The highest level that has been reported in the agent's log since the queues last had room.
     private var told = Level.ok
     private var nextLook = MonotonicTime.zero
-    /// When the next part of the purged jobs may be freed. The pauses leave the event loop to others.
+    /// When the next part of the purged jobs may be freed. The pauses let the event loop do other work.
     private(set) var nextFreeing = MonotonicTime.zero
 
     /// Number of purged jobs that are freed in one turn of the event loop: about a millisecond's work.
@@ -25,7 +26,8 @@ struct QueueMemory: Sendable {
 
     init(limit: Int?) { self.limit = limit }
 
-    /// How many bytes of job bodies may be under way at one node. Each is copied several times on its way.
+    /// How many bytes of job bodies may be in unanswered commands at one node. The limit is low because each body is
+    /// copied several times on its way.
     static func underWay(of limit: Int?) -> Int { limit.map { $0 / 4 } ?? .max }
 
     static func refusal(limit: Int) -> CoterieError {
@@ -46,7 +48,7 @@ struct QueueMemory: Sendable {
         ]
     }
 
-    /// Members and their limits rarely change, so a look now and then is enough.
+    /// Whether it is time to recompute the limit. Members and their limits rarely change, so once a second is enough.
     fileprivate mutating func isDue(_ now: MonotonicTime) -> Bool {
         guard now >= nextLook else { return false }
         nextLook = now + .seconds(1)
@@ -57,7 +59,8 @@ struct QueueMemory: Sendable {
 
     fileprivate mutating func setLimit(_ limit: Int?) { self.limit = limit }
 
-    /// A line for the log, when the jobs reach the next level. Said again only after there was room.
+    /// A line for the agent's log when the jobs' memory reaches a higher level. A level is reported again only after
+    /// the queues have had room in between.
     fileprivate mutating func news(_ used: Int) -> (LogLevel, String)? {
         guard let limit else { return nil }
         let level = level(used)
@@ -86,7 +89,7 @@ extension NodeCore {
         queueMemory.freed(now)
     }
 
-    /// Learns the cluster's limit, and tells when the queues come near it.
+    /// Updates the cluster's limit from the voters' gossip, and logs a message when the queues come near that limit.
     mutating func watchQueueMemory() {
         if queueMemory.isDue(now) {
             let limits = (raft?.configuration.voters ?? [options.id]).compactMap { voter -> Int? in

@@ -9,8 +9,9 @@ extension NodeCore {
         Int(clamping: (state.queues.settings(tube: tube) ?? TubeSettings()).jobSize)
     }
 
-    /// Raises the `job-size` of the tubes for which this put is too large to ``NodeOptions/queueJobBytes``. The setting
-    /// goes through the log ahead of the put, so that replaying the log does not depend on the option.
+    /// If a job of this put exceeds its tube's `job-size`, raises that setting to ``NodeOptions/queueJobBytes``. The
+    /// new setting goes through the log ahead of the put, so that replaying the log does not depend on this node's
+    /// option.
     mutating func makeRoom(for command: StateCommand) {
         guard let limit = options.queueJobBytes, case .queue(.put(let jobs)) = command else { return }
         let large = jobs.filter { $0.body.count > Limits.jobBytes && $0.body.count > jobSize(ofTube: $0.tube) }

@@ -4,10 +4,12 @@
 //
 // - Heartbeats that want an answer, and these answers, travel as datagrams. They also travel on the stream until the
 //   peer has confirmed the last datagrams, because a network may let only TCP through.
-// - While datagrams between two nodes get lost, their streams are suffering too. Then every short message between them
-//   travels both ways, and the first copy to arrive counts. Raft tolerates duplicates and reordering.
+// - While datagrams between two nodes get lost, their stream loses packets too. Then every short message between the
+//   nodes is sent both as a datagram and on the stream, and the first copy to arrive counts. Raft tolerates duplicates
+//   and reordering.
 //
-// The plain text of such a datagram, with little-endian integers. Gossip begins with its version, which is never 82:
+// This is the plain text of such a datagram, with little-endian integers. The first byte, 82, tells it from a gossip
+// datagram, which begins with a lower version number:
 //
 //     82 u8 | losing u8 | number u32 | heard u32 | Raft message
 //
@@ -41,7 +43,7 @@ struct RaftDatagrams: Sendable {
         var isProven: Bool { confirmed > 0 && sent &- confirmed < 2 }
     }
 
-    /// The ways that a message takes.
+    /// The transports over which a message is sent.
     struct Ways: OptionSet {
         let rawValue: UInt8
         static let stream = Ways(rawValue: 1)
@@ -76,7 +78,7 @@ struct RaftDatagrams: Sendable {
         return writer.bytes
     }
 
-    /// Reads a datagram, and notes what it says about the way between the two nodes, if the sender is a member.
+    /// Reads a datagram, and notes what it says about losses between the two nodes, if the sender is a member.
     mutating func open(
         _ datagram: ArraySlice<UInt8>, members: Membership, now: MonotonicTime
     ) throws(WireError) -> RaftEnvelope {
@@ -98,7 +100,7 @@ struct RaftDatagrams: Sendable {
         return envelope
     }
 
-    /// The peer's process has ended. The next one counts from 1 again.
+    /// Forgets a peer whose process has ended, because its next process numbers datagrams from 1 again.
     mutating func forget(_ peer: NodeID) { paths[peer] = nil }
 }
 

@@ -1,9 +1,11 @@
-// Real time: the milliseconds by which delays, pauses and ages of jobs are measured. Unlike log time it also passes while
-// there is no leader. It has no epoch and never decreases. A leader stamps it on each entry, with its wall clock.
+// Real time: the milliseconds by which delays, pauses and ages of jobs are measured. Unlike log time, the other clock
+// in log entries, it also passes while there is no leader. Its zero point is arbitrary, and it never decreases. A
+// leader stamps each entry with both the real time and its wall clock.
 //
-// A node that has seen entries arrive as they were written counts on from them with its monotonic clock, so no wall clock
-// matters. Only a node that has not, as after a restart of the whole cluster, compares its wall clock with the one in the
-// last entry to learn how much time has passed since.
+// Normally a node receives entries just after they were written. It then takes the time of the last entry and adds what
+// its monotonic clock has measured since, so wall clocks do not matter. After a restart of the whole cluster, a node
+// has only old entries. Only then does it use its wall clock: the difference from the wall clock in the last entry
+// tells how much time has passed.
 import Model
 import Queues
 
@@ -16,14 +18,14 @@ struct RealClock: Sendable {
         func value(_ now: MonotonicTime) -> UInt64 { milliseconds + elapsed(now) }
     }
 
-    /// The monotonic clocks of two hosts drift apart by less than one part in so many.
+    /// The monotonic clocks of two hosts are assumed to drift apart by less than 1/`drift` of the elapsed time.
     private static let drift: UInt64 = 5_000
 
-    /// Real time is at least this: an entry is applied after it was stamped.
+    /// A lower bound of real time, from the stamp of an applied entry: an entry is always applied after it was stamped.
     private var known: Reading?
     /// Whether ``known`` is exact, and not only a lower bound.
     private var isExact = false
-    /// An earlier entry, to compare the pace of the log with this node's clock.
+    /// The time of an earlier entry and when it was applied, to compare the pace of the log with this node's clock.
     private var mark: Reading?
     private var wall: Reading?
 
@@ -41,10 +43,12 @@ struct RealClock: Sendable {
         return max(time, queues.realTime + (wall - queues.wallTime))
     }
 
-    /// Whether ``time(_:now:)`` relies on the last entry's wall clock, which an entry that is not applied yet may correct.
+    /// Whether ``time(_:now:)`` is computed from the wall clock in the last applied entry. If so, the result may change
+    /// when further entries are applied.
     func reliesOnWall(_ queues: QueueMachine) -> Bool { !isExact && queues.wallTime > 0 }
 
-    /// The stamp for a new entry. Once the leader has applied all earlier ones, its own clock defines real time.
+    /// The stamp for a new entry. `isCurrent` says that this leader has applied all earlier entries. From then on, its
+    /// own clock defines real time.
     mutating func stamp(_ queues: QueueMachine, isCurrent: Bool, now: MonotonicTime) -> RealTimeStamp {
         let time = time(queues, now: now)
         if isCurrent, !isExact {
@@ -54,22 +58,25 @@ struct RealClock: Sendable {
         return RealTimeStamp(real: time, wall: wall?.value(now) ?? 0)
     }
 
-    /// An entry or a snapshot has brought the queues to this state.
+    /// Updates the clock after an entry or a snapshot has been applied to the queues.
     mutating func applied(_ queues: QueueMachine, isLeader: Bool, now: MonotonicTime) {
         let time = queues.realTime
-        // What log time has missed before feature level 2 stays lost: jobs were put by that clock.
+        // Below feature level 2, follow log time and do not catch up on periods without a leader, because the times of
+        // existing jobs are in log time.
         guard queues.isAtLevel2 else { return known = Reading(milliseconds: time, at: now) }
-        // A follower yields to a leader whose clock is a little slower.
+        // Allow for clock drift, so that a follower adopts the time of a leader whose clock is slightly slower.
         let allowance = isLeader ? 0 : (known?.elapsed(now) ?? 0) / RealClock.drift
         if known.map({ time + allowance > $0.value(now) }) ?? true { known = Reading(milliseconds: time, at: now) }
         guard !isExact, mark.map({ $0.elapsed(now) >= 1_000 }) ?? true else { return }
-        // Entries that are replayed come faster than they were written.
+        // The reading is exact if entries arrive at the pace of this node's clock. Replayed entries arrive faster than
+        // they were written.
         if let mark { isExact = RealClock.distance(time, mark.value(now)) <= 250 }
         mark = Reading(milliseconds: time, at: now)
     }
 
-    /// Whether the state relates real time to log time or to the wall clock differently than this leader does, as after an
-    /// election or a jump of the wall clock. An entry corrects that.
+    /// Whether the replicated state needs a fresh stamp. The state remembers real time, log time and the wall clock of
+    /// the last entry, and assumes that they advance together. This returns true if they have not, as after a period
+    /// without a leader or a jump of the wall clock.
     func disagrees(with queues: QueueMachine, logTime: UInt64, now: MonotonicTime) -> Bool {
         let passed = time(queues, now: now) - queues.realTime
         if queues.logTime + passed > max(logTime, queues.logTime) + 20 { return true }

@@ -1,4 +1,6 @@
-// The leader records what it observes of nodes: which have become workers, and which its log or new connections do not reach.
+// Marks are flags on a node in the replicated state. The leader sets two of them from its own observations: `worker`
+// for a node that has become a worker node (it neither votes nor keeps copies of data), and `unreached` for a live node
+// to which log replication or new connections do not get through.
 import Consensus
 import Membership
 import Model
@@ -7,8 +9,8 @@ import ScatterJobs
 import Scheduling
 
 extension Reconciler {
-    /// A live node that lacks committed entries, and takes none for this long, is out of reach.
-    static let reachPatience: TimeSpan = .seconds(5)
+    /// A live node that lacks committed entries, and accepts none for this long, is marked as unreached.
+    static let reachTimeout: TimeSpan = .seconds(5)
 
     mutating func tendMarks(_ view: View) -> [SchedulingCommand] {
         guard view.level >= NodeMark.featureLevel else { return [] }
@@ -44,7 +46,8 @@ extension Reconciler {
     private mutating func isUnreached(_ id: NodeID, _ view: View) -> Bool {
         let wasUnreached: Bool = view.scheduling.has(.unreached, id)
         guard let member = view.membership.member(id), member.state.isPresent else { return false }
-        // A node that cannot write is unhealthy for a reason of its own.
+        // A node with a full or failed disk makes no progress either, but is reported as unhealthy instead of
+        // unreached.
         guard member.ailment != .diskFull, member.ailment != .diskFailed, id != view.options.id else { return false }
         guard member.state == .alive, let match = view.raft.matchIndex(of: id) else { return wasUnreached }
         guard match < view.raft.commitIndex else {
@@ -56,10 +59,11 @@ extension Reconciler {
             stalled[id] = (match, view.now)
             return wasUnreached && !hasAdvanced
         }
-        return wasUnreached || view.now - earlier.since >= Reconciler.reachPatience
+        return wasUnreached || view.now - earlier.since >= Reconciler.reachTimeout
     }
 
-    /// The pods that may go elsewhere because the node has not heard of them, as far as it has said.
+    /// Frees the pods that were assigned to an unreached node but that the node has never reported on. Returns reports
+    /// that declare these pods gone, so that they can be placed elsewhere.
     private func unstartedPods(on id: NodeID, _ view: View) -> [PodReport] {
         view.scheduling.pods(on: id).filter {
             $0.statusNode != id && $0.status.phase == .pending && !$0.mustBeSingle && !$0.isPinned

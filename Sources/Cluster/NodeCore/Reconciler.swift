@@ -13,9 +13,11 @@ import Wire
 /// The leader's notes for housekeeping, kept in memory only.
 struct Reconciler: Sendable {
     static let interval = TimeSpan.milliseconds(250)
-    /// How long gossip may lag behind the first reservation through a restarted agent.
+    /// How long the leader waits before it releases the reserved jobs of an agent process that gossip does not list.
+    /// The process may be new rather than gone: after a restart, its clients may reserve jobs before gossip announces
+    /// it.
     static let restartGrace = TimeSpan.milliseconds(500)
-    /// How many connections lose their jobs in one turn.
+    /// The maximum number of connections whose jobs are released in one run of the reconciler.
     static let returnsPerTurn = 1_000
 
     /// What the leader knows.
@@ -31,11 +33,13 @@ struct Reconciler: Sendable {
         var level: Int
         /// See ``NodeCore/levelToJoin``.
         var levelToJoin: Int
-        /// This node is about to end, so it gets no further pods.
+        /// Whether this node is about to stop, so it gets no further pods.
         var isStopping: Bool
-        /// People's clocks, in minutes since 1970.
+        /// The wall clock, in minutes since 1970.
         var minute: UInt64?
         var now: MonotonicTime
+        /// The number of commands that wait for the next log entry.
+        var gatheredCommands: Int
     }
 
     enum Effect: Sendable {
@@ -47,38 +51,38 @@ struct Reconciler: Sendable {
     private(set) var nextRun = MonotonicTime.zero
     /// Members that are down, and since when.
     var downSince: [NodeID: MonotonicTime] = [:]
-    /// Members that are down and whose process is known to have ended, by the word of their host.
+    /// Members that are down and whose process is known to have ended, because their host refuses connections.
     var ended: Set<NodeID> = []
     /// When the host of a member that still counts as present last refused a connection.
     private(set) var refusedAt: [NodeID: MonotonicTime] = [:]
-    /// When the log was last told that these members are down.
+    /// When this leader last proposed the entry that declares each of these members down.
     var toldDown: [NodeID: MonotonicTime] = [:]
-    /// Since when this leader has known that a node which is down may still run these pods, by their uids.
+    /// For each pod that may still be running on a node that is down, by uid: since when this leader has known that.
     var doubtedSince: [UInt64: MonotonicTime] = [:]
-    /// The uids of the leaves on such nodes whose shards no other node could run.
+    /// The uids of leaf pods that stay on their node although it is down, because no other node could run their shards.
     var immovableLeaves: Set<UInt64> = []
-    /// Live members that lack committed entries: how far their logs go, and since when.
+    /// Live members that lack committed entries: the match index of each, and since when it has not advanced.
     var stalled: [NodeID: (match: UInt64, since: MonotonicTime)] = [:]
     var nextMarks: MonotonicTime = .zero
     /// When this leader was last asked to confirm a read, by node. Only by such a read does a node extend the leases of its pods.
     private var lastReads: [NodeID: MonotonicTime] = [:]
-    /// The first turn of this leader. Those before it have confirmed no read since.
+    /// When the reconciler first ran under this leader. Earlier leaders cannot have confirmed any read since then.
     private var leadsSince: MonotonicTime?
     /// When this leader last removed a dead voter.
     private var lastRemoval: MonotonicTime?
     /// Learners that are close to the end of the log, and since when.
     private var keptUpSince: [NodeID: MonotonicTime] = [:]
-    /// Agents that hold jobs for their connections although no such process is a member, and since when.
+    /// Agent processes whose connections still hold jobs although the process is no longer a member, and since when.
     private var goneHolders: [ConnectionHolders: MonotonicTime] = [:]
-    /// Agents of which the host said that the process has ended, the latest last.
+    /// Agent processes that have ended, as shown by their host refusing connections. The newest comes last.
     private var endedHolders: [ConnectionHolders] = []
     /// The nodes of the agents that hold jobs for their connections. Kept because gossip forgets dead members.
     private var holderNodes: [ConnectionHolders: NodeID] = [:]
-    /// Pods of finished gathers whose deletion was already proposed.
+    /// Pods of finished gathers (scatter jobs) whose deletion was already proposed.
     private var clearedRoots: [String] = []
     /// Bindings that were already proposed, by pod.
     private var proposedBindings: [String: UInt64] = [:]
-    private var workloads = WorkloadKeeper()
+    private var workloads = WorkloadController()
     private(set) var scatterPods = ScatterPods()
 
     mutating func memberChanged(_ event: MemberEvent, now: MonotonicTime) {
@@ -94,13 +98,14 @@ struct Reconciler: Sendable {
         nextRun = min(nextRun, now)
     }
 
-    /// The process of a member that is down has ended, by the word of its host.
+    /// Records that the process of a member that is down has ended, as shown by its host refusing connections.
     mutating func processEnded(_ id: NodeID, now: MonotonicTime) {
         ended.insert(id)
         nextRun = now
     }
 
-    /// The stream to this member broke, and its host refuses a new one: its clients have lost their connections too.
+    /// Records that the stream to this member broke, and that its host refuses a new one. So the member's clients have
+    /// lost their connections too.
     mutating func connectionsEnded(of member: Member, now: MonotonicTime) {
         if member.state.isPresent { refusedAt[member.id] = now }
         guard let run = GossipMeta(decoding: member.meta)?.connectionRun, run > 0 else { return }
@@ -109,16 +114,17 @@ struct Reconciler: Sendable {
         nextRun = now
     }
 
-    /// Something has changed that the next turn must see.
+    /// Schedules a run at the given time, because something has changed that the reconciler must see.
     mutating func runSoon(now: MonotonicTime) { nextRun = now }
 
-    /// Begins a turn. Must be called on every node, so that the next turn has a time.
+    /// Begins a run of the reconciler, and schedules the next run. Must be called on every node, not only on the
+    /// leader.
     mutating func turnBegins(now: MonotonicTime) { nextRun = now + Reconciler.interval }
 
-    /// This node does not lead: forgets what only a leader can know.
+    /// Forgets the state that only a leader needs, because this node does not lead.
     mutating func stopLeading() {
         proposedBindings = [:]
-        workloads = WorkloadKeeper()
+        workloads = WorkloadController()
         scatterPods = ScatterPods()
         keptUpSince = [:]
         lastRemoval = nil
@@ -126,12 +132,14 @@ struct Reconciler: Sendable {
         doubtedSince = [:]
         immovableLeaves = []
         stalled = [:]
-        (lastReads, leadsSince) = ([:], nil)
+        lastReads = [:]
+        leadsSince = nil
     }
 
     mutating func willConfirmRead(of node: NodeID, now: MonotonicTime) { lastReads[node] = now }
 
-    /// The latest time at which the node can have asked for longer leases.
+    /// The latest time at which the node can have extended its pods' leases, which it does by a read that the leader
+    /// confirms.
     func lastChance(of node: NodeID, now: MonotonicTime) -> MonotonicTime {
         max(leadsSince ?? now, lastReads[node] ?? .zero)
     }
@@ -144,11 +152,15 @@ struct Reconciler: Sendable {
         effects += tendMarks(view).map { .submit(.scheduling($0)) }
         effects += clearLostPods(view).map { .submit($0) }
         effects += tendWorkloads(view).map { .submit(.scheduling(.workload($0))) }
-        // This plan says which leaves may be placed.
+        // Plan the scatter jobs before placing pods, because the plan decides which leaf pods may be placed.
         let scatterSteps: [StateCommand] = tendScatterJobs(view)
-        effects += placePods(view, using: &generator).map { .submit(.scheduling($0)) }
-        effects += tendGathers(view).map { .submit(.scheduling($0)) }
+        let created: [PodRecord] = newPods(of: scatterSteps, at: view.gatheredCommands + effects.count, view)
+        let placement = placePods(view, created: created, using: &generator)
         effects += scatterSteps.map { .submit($0) }
+        effects += placement.now.map { .submit(.scheduling($0)) }
+        effects += tendGathers(view).map { .submit(.scheduling($0)) }
+        if !placement.afterCreation.isEmpty { effects.append(.submit(.scheduling(.bind(placement.afterCreation)))) }
+        nextRun = min(nextRun, scatterPods.nextDeadline ?? .distantFuture)
         effects += returnJobs(view).map { .submit(.queue($0)) }
         return effects
     }
@@ -164,7 +176,10 @@ struct Reconciler: Sendable {
 
     /// Collects what the leader knows about voters, learners and newcomers.
     private mutating func voterPlan(_ view: View) -> VoterPlan {
-        let (raft, membership, options, now) = (view.raft, view.membership, view.options, view.now)
+        let raft = view.raft
+        let membership = view.membership
+        let options = view.options
+        let now = view.now
         let configuration = raft.configuration
         var plan = VoterPlan(raft, membership, now: now)
         plan.retired = view.scheduling.retired.sorted()
@@ -226,7 +241,27 @@ struct Reconciler: Sendable {
         return workloads.commands(view.scheduling, surroundings, now: view.now)
     }
 
-    private mutating func placePods(_ view: View, using generator: inout SeededGenerator) -> [SchedulingCommand] {
+    /// The pods that these commands create, and that can be bound in the same log entry. Pods that reserve resources or
+    /// depend on other pods wait for the next run, which sees the effect of the entries that are still uncommitted.
+    /// - Parameter position: the likely position of the first command in its entry.
+    private func newPods(of commands: [StateCommand], at position: Int, _ view: View) -> [PodRecord] {
+        let first: Int? = commands.firstIndex { if case .scheduling(.createPods) = $0 { true } else { false } }
+        guard let first else { return [] }
+        // ``ReplicatedState`` numbers the commands in this way.
+        let number: UInt64 = (view.raft.lastIndex + 1) << 12 | UInt64(min(position + first, 4_095))
+        let scheduling: [SchedulingCommand] = commands.compactMap {
+            if case .scheduling(let command) = $0 { command } else { nil }
+        }
+        return view.scheduling.forecast(scheduling, index: number).filter {
+            $0.spec.requests == ResourceAmounts() && $0.spec.volumeClaims.isEmpty && $0.spec.affinity == Affinity()
+                && !scatterPods.heldBack.contains($0.name)
+        }
+    }
+
+    /// Returns the commands for the pods that exist, and the bindings of the `created` pods.
+    private mutating func placePods(_ view: View, created: [PodRecord], using generator: inout SeededGenerator)
+        -> (now: [SchedulingCommand], afterCreation: [PodBinding])
+    {
         let scheduling = view.scheduling
         let pending = scheduling.unboundPods
         let names = Set(pending.map(\.spec.name))
@@ -234,27 +269,29 @@ struct Reconciler: Sendable {
         let open = pending.filter {
             proposedBindings[$0.spec.name] != $0.uid &+ $0.generation && !scatterPods.heldBack.contains($0.name)
         }
-        guard !open.isEmpty else { return [] }
+        guard !open.isEmpty || !created.isEmpty else { return ([], []) }
         let placed = Placement.place(
-            pending: open, nodes: view.nodes, existing: scheduling.pods, claims: scheduling.volumeClaims,
-            generator: &generator)
+            pending: open + created, nodes: view.nodes, existing: scheduling.pods, claims: scheduling.volumeClaims,
+            transient: scheduling.transientPods(beside: open), generator: &generator)
+        let bindings: [PodBinding] = placed.bindings.filter { names.contains($0.name) }
         var commands: [SchedulingCommand] = []
         let explanations = placed.explanations(for: open)
         if !explanations.isEmpty { commands.append(.explain(explanations)) }
-        if !placed.bindings.isEmpty { commands.append(.bind(placed.bindings)) }
-        for binding in placed.bindings { proposedBindings[binding.name] = binding.uid &+ binding.generation }
-        return commands
+        if !bindings.isEmpty { commands.append(.bind(bindings)) }
+        for binding in bindings { proposedBindings[binding.name] = binding.uid &+ binding.generation }
+        return (commands, placed.bindings.filter { !names.contains($0.name) })
     }
 
     // MARK: - Jobs
 
-    /// Whether the member's agent is known to have ended. One that is only silent may run on behind a partition.
+    /// Whether the member's agent is known to have ended. An agent that is only silent may keep running behind a
+    /// partition.
     func hasEnded(_ id: NodeID, _ view: View) -> Bool {
         ended.contains(id) || view.membership.member(id)?.state == .left
     }
 
-    /// Returns the jobs of connections whose agent has ended or restarted. Clients of a silent agent may still be working,
-    /// so they keep their jobs for the time to run.
+    /// Releases the jobs of connections whose agent has ended or restarted. Clients of a silent agent may still be
+    /// working, so they keep their jobs for the time to run.
     private mutating func returnJobs(_ view: View) -> [QueueCommand] {
         let connections = view.queues.connectionsWithJobs
         guard !connections.isEmpty else { return [] }
@@ -341,7 +378,8 @@ extension Reconciler.View {
         Roster(membership: membership, scheduling: scheduling, configured: raft.configuration.members)
     }
 
-    /// A new node gets pods once the log has reached it. The leader knows that before gossip does.
+    /// The members as the scheduler sees them. A new node gets pods once it has log entries, which the leader learns
+    /// from Raft sooner than from gossip.
     var nodes: [NodeView] {
         membership.nodeViews(scheduling, options, isStopping: isStopping) { raft.matchIndex(of: $0) ?? 0 > 0 }
     }
@@ -349,13 +387,15 @@ extension Reconciler.View {
 
 extension Membership {
     /// The members as the scheduler sees them.
-    /// - Parameter hasLog: asked for a node that gossips that it belongs to no cluster yet.
+    /// - Parameter hasLog: whether a node has received log entries. Called only for a node whose gossip says that it
+    ///   belongs to no cluster yet.
     func nodeViews(
         _ scheduling: SchedulingMachine, _ options: NodeOptions, isStopping: Bool,
         hasLog: (NodeID) -> Bool = { _ in true }
     ) -> [NodeView] {
         let members = members
-        // If no node can start pods, they are placed anyway, so that they fail with the host's own explanation.
+        // If no node at all can start pods, ignore that fault and place pods anyway. They then fail with the host's own
+        // error message, instead of staying pending.
         let hasSandbox = members.contains { $0.state == .alive && $0.ailment != .noSandbox }
         return members.map { member in
             let meta = GossipMeta(decoding: member.meta)
@@ -377,12 +417,12 @@ extension Membership {
 
 extension VoterPlan {
     /// A voter or learner that has not answered the leader for this long counts as unreachable.
-    private static let contactPatience = TimeSpan.seconds(1)
+    private static let contactTimeout = TimeSpan.seconds(1)
 
     /// A plan that knows the configuration in force, and whom the leader reaches.
     init(_ raft: Raft, _ membership: Membership, now: MonotonicTime) {
         self.init(configuration: raft.configuration)
-        inContact = Set(raft.peersHeard(since: now - VoterPlan.contactPatience))
+        inContact = Set(raft.peersHeard(since: now - VoterPlan.contactTimeout))
         inContact.insert(raft.id)
         absent = Set(raft.configuration.members.filter { !(membership.member($0)?.state.isPresent ?? false) })
     }
@@ -419,7 +459,7 @@ extension VoterPlan.Step {
 }
 
 extension NodeCore {
-    /// Lets the reconciler have a turn: once in a while, and at once after a change.
+    /// Runs the reconciler periodically, and at once after a change.
     mutating func reconcile() {
         let hasPending =
             changes.pods || orders.hasRemovals || !changes.topics.isDisjoint(with: [.pods, .members])
@@ -438,7 +478,8 @@ extension NodeCore {
         }
     }
 
-    /// The reconciler's view holds copies, which must be gone before the originals change: the log would be copied.
+    /// Runs the reconciler in a function of its own, so that its view is released before the effects are carried out.
+    /// The view shares storage with Raft and the state, so changing them while it exists would copy the whole log.
     private mutating func housekeeping() -> [Reconciler.Effect] {
         guard let raft, raft.isReady else {
             reconciler.stopLeading()
@@ -448,7 +489,7 @@ extension NodeCore {
             options: options, lineage: lineage, raft: raft, scheduling: state.scheduling, scatter: state.scatter,
             queues: state.queues, leases: state.leases,
             membership: membership, level: state.level, levelToJoin: levelToJoin,
-            isStopping: shutdown != nil, minute: minute, now: now)
+            isStopping: shutdown != nil, minute: minute, now: now, gatheredCommands: router.leading.gathered.count)
         return reconciler.run(view, using: &generator)
     }
 

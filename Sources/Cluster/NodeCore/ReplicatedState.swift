@@ -1,5 +1,5 @@
-// The state machine behind the log: queues, leases, pods, gathers, and the client sessions that make each command apply
-// once. The state depends on the log alone: even time comes from the leader's stamp on each entry.
+// The state machine behind the log: queues, leases, pods, gathers (scatter jobs), and the client sessions that make
+// each command apply once. The state depends on the log alone: even time comes from the leader's stamp on each entry.
 import Consensus
 import Credentials
 import Leases
@@ -12,7 +12,8 @@ import Wire
 
 /// The payload of a log entry of kind `command`: the leader's log time, and commands in order.
 struct LogPayload: Sendable {
-    /// Version 2 has a stamp of real time, and is written from feature level 2 on.
+    /// Version 2 adds a stamp of real time, a clock that also runs while there is no leader. It is written from feature
+    /// level 2 on.
     private enum Version: UInt8 { case plain = 1, stamped = 2 }
     static let commandLimit = 65_536
 
@@ -33,7 +34,8 @@ struct LogPayload: Sendable {
         }
         writer.count(commands.count)
         for command in commands { command.encode(into: &writer) }
-        // The log keeps the array, but counts only its length toward the next snapshot. Weights are often far too high.
+        // Drop excess capacity, because the estimate from the commands' weights is often far too high. The log keeps
+        // the array in memory, but counts only its length toward the next snapshot.
         let bytes: [UInt8] = writer.bytes
         return bytes.capacity > bytes.count + bytes.count / 4 + 64 ? bytes.withUnsafeBufferPointer(Array.init) : bytes
     }
@@ -62,7 +64,7 @@ struct LogPayload: Sendable {
 
 /// The replicated state of one cluster.
 struct ReplicatedState: Sendable {
-    /// Version 2 begins with the feature level. Version 1 is written while there is none, so that earlier releases can read it.
+    /// Version 2 begins with the feature level. Version 1 is written at level 0, so that earlier releases can read it.
     private enum Version: UInt8 { case withoutLevel = 1, withLevel = 2 }
 
     var queues = QueueMachine()
@@ -75,12 +77,13 @@ struct ReplicatedState: Sendable {
     private(set) var milliseconds: UInt64 = 0
     /// Index of the last applied entry of any kind.
     var appliedIndex: UInt64 = 0
-    /// A hash of the entry with which the cluster was founded. The ids of its first voters are random, so that this number tells
-    /// clusters of one name apart. 0 before that entry is applied.
+    /// A hash of the entry with which the cluster was bootstrapped. The ids of its first voters are random, so that
+    /// this number tells clusters of one name apart. 0 before that entry is applied.
     private(set) var founding: UInt64 = 0
-    /// The feature level of the cluster: see ``FeatureLevel``. 0 until every node knows a higher one.
+    /// The feature level of the cluster, which says what commands its log may contain: see ``FeatureLevel``. 0 until
+    /// every node supports a higher one.
     private(set) var level = 0
-    /// An operator keeps the level as it is.
+    /// Whether an operator has put the level on hold, so that it does not rise.
     private(set) var isLevelHeld = false
     /// The highest uid of the pods that existed when the cluster went from level 0 to level 2 or higher.
     private var lastMigratedUID: UInt64 = 0
@@ -110,7 +113,8 @@ struct ReplicatedState: Sendable {
         advance(to: payload.milliseconds)
         var applied: [Applied] = []
         if withReplies { applied.reserveCapacity(payload.commands.count) }
-        // Tokens and ids derive from this number. The position in the entry keeps the commands of one entry apart.
+        // Each command gets a unique number, from which fencing tokens and ids are derived: the entry's index in the
+        // upper bits, and the command's position in the entry in the lowest 12 bits.
         for position in payload.commands.indices {
             let (result, isReplay) = apply(
                 payload.commands[position], index: index << 12 | UInt64(min(position, 4_095)), payload: payload.bytes)
@@ -154,8 +158,8 @@ struct ReplicatedState: Sendable {
         case .queue(let queue):
             result = .queue(queues.apply(queue, index: index, now: milliseconds, payload: payload))
         case .lease(let lease): result = .lease(leases.apply(lease, index: index, now: milliseconds))
-        case .scheduling(.createGather(let seed, _)) where hasPodsWithAccount(ofEarlierJob: seed.id):
-            result = .scheduling(ReplicatedState.earlierPodsRemain(seed.id))
+        case .scheduling(.createGather(let definition, _)) where hasPodsWithAccount(ofEarlierJob: definition.id):
+            result = .scheduling(ReplicatedState.earlierPodsRemain(definition.id))
         case .scatter(let command) where command.isCreation && hasPodsWithAccount(ofEarlierJob: command.id):
             result = .scheduling(ReplicatedState.earlierPodsRemain(command.id))
         case .scheduling(let scheduling):
@@ -168,12 +172,12 @@ struct ReplicatedState: Sendable {
                 result = .scheduling(
                     scatter.apply(
                         try command.preparedForCache(scheduling), index: index, now: milliseconds, level: level,
-                        isNameTaken: isTaken))
+                        isNameTaken: isTaken, wallTime: queues.wallTime))
             } catch { result = .scheduling(.refused(error.code, error.message, hint: error.hint)) }
         case .credential(let credential):
             result = .credential(credentials.apply(credential, now: milliseconds, level: level))
         case .level(.raise(let level)):
-            // The operator's order may have come between the leader's decision and this entry.
+            // Check the hold again: an operator may have set it between the leader's decision and this entry.
             if !isLevelHeld, self.level == 0, level >= 2 { lastMigratedUID = scheduling.migrateLegacyPods() }
             if !isLevelHeld { self.level = max(self.level, level) }
             if self.level >= 2 { queues.raiseToLevel2(index: index) }
@@ -183,7 +187,8 @@ struct ReplicatedState: Sendable {
             result = .done
         case .tick, .endSession: return (.done, false)
         }
-        // A command whose wait goes on has no final result yet, so it is not recorded.
+        // Do not record an empty result of a command that may wait for a job or lease. The command will be tried again
+        // under the same sequence number, and must then be executed again.
         if !(command.wait != nil && result.isEmptyHanded) {
             sessions.record(
                 command.session, at: session, sequence: command.sequence, firstOutstanding: command.firstOutstanding,
@@ -217,7 +222,7 @@ struct ReplicatedState: Sendable {
 
     // MARK: - Snapshot
 
-    /// Parts that came to the format later. Each stands in a snapshot only if there is something in it.
+    /// Sections that were added to the snapshot format later. Each section is written only if it is not empty.
     private enum LaterPart: UInt8 {
         case credentials = 1
         case migratedPods = 2
@@ -254,7 +259,7 @@ struct ReplicatedState: Sendable {
         leases.encode(into: &writer)
         scheduling.encode(into: &writer)
         writer.u64(founding)
-        // Without credentials, earlier builds can read the snapshot too.
+        // Leave out the section if there are no credentials, so that earlier builds can read the snapshot.
         if !credentials.isEmpty {
             writer.u8(LaterPart.credentials.rawValue)
             credentials.encode(into: &writer)
@@ -278,8 +283,8 @@ struct ReplicatedState: Sendable {
         try visit(writer.take())
     }
 
-    /// `highestLevel` is the highest feature level that the caller can apply. What a higher one means is unknown here, so nothing
-    /// behind the level is read.
+    /// `highestLevel` is the highest feature level that the caller can apply. A snapshot of a higher level is refused
+    /// before the rest is read, because its format is unknown.
     init(decoding bytes: [UInt8], highestLevel: Int = FeatureLevel.highest) throws(WireError) {
         var reader = ByteReader(bytes)
         switch Version(rawValue: try reader.u8()) {
@@ -299,7 +304,7 @@ struct ReplicatedState: Sendable {
         if level >= 2 { queues.raiseToLevel2(index: appliedIndex << 12 | 4_095) }
         leases = try LeaseMachine(decoding: &reader)
         scheduling = try SchedulingMachine(decoding: &reader)
-        // Snapshots of earlier builds end before it.
+        // Snapshots of earlier builds end before this field.
         if !reader.isAtEnd { founding = try reader.u64() }
         while !reader.isAtEnd {
             let at = reader.position

@@ -1,5 +1,5 @@
 // Requests of clients: first ``AccessTable`` decides whether the client may do it, then the request goes on to the
-// command router, the documents or the orders.
+// command router, the documents or the handling of admin requests.
 import Model
 import Protocol
 import Queues
@@ -101,8 +101,9 @@ extension NodeCore {
         }
     }
 
-    /// Each connection of the queue protocol watches the tube `default` until it says otherwise. A client that may not
-    /// use that tube means the others.
+    /// Each connection of the queue protocol watches the tube `default` until it says otherwise. If the client may not
+    /// use that tube and also watches other tubes, `default` is dropped from its reserve, so that the reserve is not
+    /// refused.
     private func withoutDefaultTube(_ command: ClientCommand, _ authority: Authority) -> ClientCommand {
         guard case .queue(let queue) = command.command else { return command }
         var command = command
@@ -146,7 +147,7 @@ extension NodeCore {
 
     private mutating func hold(_ request: HeldRequests.Request) { startRead(.permission(held.hold(request))) }
 
-    /// Goes on with the requests that waited until this node was up to date.
+    /// Resumes the requests that waited until this node was up to date.
     mutating func settleHeldRequests() {
         for (request, error) in held.takeReady() {
             if let error {
@@ -173,8 +174,9 @@ extension NodeCore {
         switch judge(.command(command.command), by: authority, from: from) {
         case .allowed: submit(command, origin: origin)
         case .refused(let error): answer(origin, .failure(error))
-        // The job may have gone by this very command, whose answer was lost. A job that is put later under this id is
-        // not meant, so the command must not reach the log.
+        // The job does not exist. An earlier attempt of this same command may have deleted it, with the answer lost, so
+        // return that earlier reply if there is one. Do not submit the command: by the time it is applied, a new job
+        // could have this id.
         case .unknownJob:
             let missing: StateResult =
                 if case .queue = command.command { .queue(.notFound) } else { .scheduling(.notFound("such gather")) }

@@ -1,4 +1,5 @@
-// The workers and their jobs, as the console shows them: the reservations of the last moments with the pod and the node of each worker.
+// The workers and their jobs, as the console shows them: the reservations of the recent past, with the pod and the node
+// of each worker.
 import Model
 import Queues
 import Scheduling
@@ -6,16 +7,16 @@ import ScatterJobs
 import Wire
 
 extension NodeCore {
-    /// How many reservations one answer has, of those that have ended and of those that go on.
+    /// The maximum number of ended reservations, and of running reservations, in one answer.
     private static let reservationLimit = 2_000
-    /// How long a node keeps the record after the last question.
-    private static let reservationPatience = TimeSpan.seconds(30)
+    /// How long a node keeps recording reservations after the last query for them.
+    private static let reservationTimeout = TimeSpan.seconds(30)
 
-    /// `{"next","missed","columns":[…],"reservations":[[…]]}`. Times are in milliseconds before the answer, so that no two clocks need
-    /// to agree. A reservation that goes on has no end.
+    /// `{"next","missed","columns":[…],"reservations":[[…]]}`. Times are in milliseconds before the answer, so that no
+    /// two clocks need to agree. A running reservation has null as its end.
     public mutating func reservationsDocument(after: UInt64, now: MonotonicTime) -> JSONValue {
         let excerpt = state.queues.watchReservations(
-            after: after, limit: NodeCore.reservationLimit, now: now, until: now + NodeCore.reservationPatience)
+            after: after, limit: NodeCore.reservationLimit, now: now, until: now + NodeCore.reservationTimeout)
         let all = excerpt.ended + excerpt.running
         let workers = self.workers(of: Set(all.map(\.holder)))
         func ago(_ time: MonotonicTime) -> JSONValue { .double(Double((now - time).nanoseconds / 1_000) / 1_000) }
@@ -29,14 +30,15 @@ extension NodeCore {
                         JSONValue(item.job), .string(item.tube), JSONValue(worker?.node), JSONValue(worker?.pod),
                         JSONValue(item.bytes), ago(item.began), item.end.map { ago($0.at) } ?? .null,
                         .string(item.end?.how.rawValue ?? "running"),
-                        // Tells the reservations of one job apart.
+                        // The start time serves as an id that distinguishes several reservations of one job.
                         JSONValue(item.began.nanoseconds / 1_000),
                     ]
                 }),
         ]
     }
 
-    /// Where the holders of jobs are, as far as their numbers tell: connections name their agent, and containers their pod.
+    /// The node and pod of each holder. A holder is the number under which a connection or a container has reserved
+    /// jobs. A connection's number identifies its agent, and a container's number its pod.
     func workers(of holders: Set<UInt64>) -> [UInt64: (node: String?, pod: String?)] {
         guard !holders.isEmpty else { return [:] }
         var workers: [UInt64: (node: String?, pod: String?)] = [:]
@@ -57,7 +59,7 @@ extension NodeCore {
         return workers
     }
 
-    /// The pod in which the root of a gather runs or ran; nil for an unknown gather.
+    /// The pod in which the root of a gather (scatter job) runs or ran; nil for an unknown gather.
     public func rootPod(ofGather id: String) -> String? {
         state.scatter[id].map { ScatterPods.rootName($0.id) } ?? state.scheduling.gather(id)?.pods.first
     }

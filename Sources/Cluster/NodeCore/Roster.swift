@@ -1,5 +1,6 @@
-// Which part each node plays, from gossip and the log together. Gossip is first to tell what a node wants to be; the log
-// remembers it while the node is away.
+// The role of each node: a full member, or a worker node, which neither votes nor keeps copies of data. Gossip and the
+// log together tell the role. Gossip is the first to report which role a node wants; the log remembers the role while
+// the node is down.
 import Consensus
 import Membership
 import Model
@@ -14,26 +15,28 @@ struct Roster {
 
     func meta(of id: NodeID) -> GossipMeta? { membership.member(id).flatMap { GossipMeta(decoding: $0.meta) } }
 
-    /// Also while it still hands over its vote and its copies.
+    /// Whether the node is a worker node, or is becoming one and still hands over its vote and its copies of data.
     func isWorker(_ id: NodeID) -> Bool { meta(of: id).map { $0.role != .member } ?? scheduling.has(.worker, id) }
 
-    /// It is being removed, is drained, or is a worker.
+    /// Whether the node's copies of data must move elsewhere, because the node is being removed or drained, or is a
+    /// worker.
     func givesUpCopies(_ id: NodeID) -> Bool {
         scheduling.has(.emptying, id) || scheduling.isRetired(id) || isWorker(id)
     }
 
-    /// It answers gossip and the log.
+    /// Whether the node is alive in gossip and is not marked as unreached by the leader.
     func isReachable(_ id: NodeID) -> Bool { membership.member(id)?.state == .alive && !scheduling.has(.unreached, id) }
 
     /// The nodes that can take over data now.
     var homes: [NodeID] { configured.filter { isReachable($0) && !givesUpCopies($0) } }
 
-    /// Whether the node counts for the default number of copies. One that the log has never reached has not joined yet.
+    /// Whether the node is a full member, which counts when the default number of copies of job data is computed. A new
+    /// node that has never received the log does not count, because it has not joined yet.
     func isFullMember(_ id: NodeID) -> Bool {
         !isWorker(id) && !(scheduling.has(.unreached, id) && meta(of: id)?.state == .virgin)
     }
 
-    /// Those that are down included.
+    /// The number of full members, including those that are down.
     var fullMemberCount: Int {
         let alive: Int = membership.members.count {
             $0.state == .alive && !scheduling.isRetired($0.id) && isFullMember($0.id)
@@ -52,7 +55,8 @@ extension NodeCore {
         Roster(membership: membership, scheduling: state.scheduling, configured: raft?.configuration.members ?? [])
     }
 
-    /// Ends a worker node whose cluster cannot record roles, before a leader of an earlier release gives it a vote.
+    /// Ends this process if it is a worker node and the cluster's feature level is too low to record that. Otherwise a
+    /// leader of an earlier release could make it a voter.
     mutating func checkRoles() {
         guard options.isWorker, isCurrent, usableLevel < NodeMark.featureLevel else {
             return health.lacksRolesSince = nil

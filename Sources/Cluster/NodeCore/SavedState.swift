@@ -26,8 +26,9 @@ public struct SavedState: Sendable {
         public var jobs: UInt64 { ready + reserved + delayed + buried }
     }
 
-    /// Tokens and ids derive from log indexes. The lost nodes may have given out higher ones after the last entry that
-    /// is known here. So a new history skips this many indexes, more than the lost nodes can have used.
+    /// The number of log indexes that a recovery or restore skips. Fencing tokens and ids are derived from log indexes,
+    /// and must never be given out twice. The old cluster may have continued beyond the last entry that is known here,
+    /// so the gap is larger than any number of entries that it can have written.
     public static let indexGap: UInt64 = 1 << 32
     /// Making a token shifts the index by 12 bits, so larger indexes would overflow.
     public static let maximumIndex: UInt64 = 1 << 51
@@ -60,7 +61,7 @@ public struct SavedState: Sendable {
     public struct Applied: Sendable {
         public var command: ClientCommand
         public var result: StateResult
-        /// Not executed now: `result` is the reply from the first time.
+        /// Whether the command had been executed before. If so, `result` is the reply from the first execution.
         public var isReplay: Bool
         /// Position of the command in the log: the entry's index, and the place in that entry.
         public var index: UInt64
@@ -74,9 +75,9 @@ public struct SavedState: Sendable {
         guard entry.kind == .command else { return [] }
         guard let payload = try? LogPayload(decoding: entry.payload) else { return nil }
         let applied = state.apply(payload, index: entry.index)
-        // No event loop waits here.
+        // Free all purged jobs at once, because there is no event loop here that could be delayed.
         state.queues.freePurged(.max)
-        // Lists for a driver. There is none here, so empty them.
+        // Empty the lists of changes, which would otherwise grow, because no driver consumes them here.
         _ = state.queues.takeReadied()
         _ = state.leases.takeFreed()
         _ = state.leases.takePassed()
@@ -91,10 +92,11 @@ public struct SavedState: Sendable {
         }
     }
 
-    /// The state with which a new history begins at `index`. All leases become free: another client may have acquired
-    /// them after the last entry that is known here. Holders must acquire them again and then get a higher token. `keys` are
-    /// those of the node that begins: they replace the keys of the state if they are newer. `node` is its id, and `members`
-    /// the number of voters and learners so far, whose volumes the new history waits for.
+    /// The encoded state from which a recovered or restored cluster starts, at log index `index`. All leases become
+    /// free, because another client may have acquired them after the last entry that is known here. Holders must
+    /// acquire them again and then get a higher token. `node` is the node that starts the cluster, and `keys` are its
+    /// keys, which replace those in the state if they are newer. `members` is the number of voters and learners in the
+    /// old cluster. The new cluster waits for those nodes to return with their volumes.
     public func beginning(at index: UInt64, keys: KeyRegister? = nil, node: NodeID? = nil, members: Int = 1) -> [UInt8]
     {
         var state = state
@@ -116,8 +118,8 @@ extension NodeCore {
         public var image: StateImage
     }
 
-    /// Nil before the node belongs to a cluster. Free until the image is encoded. Linearizable if the caller has waited
-    /// for `localReadReady`.
+    /// A snapshot of the applied state; nil before the node belongs to a cluster. Taking it costs nothing until the
+    /// image is encoded. It is linearizable if the caller has waited for `localReadReady`.
     public var exportedState: ExportedState? {
         guard let metadata = raft?.snapshotMetadata(at: state.appliedIndex) else { return nil }
         return ExportedState(metadata: metadata, lineage: lineage, image: StateImage(state))

@@ -5,7 +5,8 @@ import Protocol
 import Wire
 
 /// For each session, the replies that its client may still ask for. Part of the state machine and its snapshots.
-/// Limited in sessions and replies, and expired by log time.
+/// Limited in sessions and replies, and expired by log time, the clock in log entries, which runs only while there is a
+/// leader.
 struct SessionTable: Sendable {
     /// Maximum number of replies kept for one session. The client library never has more commands outstanding; for
     /// other clients the oldest replies are dropped.
@@ -23,18 +24,20 @@ struct SessionTable: Sendable {
         case new
         /// The command was applied before, with this reply.
         case replay([UInt8])
-        /// The command was applied before, and the client has acknowledged the reply; or its identity belongs to another request.
+        /// The command must not be executed, and there is no reply for it. Either it was applied before and the client
+        /// has acknowledged the reply, or a different request has already used the same session and sequence number.
         case stale
     }
 
     fileprivate struct Session: Sendable {
         var firstOutstanding: UInt64
         var lastUsed: UInt64
-        /// Sorted by sequence.
+        /// The remembered replies, sorted by sequence.
         var replies: [(sequence: UInt64, reply: [UInt8])]
         /// Total size of all replies.
         var bytes = 0
-        /// Of the request that begins at `firstOutstanding`; 0 if it has none. See ``ClientCommand/fingerprint``.
+        /// A hash of the request whose first sequence number is `firstOutstanding`; 0 if the request has none. It
+        /// detects a different request under the same number. See ``ClientCommand/fingerprint``.
         var fingerprint: UInt64 = 0
 
         mutating func record(
@@ -152,14 +155,16 @@ struct SessionTable: Sendable {
         }
     }
 
-    /// They follow the sessions as a part of their own, which snapshots below feature level 3 lack.
+    /// The fingerprints of all sessions that have one. A snapshot stores them after the sessions, in a separate section
+    /// that snapshots below feature level 3 lack.
     var fingerprints: [(id: SessionID, value: UInt64)] {
         sessions.compactMap { $1.fingerprint == 0 ? nil : ($0, $1.fingerprint) }.sorted { $0.id < $1.id }
     }
 
     mutating func decodeFingerprints(from reader: inout ByteReader) throws(WireError) {
         for _ in 0..<(try reader.count(max: SessionTable.sessionLimit, itemBytes: 24)) {
-            let (id, value): (SessionID, UInt64) = (try SessionID(decoding: &reader), try reader.u64())
+            let id: SessionID = try SessionID(decoding: &reader)
+            let value: UInt64 = try reader.u64()
             sessions[id]?.fingerprint = value
         }
     }

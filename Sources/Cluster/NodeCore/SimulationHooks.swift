@@ -1,5 +1,5 @@
-// Access for simulations: counts of soft state that must not leak, the encoded replicated state, and what an oracle asks
-// of a ``SavedState``. A running node uses none of this.
+// Access for simulations: counts of in-memory state that must not leak, the encoded replicated state, and the queries
+// that the simulator's oracle (its checker) makes on a ``SavedState``. A running node uses none of this.
 import Consensus
 import Membership
 import Model
@@ -9,8 +9,8 @@ import ScatterJobs
 import Scheduling
 import Wire
 
-/// Number of things that a node remembers because they are under way. Must return to zero when no client asks for
-/// anything.
+/// Counts of the commands, reads and requests that a node holds in memory while they are in progress. The counts must
+/// return to zero when no client asks for anything.
 package struct SoftState: Hashable, Sendable {
     /// Unanswered commands that entered at this node, without the node's own.
     package var ownedByClients: Int
@@ -23,7 +23,7 @@ package struct SoftState: Hashable, Sendable {
     package var reads: Int
     package var forwardedOrders: Int
 
-    /// Whether nothing of a client is left.
+    /// Whether no state of any client's request is left.
     package var isQuiet: Bool {
         ownedByClients == 0 && parked == 0 && waiters == 0 && inFlight == 0 && proposals == 0 && reads == 0
             && forwardedOrders == 0
@@ -58,7 +58,7 @@ extension NodeCore {
         precondition(effects.isEmpty, "the driver has taken all effects")
     }
 
-    /// Describes what a virgin node waits for, for failure messages.
+    /// Describes what a node that has never belonged to a cluster waits for, for failure messages.
     package var bootstrapOutline: String {
         guard let bootstrap else { return founding == nil ? "no bootstrap" : "founding" }
         guard let promise = bootstrap.promise else { return "expects \(bootstrap.expect), no promise" }
@@ -89,7 +89,7 @@ extension SavedState {
         }
     }
 
-    /// Memory that the jobs take, as a node reckons it.
+    /// The memory that the jobs take, by the same estimate that a node uses.
     package var queueBytes: Int { state.queues.memoryBytes }
     /// Number of jobs in all tubes and states.
     package var jobCount: Int { Int(summary.jobs) }
@@ -102,8 +102,9 @@ extension SavedState {
 }
 
 extension NodeCore {
-    /// A command that waits at this leader although it could be served, and nothing under way may take its job or lease
-    /// first. Mutating so that a caller that holds the core in a class avoids a copy.
+    /// Looks for a missed wake-up: a command that waits at this leader although its job or lease is available, while no
+    /// other command is in progress that could take it first. Returns a description of the command, or nil. Mutating so
+    /// that a caller that holds the core in a class avoids a copy.
     package mutating func servableWaiter() -> String? {
         guard !router.leading.parked.isEmpty, router.leading.proposedCount == 0, router.leading.gathered.isEmpty,
             raft?.isReady ?? false, raft?.transferTarget == nil
@@ -116,8 +117,9 @@ extension NodeCore {
         return !state.mustWait(command)
     }
 
-    /// An acquire that waits at this leader although its lease is free. Entries up to `logEnd` may still take the
-    /// lease; `isMoreProposed` tells that further commands are not in the log yet.
+    /// Looks for an acquire that waits at this leader although its lease is free. That is not yet a fault, because
+    /// another command may be about to take the lease: one in the entries up to `logEnd`, or, if `isMoreProposed`, one
+    /// that is not in the log yet.
     package mutating func waiterForFreeLease() -> (command: String, logEnd: UInt64, isMoreProposed: Bool)? {
         guard router.leading.parked.hasLeaseWaiters, let raft, raft.isReady, raft.transferTarget == nil else {
             return nil
@@ -127,7 +129,7 @@ extension NodeCore {
     }
 }
 
-/// What a node takes for true about its cluster, and how much it is about to say.
+/// A node's view of its cluster, and the number of effects that its driver has not taken yet.
 package struct Beliefs: Hashable, Sendable {
     var pendingEffects: Int
     var members: [Member]
@@ -137,7 +139,7 @@ package struct Beliefs: Hashable, Sendable {
 }
 
 extension NodeCore {
-    /// Mutating so that a caller that holds the core in a class avoids a copy.
+    /// The node's current view. Mutating so that a caller that holds the core in a class avoids a copy.
     package mutating func beliefs() -> Beliefs {
         Beliefs(
             pendingEffects: effects.count + membership.pendingEffects, members: membership.members,
@@ -153,7 +155,7 @@ package struct NodeOutline: Sendable {
     package var appliedIndex: UInt64 = 0
     package var snapshotIndex: UInt64 = 0
     package var isLeader = false
-    /// False until the node has joined or founded a cluster.
+    /// False until the node has joined or bootstrapped a cluster.
     package var hasRaft = false
     package var hasParked = false
     /// Committed entries wait to be applied.
@@ -164,7 +166,7 @@ package struct NodeOutline: Sendable {
 }
 
 extension NodeCore {
-    /// Mutating so that a caller that holds the core in a class avoids a copy.
+    /// The node's current outline. Mutating so that a caller that holds the core in a class avoids a copy.
     package mutating func outline() -> NodeOutline {
         var outline = NodeOutline()
         outline.nextDeadline = nextDeadline

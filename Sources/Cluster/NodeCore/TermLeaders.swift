@@ -1,12 +1,14 @@
 // Detects that a term had two leaders, and that both committed entries.
 //
-// Raft recognises an entry by its index and term, because a term has one leader. This fails if a data directory was copied
-// and the network was split: the node and its copy vote on one side each, both sides can elect a leader in the same term,
-// and both commit. After the split the logs look equal, although their entries differ. And a leader that knew the copy takes the
-// original for as far as the copy was, and sends it no entry that would show the difference.
+// Raft recognises an entry by its index and term, because a term has one leader. This fails if a data directory was
+// copied and the network was split: the node and its copy vote on one side each, both sides can elect a leader in the
+// same term, and both commit. After the split the logs look equal, although their entries differ. And a leader that
+// replicated to the copy assumes that the original has the same entries, so it sends the original no entry that would
+// show the difference.
 //
-// The first entry of each term therefore names the process that led the term. A follower that has applied such an entry, or has
-// another leader, tells its leader who led the last terms. The leader compares:
+// The first entry of each term therefore names the process that led the term. Whenever a follower applies such an entry
+// or gets a new leader, it sends the leader its list of who led the last terms. The leader compares the lists with its
+// own. The side that is wrong is fenced, which means that it stops taking part in the cluster:
 //
 // - If a majority of the voters contradicts the leader, the leader fences itself (`HistoryFence.swift`).
 // - Otherwise it answers those that contradict with its own list. They treat the difference like any other conflict with a
@@ -16,8 +18,9 @@ import Model
 import Protocol
 import Wire
 
-/// The processes that led the last terms, as this node's committed entries name them. Begins anew with each start of the
-/// process: the entries since the last snapshot are applied again. A term that only one side knows proves nothing.
+/// The processes that led the last terms, as this node's committed entries name them. The list is rebuilt at each start
+/// of the process, from the entries after the last snapshot. So two lists may begin at different terms, and an early
+/// term that is missing from one of them is no contradiction.
 struct TermLeaders: Hashable, Sendable {
     static let limit = 64
 
@@ -28,14 +31,15 @@ struct TermLeaders: Hashable, Sendable {
         var index: UInt64
     }
 
-    /// By ascending term.
+    /// The leaders, by ascending term.
     private(set) var leaders: [Leader] = []
-    /// The last entry that was applied when the list was told or compared. Later builds tell it; 0 if unknown.
+    /// The index of the last applied entry when the list was sent or compared. 0 if unknown: earlier builds do not send
+    /// it.
     var applied: UInt64 = 0
     /// Whether the leader has not been told of the last change.
     var isUntold = false
 
-    /// Notes the first entry of a term. Those of earlier builds name nobody.
+    /// Notes the first entry of a term. Entries of earlier builds do not name the leader's process, and are ignored.
     mutating func note(_ entry: LogEntry) {
         var reader = ByteReader(entry.payload)
         guard let run = try? reader.u64(), entry.term > leaders.last?.term ?? 0 else { return }
@@ -44,14 +48,16 @@ struct TermLeaders: Hashable, Sendable {
         isUntold = true
     }
 
-    /// The first entry of a term that shows that the two logs differ; nil if nothing shows it: a term that another process led, or
-    /// one that began where the other log goes on in an earlier term.
+    /// The first entry of a term that proves that the two logs differ; nil if there is no proof. A term is proof if the
+    /// two lists name different processes as its leader, or if it begins at an index where the other log is still in an
+    /// earlier term.
     func contradiction(to other: TermLeaders) -> Leader? {
         leaders.first { mine in other.leaders.contains { $0.term == mine.term && $0.run != mine.run } }
             ?? missed(by: other) ?? other.missed(by: self)
     }
 
-    /// The first term here of which the other log has nothing, although it is long enough.
+    /// The first term in this list that the other node lacks, although that node has applied its log up to the term's
+    /// first index.
     private func missed(by other: TermLeaders) -> Leader? {
         guard let last = other.leaders.last else { return nil }
         return leaders.first { $0.term > last.term && $0.index <= other.applied }
@@ -84,18 +90,18 @@ struct TermLeaders: Hashable, Sendable {
 /// The answers of followers to the leader since its election.
 struct TermComparison: Sendable {
     /// How long the leader waits for more followers, if neither side has a majority yet.
-    static let patience = TimeSpan.milliseconds(500)
+    static let timeout = TimeSpan.milliseconds(500)
 
     var agreeing: Set<NodeID> = []
     var contradicting: Set<NodeID> = []
-    /// Since when somebody contradicts, and at which entry.
+    /// Since when a follower's list has contradicted the leader's, and at which entry.
     var since: MonotonicTime?
     var entry: UInt64 = 0
 }
 
 extension NodeCore {
-    /// Tells the leader who led the last terms, after each change. If this node leads, draws the consequences of what it was
-    /// told.
+    /// Tells the leader who led the last terms, after each change. If this node leads, it acts on the followers' lists
+    /// instead: it fences itself if a majority contradicts it, and otherwise answers the contradicting followers.
     mutating func compareTermLeaders() {
         guard termLeaders.isUntold || termComparison.since != nil, let raft else { return }
         guard raft.isLeader else {
@@ -110,7 +116,7 @@ extension NodeCore {
         if raft.configuration.hasQuorum({ comparison.contradicting.contains($0) }) {
             let others = comparison.contradicting.sorted().map(displayName).joined(separator: " and ")
             beginFence(HistoryFence(entry: comparison.entry, leader: others))
-        } else if now - since >= TermComparison.patience
+        } else if now - since >= TermComparison.timeout
             || raft.configuration.hasQuorum({ $0 == options.id || comparison.agreeing.contains($0) })
         {
             for node in comparison.contradicting.sorted() { sendTermLeaders(to: node) }

@@ -1,20 +1,22 @@
-// Where the time of a command goes, for clients that ask for it with the order `trace`. Nothing is noted for others.
+// Measures the stages of a command, for clients that ask for that with the admin request `trace`. Nothing is recorded
+// for other clients.
 //
 //     client ──▶ node ──traceAsk, forward──▶ leader ──▶ next log entry ──▶ disks of a majority ──trace──▶ node
 //
-// Each node measures spans of time on its own clock. A leader of an earlier release skips the question, and then its part is missing.
+// Each node measures spans of time on its own clock. A leader of an earlier release ignores `traceAsk`, so its stages
+// are missing from the trace.
 import Model
 import Protocol
 import Wire
 
 struct Traces: Sendable {
-    /// How a command fared at the leader.
+    /// The duration of each stage of a command at the leader.
     struct Course: Hashable, Sendable {
-        /// From the arrival at the leader until the command stood in a log entry.
+        /// From the arrival at the leader until the command was appended to the log.
         var gathering: TimeSpan
-        /// From then until a majority had the entry on disk.
+        /// From the append until a majority had the entry on disk.
         var commit: TimeSpan
-        /// From then until the leader's own disk had it; nil if a majority was faster.
+        /// From the append until the leader's own disk had the entry; nil if a majority was faster.
         var sync: TimeSpan?
     }
 
@@ -24,14 +26,14 @@ struct Traces: Sendable {
         var request: RequestID
         var action: String
         var arrived: MonotonicTime
-        /// When it was sent to another node, which leads.
+        /// When the command was forwarded to the leader, if another node leads.
         var sent: MonotonicTime?
         var leader: NodeID?
         var answered: MonotonicTime?
         var course: Course?
     }
 
-    /// A command that this node leads through the log.
+    /// A traced command that this node handles as leader.
     private struct Led: Sendable {
         /// The node that asked for the trace; nil for this one.
         var asker: NodeID?
@@ -45,11 +47,11 @@ struct Traces: Sendable {
     static let commandLimit = 1_000
     private static let ledLimit = 4_096
 
-    /// The commands of the connections that want to know, oldest first.
+    /// The commands of each connection that has asked for traces, oldest first.
     private var connections: [UInt64: [Owned]] = [:]
     private var led: [CommandKey: Led] = [:]
 
-    /// Whether anything is to be noted. Asked for every command.
+    /// Whether any tracing is active. Checked for every command.
     var isOn: Bool { !connections.isEmpty || !led.isEmpty }
 
     /// Returns false if too many connections are traced.
@@ -71,7 +73,8 @@ struct Traces: Sendable {
         follow(key, for: nil, now: now)
     }
 
-    /// Returns true if the leader is to be asked for its part.
+    /// Records that a command was forwarded. Returns true if the command is traced, so that the leader must be asked
+    /// for its measurements.
     mutating func sent(_ key: CommandKey, to leader: NodeID, now: MonotonicTime) -> Bool {
         guard let (connection, place) = find({ $0.key == key }) else { return false }
         led[key] = nil
@@ -124,7 +127,8 @@ struct Traces: Sendable {
     // MARK: - At the leader
 
     mutating func follow(_ key: CommandKey, for asker: NodeID?, now: MonotonicTime) {
-        // Commands that never reach a log entry here leave their notes behind.
+        // Clear the table when it is full, because commands that never reach a log entry here are never removed from
+        // it.
         if led.count >= Traces.ledLimit { led = [:] }
         led[key] = Led(asker: asker, taken: now)
     }
@@ -143,7 +147,7 @@ struct Traces: Sendable {
         }
     }
 
-    /// Returns what other nodes have asked for.
+    /// Completes the traces of the committed commands. Returns those that other nodes have asked for.
     mutating func committed(through index: UInt64, now: MonotonicTime) -> [(key: CommandKey, Course, asker: NodeID)] {
         var answers: [(CommandKey, Course, NodeID)] = []
         for (key, one) in led where one.index.map({ $0 <= index }) ?? false {
@@ -153,7 +157,7 @@ struct Traces: Sendable {
                 sync: one.synced.map { $0 - one.proposed })
             if let asker = one.asker { answers.append((key, course, asker)) } else { note(course, of: key) }
         }
-        // The same order on every machine, as all effects of a node.
+        // Sort the answers, because a node's effects must be deterministic and not depend on hash order.
         return answers.sorted { ($0.0.session, $0.0.sequence) < ($1.0.session, $1.0.sequence) }
     }
 
@@ -161,7 +165,7 @@ struct Traces: Sendable {
 }
 
 extension NodeCore {
-    /// Carries out the orders `trace` and `traces` of a client.
+    /// Carries out the admin requests `trace` and `traces` of a client.
     mutating func trace(_ request: RequestID, isBeginning: Bool) -> ClientResponse {
         if !isBeginning {
             return .success(traces.document(request.connection, node: options.name, name: displayName).utf8)
@@ -172,7 +176,7 @@ extension NodeCore {
         return .done
     }
 
-    /// Asks the leader for its part, if the forwarded command is traced.
+    /// Asks the leader for its measurements, if the forwarded command is traced.
     mutating func traceForwarded(_ payload: [UInt8], to leader: NodeID, _ address: SocketAddress) {
         var reader = ByteReader(payload)
         guard (try? reader.u64()) != nil, let command = try? ClientCommand(decoding: &reader),
@@ -200,7 +204,9 @@ extension NodeCore {
         let key = CommandKey(session: try SessionID(decoding: &reader), sequence: try reader.varint())
         if kind == .traceAsk { return traces.follow(key, for: from, now: now) }
         func span() throws(WireError) -> TimeSpan { TimeSpan(nanoseconds: Int64(bitPattern: try reader.u64())) }
-        let (gathering, commit, sync) = (try span(), try span(), try span())
+        let gathering = try span()
+        let commit = try span()
+        let sync = try span()
         traces.note(Traces.Course(gathering: gathering, commit: commit, sync: sync < .zero ? nil : sync), of: key)
     }
 }

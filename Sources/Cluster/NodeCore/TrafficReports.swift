@@ -1,14 +1,15 @@
-// The rate, latency and missing shards of standing services, from the last report of each root. None of it is replicated.
+// The rate, latency and missing shards of standing services (long-running scatter-gather services), from the last
+// report of each root pod. The reports are kept in this node's memory, and are not part of the replicated state.
 import Model
 import Protocol
 import Scheduling
 import Wire
 
 public struct TrafficReports: Sendable {
-    /// An idle root reports every ten seconds.
+    /// How long a report stays valid. Even an idle root reports every ten seconds.
     private static let life: TimeSpan = .seconds(25)
 
-    /// By the name of the root's pod.
+    /// The last report of each root, by the name of the root's pod.
     private var reports: [String: (traffic: ServiceTraffic, at: MonotonicTime)] = [:]
 
     public init() {}
@@ -24,7 +25,7 @@ public struct TrafficReports: Sendable {
         reports = reports.filter { now - $1.at < TrafficReports.life }
     }
 
-    /// What one node tells another.
+    /// The reports in the form in which one node sends them to another.
     public var document: JSONValue {
         .object(reports.sorted { $0.key < $1.key }.map { .init($0, $1.traffic.document) })
     }
@@ -35,10 +36,10 @@ public struct TrafficReports: Sendable {
         }
     }
 
-    /// The figures of one service, whose running roots are these pods.
+    /// The statistics of one service, whose running roots are these pods.
     func summary(of service: String, roots: [String]) -> JSONValue {
         let known: [ServiceTraffic] = roots.compactMap { self[$0] }
-        var sum: ServiceTraffic = ServiceTraffic()
+        var sum = ServiceTraffic()
         var rate: Double = 0
         for traffic in known {
             sum.add(traffic)

@@ -1,6 +1,7 @@
-// Limits that an ordinary user's agent cannot enforce. Where that holds for all nodes, scatter jobs only reserve these resources.
+// CPU and memory limits that an agent cannot enforce, because it does not run as root. If no node can enforce a limit,
+// scatter jobs use it only to reserve the resource.
 
-/// The raw value is gossiped.
+/// A set of resources whose limits a node cannot enforce. The raw value is gossiped.
 public struct UnenforcedResources: OptionSet, Hashable, Sendable {
     public let rawValue: UInt8
 
@@ -11,7 +12,7 @@ public struct UnenforcedResources: OptionSet, Hashable, Sendable {
 }
 
 extension NodeCore {
-    /// What no member enforces. Those that are down count too, because a job waits for them.
+    /// The resources whose limits no member enforces. Members that are down count too, because a job waits for them.
     public var unenforcedResources: UnenforcedResources {
         membership.members.filter { $0.state != .left && $0.id != options.id }.reduce(health.unenforced) {
             $0.intersection(GossipMeta(decoding: $1.meta)?.unenforced ?? [])

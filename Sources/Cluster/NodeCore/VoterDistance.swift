@@ -1,4 +1,4 @@
-// Raft measures no round trips itself, so it gets those of the gossip's probes.
+// Raft measures no round trips itself, so it is given the round-trip times of gossip's probes.
 import Consensus
 import Membership
 import Model

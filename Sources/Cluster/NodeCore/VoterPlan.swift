@@ -1,6 +1,6 @@
 // Decides which members vote, one step at a time. The rules follow Consul's autopilot and ScyllaDB's group 0, but are
-// stricter. No voter is removed on the word of gossip alone: the leader must have lost contact too. And no voter is
-// removed without a replacement, unless enough voters remain.
+// stricter. No voter is removed only because gossip reports it dead: the leader must have lost contact too. And no
+// voter is removed without a replacement, unless enough voters remain.
 import Consensus
 import Membership
 import Model
@@ -10,7 +10,7 @@ struct VoterPlan: Sendable {
     /// The configuration to propose, and the reason.
     struct Step: Hashable, Sendable {
         enum Kind: Hashable, Sendable {
-            /// An operator ordered the removal.
+            /// An operator requested the removal.
             case remove(NodeID)
             /// The voter has become a worker node.
             case resign(NodeID)
@@ -18,8 +18,8 @@ struct VoterPlan: Sendable {
             case prune(NodeID)
             case admit(NodeID)
             case promote([NodeID])
-            /// A learner replaces a lost voter. `atOnce`: without grace, because another node runs at the lost voter's
-            /// address.
+            /// A learner replaces a lost voter. With `atOnce`, the grace period for dead voters is skipped, because
+            /// another node runs at the lost voter's address.
             case replace(NodeID, by: NodeID, atOnce: Bool)
             /// Dead voters beyond the wanted number lose their vote.
             case demote([NodeID])
@@ -41,7 +41,7 @@ struct VoterPlan: Sendable {
     var newcomers: [NodeID] = []
     /// Learners that are alive, in contact, and have kept up with the log long enough. Sorted.
     var caughtUp: [NodeID] = []
-    /// The same for however short a time. No worker is among them.
+    /// Like `caughtUp`, but without a minimum time. Worker nodes are never listed.
     var keepingUp: [NodeID] = []
     /// Voters and learners that want to be worker nodes.
     var workers: Set<NodeID> = []
@@ -49,10 +49,10 @@ struct VoterPlan: Sendable {
     var inContact: Set<NodeID> = []
     /// Members that gossip reports dead or gone now, even if they answered a moment ago.
     var absent: Set<NodeID> = []
-    /// Voters that gossip has reported dead, or not known, for the whole grace. Excludes voters that left on purpose:
-    /// they are expected back.
+    /// Voters that gossip has reported dead, or has not known, for the whole grace period
+    /// (`NodeOptions.deadVoterGrace`). Excludes voters that left on purpose: they are expected back.
     var dead: Set<NodeID> = []
-    /// Learners that have been gone for the whole grace, for whatever reason.
+    /// Learners that have been gone for the whole grace period, for whatever reason.
     var goneLearners: Set<NodeID> = []
     /// Members whose address now belongs to another live node, because their data directory was emptied.
     var supplanted: Set<NodeID> = []
@@ -64,7 +64,7 @@ struct VoterPlan: Sendable {
     var target = 3
     /// K of `--expect`. The plan never reduces the voters below this number.
     var minimum = 1
-    /// Whether the grace since the last removal of a dead voter has passed.
+    /// Whether a whole grace period has passed since the last removal of a dead voter.
     var mayRemoveDead = true
 
     /// The next step, or nil if nothing needs to or can be done.
@@ -87,7 +87,8 @@ struct VoterPlan: Sendable {
         return Step(kind: kind, voters: wanted.voters, learners: wanted.learners)
     }
 
-    /// Operators' orders come first. If a learner is ready, it takes over the vote in the same step.
+    /// The step that removes a retired node, which has priority over all other steps. If a learner is ready, it takes
+    /// over the vote in the same step.
     private var removal: Step? {
         let members = configuration.members
         for node in retired where members.contains(node) {
@@ -108,11 +109,13 @@ struct VoterPlan: Sendable {
         configuration.members.filter { !workers.contains($0) && !retired.contains($0) }
     }
 
-    /// A planned change. If it leaves two full members, one of them votes: two voters would stop if either failed.
+    /// The step that takes the vote from `node`, because it is being removed or becomes a worker node. If only two full
+    /// members remain, just one of them votes, because a cluster with two voters would stop if either failed.
     private func step(_ kind: Step.Kind, without node: NodeID, staysLearner: Bool) -> Step? {
         var voters: [NodeID] = configuration.voters.filter { $0 != node }
         if configuration.isVoter(node), voters.count < target {
-            // A learner that has only just joined is better than a vote less.
+            // If no learner has kept up long enough, promote one that has only just caught up: that is better than
+            // having one voter fewer.
             let proven: [NodeID] = heirs(1, to: voters)
             voters += proven.isEmpty ? Array(keepingUp.filter { !retired.contains($0) }.prefix(1)) : proven
         }
@@ -167,8 +170,8 @@ struct VoterPlan: Sendable {
         return chosen
     }
 
-    /// Acts only when one zone holds a majority and all voters are reachable: moving a vote is a risk, so it needs a
-    /// reason.
+    /// The step that moves a vote to another zone. It is taken only when one zone holds a majority and all voters are
+    /// reachable: moving a vote is a risk, so it needs a reason.
     private var exchange: Step? {
         let voters = configuration.voters
         let now = crowding(voters)
@@ -185,7 +188,8 @@ struct VoterPlan: Sendable {
     private var pruning: Step? {
         for learner in configuration.learners
         where !inContact.contains(learner) && (goneLearners.contains(learner) || supplanted.contains(learner)) {
-            // Without the second full member, jobs would keep only one copy of their data.
+            // Keep an absent learner that is one of only two full members: without it, jobs would keep only one copy of
+            // their data.
             if !supplanted.contains(learner), fullMembers.count == 2, fullMembers.contains(learner) { continue }
             let learners = configuration.learners.filter { $0 != learner }
             if let step = step(.prune(learner), configuration.voters, learners) { return step }
@@ -213,8 +217,8 @@ struct VoterPlan: Sendable {
         return step(.promote(ready), configuration.voters + ready, configuration.learners)
     }
 
-    /// Removes two dead voters that no learner can replace. The remaining voters then survive one more failure than
-    /// before.
+    /// Removes two dead voters that no learner can replace. The majority becomes smaller by one, so the cluster
+    /// survives one more failure among the remaining voters.
     private var demotion: Step? {
         guard mayRemoveDead, configuration.voters.count - 2 >= max(target, minimum) else { return nil }
         let gone = configuration.voters.filter { !inContact.contains($0) && dead.contains($0) }.prefix(2)

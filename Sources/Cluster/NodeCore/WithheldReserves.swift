@@ -1,4 +1,5 @@
-// During `drain --finish`, the node's pods get no further queue jobs. Their reserves wait here, as if the queues were empty.
+// During `drain --finish`, the node's pods get no further queue jobs. Their reserve commands are held back, as if the
+// queues were empty.
 import Model
 import Protocol
 import Queues
@@ -13,7 +14,7 @@ struct WithheldReserve: Sendable {
 extension NodeCore {
     func isWithheld(_ command: ClientCommand, from authority: Authority) -> Bool {
         guard case .pod = authority, case .queue(.reserve) = command.command else { return false }
-        // A repeated reserve must get the jobs that it has got before.
+        // Do not hold back the repetition of a reserve that was already applied: it must get the same jobs again.
         return state.scheduling.has(.finishing, options.id) && state.earlierReply(to: command) == nil
     }
 

@@ -1,40 +1,44 @@
-// The conversation between the agent of a node and the ambassador that serves the Services of the node's pods. The ambassador outlives
-// the agent, as pods do, so that their connections stay open while the agent is restarted. Each message is a line of text; some bring
-// descriptors.
+// The messages between the agent of a node and the ambassador that serves the Services of the node's pods. The
+// ambassador outlives the agent, as pods do, so that their connections stay open while the agent is restarted. Each
+// message is a line of text; some messages also carry file descriptors.
 import Model
 import Wire
 
 public enum AmbassadorMessage: Hashable, Sendable {
-    // From the agent:
+    // The following messages go from the agent to the ambassador.
 
     /// All keys of the cluster, as `Keyring` writes them.
     case keys([UInt8])
-    /// The network of a pod: a listening socket that gets the pod's connections to Services, and a socket that gives a new socket of the
-    /// pod's network for each byte. `ports` are those of the node that lead to the pod, each with the pod's own. A netfilter socket follows if
-    /// the pod has just installed the routes and rules of this release. A pod with an address has its DNS socket after the first two,
-    /// and `hasEgress` is told only for such a pod.
+    /// Hands the network of a pod to the ambassador. Up to four sockets accompany the message. The first listens for
+    /// the pod's connections to Services. The second creates sockets: for each byte sent to it, it returns a new socket
+    /// in the pod's network namespace. If the pod has an address, its DNS socket follows. A netfilter socket comes last
+    /// if the pod has just installed the routes and rules of this release. `ports` maps ports of the node to the ports
+    /// of the pod to which they are forwarded. `hasEgress` is transmitted only for a pod with an address.
     case pod(key: String, name: String, ports: [UInt16: UInt16], address: CIDR? = nil, hasEgress: Bool = true)
     case podGone(key: String)
-    /// The pod will be asked to end. Its Services lead to others already: say when the connections that it has are through.
+    /// The pod is about to be stopped, and its Services already route to other pods. The ambassador answers with
+    /// `drained` when the pod's open connections have finished.
     case drain(key: String)
-    /// The drain was for containers that have been replaced since, so the pod takes connections again.
+    /// Ends a drain: the drained containers have been replaced, so the pod accepts connections again.
     case reopen(key: String)
-    /// A connection from the ambassador of another node, with the bytes that the agent has read of it.
+    /// A connection from the ambassador of another node, with the bytes that the agent has already read from it.
     case connection([UInt8])
-    /// The agent knows the present state of the cluster: follow its Services.
+    /// The agent has caught up with the cluster's state, so the ambassador should start watching the Services.
     case follow
-    /// Another release takes over: give back the sockets (``pod(key:name:ports:address:hasEgress:)`` and ``port(_:)``), serve the connections that are open,
-    /// and end.
+    /// An ambassador of another release takes over. This one must give back the sockets
+    /// (``pod(key:name:ports:address:hasEgress:)`` and ``port(_:)``), serve the connections that are open, and exit.
     case retire
 
-    // From the ambassador:
+    // The following messages go from the ambassador to the agent.
 
-    /// The release, and the pods whose networks the ambassador has. The first message.
+    /// The ambassador's first message: its release, and the pods whose networks it holds.
     case greeting(version: String, pods: [String])
     case drained(key: String)
     /// A socket that listens on a port of the node.
     case port(UInt16)
     case log(String)
+    /// The connections to one port of a Service.
+    case flow(service: String, FlowAccount)
 
     public var line: String {
         switch self {
@@ -48,6 +52,7 @@ public enum AmbassadorMessage: Hashable, Sendable {
         case .drained(let key): "drained \(key)"
         case .connection(let bytes): "connection " + Base64.encode(bytes)
         case .follow: "follow"
+        case .flow(let service, let account): "flow \(service) \(account.text)"
         case .retire: "retire"
         case .greeting(let version, let pods): (["greeting", version] + pods).joined(separator: " ")
         case .port(let port): "port \(port)"
@@ -82,6 +87,9 @@ public enum AmbassadorMessage: Hashable, Sendable {
             guard let bytes = Base64.decode(parts[1]) else { return nil }
             self = .connection(bytes)
         case ("follow", 1): self = .follow
+        case ("flow", 3...):
+            guard let account = FlowAccount(text: parts[2...].joined(separator: " ")) else { return nil }
+            self = .flow(service: parts[1], account)
         case ("retire", 1): self = .retire
         case ("greeting", 2...): self = .greeting(version: parts[1], pods: Array(parts[2...]))
         case ("port", 2):
@@ -93,13 +101,14 @@ public enum AmbassadorMessage: Hashable, Sendable {
     }
 }
 
-/// A connection between the ambassadors of two nodes. It begins in clear with ``preamble``, by which the agent tells it from all others
-/// and hands it on. TLS with the cluster's key follows, and in it a line `POD PORT`, or `POD PORT CLIENT` with the address of the client's pod.
-/// Pods have addresses only from feature level 2 on, so older nodes never get the longer line. The answer is a line: empty when the connection to
-/// the pod is open, else the reason why it is not.
-public enum PodPassage {
+/// A connection between the ambassadors of two nodes. It begins unencrypted with ``preamble``, by which the agent
+/// recognises the connection and passes it to its ambassador. TLS with the cluster's key follows, and in it a line `POD
+/// PORT`, or `POD PORT CLIENT` with the address of the client's pod. Pods have addresses only from feature level 2 on,
+/// so older nodes never get the longer line. The answer is a line: empty when the connection to the pod is open, else
+/// the reason why it is not.
+public enum PodTunnel {
     public static let preamble = Array("coterie-pods-1\n".utf8)
-    /// Maximum length of the two lines.
+    /// Maximum length of the request line and of the answer line.
     public static let lineBytes = 1_024
 
     public static func request(pod: String, port: UInt16, client: CIDR? = nil) -> [UInt8] {

@@ -1,14 +1,14 @@
-// What the root of a job with the cache asks its node. The node finds the results and adds them to the job, so no pod sees the data or
-// the keys of another job.
+// A lookup in the result cache, which the root pod of a scatter job sends to its node. The node finds the cached
+// results and adds them to the job, so no pod sees the data or the keys of another job.
 import Model
 import ScatterJobs
 import Wire
 
-public struct CacheQuestion: TaggedRecord, Sendable {
+public struct CacheRequest: TaggedRecord, Sendable {
     public struct Shard: TaggedRecord, Sendable {
         public var number: Int
         public var key: CacheKey
-        /// What its result is called in this job.
+        /// The name of the shard's result in this job.
         public var label: String
 
         public init(_ number: Int, key: CacheKey, label: String = "") {
@@ -26,34 +26,48 @@ public struct CacheQuestion: TaggedRecord, Sendable {
         }
     }
 
-    /// The asking root's. A node that knows it also knows all that was committed before the root began.
+    /// The epoch of the root that sends the request: a number that rises each time a root takes over the job. Once the
+    /// node's state has reached this epoch, it also has everything that was committed before that root began.
     public var epoch: Int = 0
     public var context: ContentDigest = .absent
-    /// In their order.
+    /// The shards to look up, in shard order.
     public var shards: [Shard] = []
-    /// Asks why nothing is reused, if that is so.
+    /// Whether the answer should explain the cache miss if no result is reused.
     public var wantsDifference: Bool = false
+    /// If set, nothing is looked up. The root asks for the context and for the keys of the shards from this one on, as
+    /// far as an earlier job with the same stored data has computed them.
+    public var earlierKeysFrom: Int?
+    /// With ``earlierKeysFrom``: the revision of the job's record that the root has. The node compares no older one.
+    public var revision: Int = 0
 
     public init() {}
-    public static var absent: CacheQuestion { CacheQuestion() }
+    public static var absent: CacheRequest { CacheRequest() }
 
     public mutating func fields(_ field: inout FieldCoder) {
         field(1, &epoch)
         field(2, &context)
         field(3, &shards)
         field(4, &wantsDifference)
+        field(5, &earlierKeysFrom)
+        field(6, &revision)
     }
 }
 
 public struct CacheAnswer: TaggedRecord, Sendable {
-    /// The answer covers so many of the question's shards.
+    /// The number of the request's shards that this answer covers.
     public var count: Int = 0
-    /// The reused results. They are stored, and only need to be committed with ``referred``.
+    /// The reused results. Their data is already stored, so the root only needs to commit them to the job, together
+    /// with the stored data (blobs) that they refer to, ``referred``.
     public var batches: [ResultBatch] = []
     public var referred: [Blob] = []
-    /// For a job with `refresh`, which reuses nothing.
+    /// The cached results that this job's new results will replace. Used for a job with the option `refresh`, which
+    /// reuses nothing.
     public var superseded: [SupersededResults] = []
     public var difference: String = ""
+    /// The answer to ``CacheRequest/earlierKeysFrom``: the context if it is known, and the known ones among the next
+    /// ``count`` shards.
+    public var context: ContentDigest = .absent
+    public var earlier: [CacheRequest.Shard] = []
 
     public init() {}
     public static var absent: CacheAnswer { CacheAnswer() }
@@ -64,15 +78,18 @@ public struct CacheAnswer: TaggedRecord, Sendable {
         field(3, &referred)
         field(4, &superseded)
         field(5, &difference)
+        field(6, &context)
+        field(7, &earlier)
     }
 }
 
-/// The question of a root of release 0.3.0, which may outlive its agent. Its content is ignored, and it finds no earlier job.
+/// The cache query of a root of release 0.3.0, which may keep running after its agent was upgraded. The node ignores
+/// the content of the query, and answers that there is no earlier job.
 public struct LegacyCacheQuery: TaggedValue, Sendable {
     private var bytes: [UInt8]?
 
     public static var absent: LegacyCacheQuery { LegacyCacheQuery() }
-    /// A record without fields.
+    /// The encoded answer to such a query: a record without fields.
     public var emptyAnswer: [UInt8] { [0] }
 
     private init() {}

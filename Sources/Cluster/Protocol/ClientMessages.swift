@@ -29,13 +29,14 @@ public struct SessionID: Hashable, Comparable, Sendable {
 public enum StateCommand: Sendable {
     case queue(QueueCommand)
     case lease(LeaseCommand)
-    // Large payloads are indirect, because every command is as large as the largest, and is copied many times.
+    // Large payloads are indirect, because an enum value is as large as its largest case, and commands are copied many
+    // times.
     indirect case scheduling(SchedulingCommand)
     indirect case credential(CredentialCommand)
     case level(LevelCommand)
     indirect case scatter(ScatterJobCommand)
-    /// Advances log time, so that leases and delays expire. The leader writes it when something is due and no other
-    /// command is.
+    /// Only puts the current time into the log, so that leases and delays expire. The leader writes it when something
+    /// is due to expire and there is no other command to carry the time.
     case tick
     /// Ends a session: its replies can be forgotten.
     case endSession
@@ -48,8 +49,8 @@ public enum StateResult: Sendable {
     indirect case scheduling(SchedulingResult)
     indirect case credential(CredentialResult)
     case done
-    /// The client sent a command again after it had acknowledged the reply, or used its identity for another request. A
-    /// client error; nothing was applied.
+    /// Nothing was applied, because of a client error: the client sent a command again after it had acknowledged the
+    /// reply, or used the same session and sequence for another request.
     case stale
 }
 
@@ -63,11 +64,12 @@ public struct ClientCommand: Sendable {
     /// How long a reserve or acquire may wait if it finds nothing; nil: answer at once.
     public var wait: TimeSpan?
     public var command: StateCommand
-    /// A hash of the request behind a command whose identity the caller chose; otherwise 0. All commands of a session
-    /// with the same ``firstOutstanding`` must have the same one. In the log from feature level 3 on.
+    /// A hash of the request, if the caller chose the command's session and sequence through an idempotency key;
+    /// otherwise 0. All commands of a session with the same ``firstOutstanding`` must have the same hash, so that a
+    /// reused key is detected. The log stores it from feature level 3 on.
     public var fingerprint: UInt64 = 0
 
-    /// Precedes a fingerprint, in the place of the command's kind.
+    /// Marks that a fingerprint follows. The tag is encoded where the command's kind would otherwise be.
     private static let fingerprintTag: UInt8 = 128
 
     public init(
@@ -86,7 +88,7 @@ public enum ClientRequest: Sendable {
     /// A read, answered with a JSON document. The path is that of a ``Query``.
     case query(path: String)
     case command(ClientCommand)
-    /// An order to the node or to the cluster's membership, as a JSON document with a `verb`.
+    /// An admin request to the node or to the cluster's membership, as a JSON document with a `verb`.
     case admin(JSONValue)
     /// A subscription: `item` frames with JSON until the client cancels.
     case watch(path: String)
@@ -257,8 +259,8 @@ public enum ClientResponse: Sendable {
     case success([UInt8])
     case failure(CoterieError)
 
-    /// The answer to an order that was carried out: `{"done":true}`.
-    public static let done = ClientResponse.success(JSONValue.object([.init("done", true)]).utf8)
+    /// The answer to an admin request that was carried out: `{"done":true}`.
+    public static let done = ClientResponse.success((["done": true] as JSONValue).utf8)
 
     public var encoded: [UInt8] {
         var writer = ByteWriter()

@@ -1,7 +1,10 @@
-// Requests to the content store of a node, on a stream of ``StoreProtocol``. The bytes of a `put` are its attachment.
+// Requests to the content store of a node, on a stream of ``StoreProtocol``. The store keeps the input, files and
+// results of scatter jobs as blobs, each named by its digest. The bytes of a `put` travel as an attachment, in a
+// separate frame.
 //
-// A client dials the store of one job, which is where its permission is checked: a digest alone opens nothing. The node
-// then makes the copies, or finds one, through streams to the replica service of other nodes.
+// A client dials the store of one job, and its permission is checked for that job: knowing a digest gives no access to
+// a blob. The node then writes the blob's copies, or finds an existing copy, through streams to the replica service of
+// other nodes.
 import Model
 import ScatterJobs
 import Wire
@@ -9,7 +12,7 @@ import Wire
 public enum ContentService {
     public static let jobPrefix = "@content/"
     public static let replicas = "@replicas"
-    /// Where a leaf waits for a free core of its node: see ``SlotMessage``.
+    /// The service at which a leaf waits for a slot, that is, a free core of its node: see ``SlotMessage``.
     public static let slots = "@slots"
     public static let streams = StoreProtocol(
         name: "content store", frameBytes: Blob.largestBytes + 4_096, concurrency: 6)
@@ -17,22 +20,24 @@ public enum ContentService {
     public static let locateLimit = 20_000
 }
 
-/// One byte each, between a leaf and its node.
+/// The messages with which a leaf (a pod that processes shards) obtains and releases a slot of its node. Each message
+/// is one byte.
 public enum SlotMessage: UInt8, Sendable {
     case want = 1
     case granted = 2
     case release = 3
-    /// From the leaf: its setup is done, and it understands `dismissed`.
+    /// Sent by the leaf: its setup is done, and it understands the message `dismissed`.
     case ready = 50
-    /// From the node: another pod needs the leaf's room, so it must hand its shards back and end.
+    /// Sent by the node: another pod needs the leaf's resources, so the leaf must hand its shards back and exit.
     case dismissed = 51
 }
 
-/// How much of a node's budget a write may fill. Input stops first, so that there is always room for its results.
+/// The class of a write, which decides how much of a node's storage budget the write may fill. Input has the lowest
+/// limit, so that there is always room for results.
 public enum ContentClass: String, TaggedName, Sendable {
     case input
     case result
-    /// The result that all later ones wait for.
+    /// The result that is next in the job's order. All later results wait for it.
     case next
 
     public static var absent: ContentClass { .input }
@@ -48,33 +53,43 @@ public enum ContentClass: String, TaggedName, Sendable {
 
 public struct ContentRequest: TaggedRecord, Sendable {
     public enum Kind: String, TaggedName, Sendable {
-        /// Stores `bytes`, and answers with the blob. Without bytes it only asks whether there is room.
+        /// Stores `bytes`, and answers with the blob. Without bytes, the request only asks whether there is room.
         case put
-        /// Stores `blob` if another job of the same owner has it; otherwise answers with nothing.
+        /// Gives this job `blob` without an upload, if another job of the same owner has it; otherwise answers with
+        /// nothing.
         case reuse
-        /// Like `reuse`, but the ``OfferAnswer`` also says which of `pieces` the owner's jobs have.
+        /// Like `reuse`, but the ``OfferAnswer`` also says which of `pieces` (byte ranges of the blob, each with its
+        /// own digest) the owner's jobs have.
         case offer
         /// Answers with the bytes of `pieces`, from any jobs of the same owner.
         case recall
         /// Answers with the bytes of `blob`, or with `count` of them from `offset`.
         case get
-        /// Removes `blob`, which will not be committed. A client can only remove results that it stored on the same stream.
+        /// Removes `blob`, which will not be committed. A client can only remove results that it has stored on the same
+        /// stream.
         case discard
-        /// Looks for the blobs whose digests are in `bytes`, without reading them. A node answers another with one byte for
-        /// each. A client gets nothing if all exist, `notFound` if one is lost, and `unavailable` if that cannot be told.
+        /// Looks for the blobs whose digests are in `bytes`, without reading them. A node gets one byte for each
+        /// digest. A client gets nothing if all blobs exist, `notFound` if a blob is lost, and `unavailable` if that
+        /// cannot be told. An empty list from a client stands for the blobs that its job has borrowed.
         case locate
-        /// Only between nodes, from feature level 3: a `put` of the size of `blob` has found too few nodes with room.
-        /// Answers with the reason, if that write can never fit.
+        /// Only between nodes, from feature level 3: reports that a `put` of the size of `blob` has found too few nodes
+        /// with room. If that write can never fit, the answer says why.
         case makeRoom
-        /// Only from a root: `bytes` has a ``CacheQuestion``.
+        /// Only from a job's root pod: looks up results in the cache. `bytes` contains a ``CacheRequest``.
         case lookUp
-        /// Only from a root: answers with the ``ScatterJobUpdate`` of `source` behind `count` segments and `offset` batches.
+        /// Only from a root: answers with the record of the job `source` as a ``ScatterJobUpdate``. The answer leaves
+        /// out the first `count` parts of the job's input and its first `offset` batches of results.
         case record
-        /// Only between nodes, from feature level 4: gives the job the blobs of `source` whose digests are in `bytes`. Answers with
-        /// one byte for each.
+        /// Between nodes, from feature level 4: adds blobs of the job `source` to this job, without transferring them.
+        /// `bytes` lists their digests. Answers with one byte for each digest. From level 5, a root may send it too, and
+        /// gets the blobs with their holders.
         case link
-        /// Only between nodes, from feature level 4: answers with the stretches that `bytes` lists, as far as they are sound.
+        /// Between nodes, from feature level 4: answers with the byte ranges of blobs that `bytes` lists, as far as
+        /// their data is intact. From level 5, a client may send it too, and gets all the bytes or an error.
         case slices
+        /// From feature level 5: describes the results in `blob`, which is the first of a batch. A root sends it about
+        /// the job `source`.
+        case outline
 
         public static var absent: Kind { .put }
     }
@@ -82,30 +97,37 @@ public struct ContentRequest: TaggedRecord, Sendable {
     public var kind: Kind
     public var blob: Blob
     public var contentClass: ContentClass
-    /// Only between nodes: the job's key and owner, and the node that is meant.
+    /// Only between nodes: the job's key and owner, and the node to which the request is addressed.
     public var node = NodeID.absent
     public var key: UInt64 = 0
     public var owner = ""
     public var cache: LegacyCacheQuery = .absent
-    /// The key of another job. It makes a root's `get` or `locate` one for that source of its job.
+    /// The key of an earlier job whose results are the input of this job. If set, a root's `get` or `locate` refers to
+    /// the blobs of that earlier job.
     public var source: UInt64 = 0
     public var offset = 0
-    /// 0 for the whole blob.
+    /// The number of bytes that a `get` reads; 0 for the whole blob.
     public var count = 0
-    /// The blob will soon be read again.
+    /// Whether the blob will soon be read again, so that it should stay cached.
     public var staysCached = false
     public var bytes: [UInt8]
-    /// The pieces of the blob. If a `put` omits some, `blob` has the digest of the whole.
+    /// The byte ranges of the blob that can be deduplicated. If a `put` omits the bytes of some ranges, `blob` still
+    /// carries the digest of the complete blob.
     public var pieces: [ContentPiece] = []
-    /// Above 0, the copies go to the nodes whose turn this number is, instead of this node and one more.
+    /// If above 0, this number selects the nodes that store the copies, so that successive blobs rotate among the
+    /// nodes. If 0, the copies go to this node and one more.
     public var stripe = 0
     /// Only between nodes: further nodes, to which the receiver passes the `put` on.
     public var relay: [NodeID] = []
-    /// If not empty, a `get` of the only blob of a result batch may leave out the results of other shards.
+    /// If not empty, the caller needs only the results of these shards. A `get` may then leave out the results of other
+    /// shards, provided that the blob holds a whole batch of results.
     public var shards = ShardSet()
 
     public init(_ kind: Kind, _ blob: Blob = .absent, bytes: [UInt8] = [], as contentClass: ContentClass = .input) {
-        (self.kind, self.blob, self.bytes, self.contentClass) = (kind, blob, bytes, contentClass)
+        self.kind = kind
+        self.blob = blob
+        self.bytes = bytes
+        self.contentClass = contentClass
     }
 
     public static var absent: ContentRequest { ContentRequest(.put) }
@@ -130,7 +152,8 @@ public struct ContentRequest: TaggedRecord, Sendable {
 
     public var omitsPieces: Bool { kind == .put && pieces.contains(where: \.isOmitted) }
 
-    /// A request with the same effect that a node below feature level 3 can read, if it differs. Nil if there is none.
+    /// A request with the same effect that a node below feature level 3 can read, without `pieces`, `stripe` and
+    /// `shards`. Nil if this request has none of these hints, or cannot do without them.
     public var withoutHints: ContentRequest? {
         guard kind == .put || kind == .get, !omitsPieces, !pieces.isEmpty || stripe > 0 || !shards.isEmpty else {
             return nil

@@ -1,15 +1,17 @@
-// How a client avoids sending what its owner's jobs have stored before. A blob mixes the user's bytes with things that change
-// between runs: times of files, and boundaries of shards. So the client also names the stretches that are only the user's
-// bytes, the pieces, and leaves out those that a node has.
+// Deduplication of uploads: a client avoids sending data that jobs of the same owner have stored before. Data is
+// uploaded as blobs, each named by its digest. Whole blobs seldom repeat, because they mix the user's bytes with data
+// that changes between runs, such as file times and shard boundaries. So the client also names the byte ranges that
+// contain only the user's bytes, called pieces, and omits the pieces that a node already has.
 import Model
 import ScatterJobs
 import Wire
 
-/// A stretch of a blob, known by its own SHA-256.
+/// A byte range of a blob, identified by its own SHA-256.
 public struct ContentPiece: Hashable, Sendable {
-    /// An input, and the content of each file, is cut at multiples of this. Clients of the HTTP API cut in the same way.
+    /// The maximum size of a piece. An input, and the content of each file, is cut at multiples of this size. Clients
+    /// of the HTTP API cut in the same way.
     public static let largestBytes = 1 << 20
-    /// A smaller one is hardly larger than its name.
+    /// The minimum size of a piece. A smaller piece would hardly be larger than the digest that replaces it.
     public static let smallestBytes = 256
     /// The most pieces in one request.
     public static let limit = Blob.largestBytes / smallestBytes
@@ -17,11 +19,14 @@ public struct ContentPiece: Hashable, Sendable {
     public var digest: ContentDigest
     public var offset: Int
     public var count: Int
-    /// The `put` does not contain these bytes.
+    /// Whether the upload leaves out the bytes of this piece, because the store already has them.
     public var isOmitted: Bool
 
     public init(_ digest: ContentDigest, offset: Int = 0, count: Int = 0, isOmitted: Bool = false) {
-        (self.digest, self.offset, self.count, self.isOmitted) = (digest, offset, count, isOmitted)
+        self.digest = digest
+        self.offset = offset
+        self.count = count
+        self.isOmitted = isOmitted
     }
 
     public var range: Range<Int> { offset..<offset + count }
@@ -30,7 +35,7 @@ public struct ContentPiece: Hashable, Sendable {
 extension ContentPiece: TaggedValue {
     public static var absent: ContentPiece { ContentPiece(.absent) }
 
-    /// The digest takes 32 bytes, because a blob of small files has thousands.
+    /// Writes the digest in binary, as 32 bytes, because a blob of small files has thousands of pieces.
     public func write(to writer: inout ByteWriter) {
         for word in 0..<4 { writer.u64(digest.word(word)) }
         writer.natural(offset)
@@ -48,7 +53,7 @@ extension ContentPiece: TaggedValue {
 }
 
 extension ContentDigest {
-    /// One of its four quarters.
+    /// One of the four 64-bit words of the digest.
     public func word(_ number: Int) -> UInt64 {
         UInt64(Substring(digits.utf8.dropFirst(16 * number).prefix(16)), radix: 16) ?? 0
     }
@@ -95,11 +100,11 @@ extension [ContentPiece] {
     }
 }
 
-/// The answer to an `offer`.
+/// The answer to an `offer` request, in which a client asks whether the store already has a blob or some of its pieces.
 public struct OfferAnswer: TaggedRecord, Sendable {
     /// Set if the job has the whole blob now.
     public var blob: Blob?
-    /// Otherwise, for each piece, whether it can be omitted. Empty if none can.
+    /// If `blob` is nil: for each offered piece, whether the upload can omit it. Empty if no piece can be omitted.
     public var known: [Bool]
 
     public init(blob: Blob? = nil, known: [Bool] = []) { (self.blob, self.known) = (blob, known) }

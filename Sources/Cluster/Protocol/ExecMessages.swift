@@ -7,10 +7,10 @@ import Wire
 
 /// A command to run in a container.
 public struct ExecRequest: Hashable, Sendable {
-    /// Maximum length of the command and its words.
+    /// Maximum number of words in the command.
     static let words = 4_096
 
-    /// Nil if the pod has only one container.
+    /// The name of the container. Nil if the pod has only one container.
     public var container: String?
     public var command: [String]
     public var hasInput: Bool

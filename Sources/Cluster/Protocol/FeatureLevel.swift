@@ -9,16 +9,17 @@ import Wire
 public enum FeatureLevel {
     /// The highest level whose log this release can apply. A release that writes something new into the log raises this number,
     /// and names the new commands in ``StateCommand/neededLevel``. Releases before the first level count as level 0.
-    public static let highest = 4
-    /// The largest number that is accepted from outside.
+    public static let highest = 5
+    /// The largest feature level that decoders accept from the network or the disk.
     public static let limit = 10_000
 }
 
 /// A change of the cluster's feature level.
 public enum LevelCommand: Hashable, Sendable {
-    /// Every voter and learner can apply this level. Only the leader writes it.
+    /// Raises the level, because every voter and learner can apply the new one. Only the leader writes this command.
     case raise(Int)
-    /// Keeps the level as it is, so that nodes can return to the release before; false ends that.
+    /// With true, keeps the level from rising, so that nodes can still return to the previous release. False releases
+    /// the hold.
     case hold(Bool)
 }
 
@@ -32,21 +33,23 @@ extension StateCommand {
         case .scheduling(.mark): NodeMark.featureLevel
         case .scheduling(.giveUpAwaitedNodes): 3
         case .scheduling(let command) where command.newPods.contains(where: \.needsLevel3): 3
-        case .scheduling(.workload(.apply(let seed))) where seed.rules.needsLevel3: 3
+        case .scheduling(.workload(.apply(let definition))) where definition.rules.needsLevel3: 3
         case .scheduling(.nodeSilent): 2
         case .scheduling(.setPodNetwork): 2
-        case .scheduling(.workload(.apply(let seed))) where seed.template.needsLevel2: 2
+        case .scheduling(.workload(.apply(let definition))) where definition.template.needsLevel2: 2
         case .scheduling(.createPods(let pods, _)) where pods.contains(where: \.needsLevel2),
             .scheduling(.applyPods(let pods, _)) where pods.contains(where: \.needsLevel2),
             .scheduling(.createGather(_, let pods)) where pods.contains(where: \.needsLevel2):
             2
-        case .scheduling(.workload(.apply(let seed))) where seed.template.variableSources != nil: 2
+        case .scheduling(.workload(.apply(let definition))) where definition.template.variableSources != nil: 2
         case .credential, .level, .scheduling(.workload), .scheduling(.applyClaim), .scheduling(.deleteClaim),
             .scheduling(.applyConfig), .scheduling(.deleteConfig), .scheduling(.nameImage), .scheduling(.removeImage),
             .scheduling(.applyService), .scheduling(.deleteService):
             1
         case .scheduling(.createPods(let pods, _)), .scheduling(.applyPods(let pods, _)):
-            // Documents hide the values of pods that were stored at level 0, at which a new cluster begins too.
+            // A pod with literal values of environment variables needs level 1. Queries hide those values for every pod
+            // that was stored at level 0. A new cluster also begins at level 0, so such a pod must wait until the level
+            // has risen.
             pods.contains { $0.needsFeatureLevel || $0.hasLiteralValues } ? 1 : 0
         case .scheduling(.createGather(_, let pods)):
             pods.contains(where: \.needsFeatureLevel) ? 1 : 0

@@ -14,7 +14,7 @@ public enum FrameKind: UInt8, Sendable, CaseIterable {
     case end = 13
     case cancel = 14
 
-    // Raw streams between named services. After `connected` the connection carries plain bytes instead of frames.
+    // Raw byte streams to named services. After `connected` the connection carries plain bytes instead of frames.
     case dial = 20
     case listen = 21
     case incoming = 22
@@ -29,7 +29,7 @@ public enum FrameKind: UInt8, Sendable, CaseIterable {
     case readIndexReply = 44
     case pushPull = 45
     case bootstrapAsk = 46
-    // 47 was never sent.
+    // Kind 47 is unused and was never sent.
     /// The sender stops on purpose, so the end of the stream is no evidence of a crash.
     case goodbye = 48
     case forwardAdmin = 49
@@ -44,7 +44,8 @@ public enum FrameKind: UInt8, Sendable, CaseIterable {
     case present = 54
     /// Which process led each of the last terms, see `TermLeaders`.
     case termLeaders = 55
-    /// The node wants to know how the command fares that it forwards next; `trace` is the answer. Earlier releases skip both.
+    /// `traceAsk` requests a trace of the next command that the sender forwards, and `trace` is the answer. Earlier
+    /// releases ignore both frames.
     case traceAsk = 56
     case trace = 57
 }

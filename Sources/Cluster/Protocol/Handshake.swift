@@ -2,8 +2,8 @@
 import Model
 import Wire
 
-/// What the process of a node says of itself at both ends of a stream. A node's id alone is not enough to recognise a
-/// node: a copy of its data directory has the same id, and two nodes may have been given the same name.
+/// The identity that the process of a node sends in the handshake of a stream. A node's id alone is not enough to
+/// recognise a node: a copy of its data directory has the same id, and two nodes may have been given the same name.
 public struct ProcessIdentity: Hashable, Sendable {
     public var run: RunID
     public var name: String
@@ -22,7 +22,7 @@ public struct ProcessIdentity: Hashable, Sendable {
         writer.address(address)
     }
 
-    /// Nil if the message ends here, as those of earlier builds do.
+    /// Reads an identity. Returns nil if the message ends here, as the handshake messages of earlier builds do.
     fileprivate static func ifPresent(in reader: inout ByteReader) throws(WireError) -> ProcessIdentity? {
         guard !reader.isAtEnd else { return nil }
         return ProcessIdentity(
@@ -34,7 +34,7 @@ public struct ProcessIdentity: Hashable, Sendable {
 /// The first frame on a stream: the sender's role and the protocol versions it speaks.
 public struct Hello: Hashable, Sendable {
     public enum Role: Hashable, Sendable {
-        /// Another node. `incarnation` is its start counter.
+        /// Another node. `incarnation` is the number of times that it has started on its data directory.
         case node(NodeID, incarnation: UInt64, cluster: String)
         /// A program or the command line, authenticated by the cluster's key or the local socket.
         case client
@@ -52,7 +52,8 @@ public struct Hello: Hashable, Sendable {
     public var role: Role
     /// Nil for clients, and for nodes of earlier builds.
     public var process: ProcessIdentity?
-    /// The highest feature level that the node can apply; 0 for clients, and for nodes of earlier builds.
+    /// The highest feature level (version of the log's commands) that the node can apply; 0 for clients, and for nodes
+    /// of earlier builds.
     public var level: Int
 
     public init(
@@ -83,7 +84,8 @@ public struct Hello: Hashable, Sendable {
             hint: "releases that follow each other understand each other: upgrade over the releases between")
     }
 
-    /// The error if one side has the right key but runs the release before feature level 1.
+    /// The error if one side has the right key, but runs the old release that predates feature levels, whose protocol
+    /// is incompatible.
     public static func versionMismatch(older side: String) -> CoterieError {
         CoterieError(
             .notAllowed, "version mismatch: \(side) runs an older release with an incompatible protocol",
@@ -138,7 +140,8 @@ public struct Welcome: Hashable, Sendable {
     public var process: ProcessIdentity?
     /// The name of the node's cluster. Nil from earlier releases; sent only together with `process`.
     public var cluster: String?
-    /// The answer to ``Query/version``, which saves a client in the network a round trip. Sent only together with `cluster`.
+    /// The answer to ``Query/version``, included so that a remote client saves a round trip. Sent only together with
+    /// `cluster`.
     public var version: String?
 
     public init(agreedProtocol: UInt8, node: NodeID, name: String, process: ProcessIdentity? = nil) {
@@ -172,7 +175,8 @@ public struct Welcome: Hashable, Sendable {
 }
 
 extension CoterieError {
-    /// The whole payload of a frame. The cause comes last, where older releases do not read.
+    /// The error as the whole payload of a frame. Its `cause` is appended at the end, so that older releases, which
+    /// stop reading before it, can still decode the error.
     public var encoded: [UInt8] {
         var writer = ByteWriter()
         encode(into: &writer)

@@ -1,5 +1,5 @@
-// How the content of images comes to a node and from one node to another, as frames on a raw stream to the service
-// ``ImageMessage/service``:
+// How the content of container images (blobs, named by their digests) is transferred to a node and between nodes, as
+// frames on a raw stream to the service ``ImageMessage/service``:
 //
 //     client ──wanted──▶ node      ──missing──▶ client        which of these blobs does the node not have?
 //     client ──put, bytes…──▶ node ──stored──▶ client

@@ -1,4 +1,4 @@
-// The services that a node itself offers below the name of each of its pods, as `POD/SERVICE`.
+// The services that a node offers on behalf of each of its pods. A client dials them as `POD/SERVICE`.
 
 /// A service that the pod's node offers, not the pod. Pods cannot offer services whose names begin with `@`.
 public enum PodService: Hashable, Sendable {
@@ -17,7 +17,7 @@ public enum PodService: Hashable, Sendable {
         }
     }
 
-    /// Nil for a service of the pod's containers.
+    /// Parses a service name. Nil if the name belongs to a service of the pod's containers.
     public init?(_ name: String) {
         if name == PodService.exec.name {
             self = .exec

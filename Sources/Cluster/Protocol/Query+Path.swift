@@ -1,4 +1,4 @@
-// Queries as paths. Nodes and clients of all releases exchange these, so a path never changes.
+// Queries as paths. Nodes and clients of all releases exchange these paths, so a path never changes.
 import Model
 import Queues
 import Wire
@@ -54,6 +54,7 @@ extension Query {
         case .gather(let id): join("gathers", id)
         case .attempts(let id, let after, let isLocal): join("attempts", id, "\(after)", isLocal ? "here" : nil)
         case .runningErrors(let id): join("running-errors", id)
+        case .shardTimings(let id): join("shard-timings", id)
         case .scatterRevision(let id): join("scatter", id)
         case .scatterRecord(let id, let segments, let batches): join("scatter", id, "\(segments)", "\(batches)")
         case .ownArchive(let digest): join("own-archive", digest)
@@ -62,6 +63,8 @@ extension Query {
             join("own-pod", kind.pathSegment, container, text.isEmpty ? nil : text)
         case .ownTraffic(let traffic): join("own-traffic", String(decoding: traffic.document.utf8, as: UTF8.self))
         case .traffic(let isLocal): join("traffic", isLocal ? "here" : nil)
+        case .ownFlow(let container, let account): join("own-flow", container, account.text)
+        case .flows(let scope): join("flows", scope == .cluster ? nil : scope.rawValue)
         case .storedLogs(let parameters): "stored-logs?" + parameters
         case .podLog(let log): join("logs", log.pod) + log.parameters
         case .events(let after, let follows): "events?after=\(after)&follow=\(follows ? 1 : 0)"
@@ -97,7 +100,7 @@ extension Query {
         let all: [Query] = [
             .status, .problems, .members, .leader, .version, .raft, .metrics, .keys, .credentials, .snapshot,
             .queueTotals, .tubeUse, .elections, .pods, .volumeClaims, .services, .images, .gathers, .ownPod,
-            .traffic(isLocal: false),
+            .traffic(isLocal: false), .flows(.cluster),
         ]
         return Dictionary(uniqueKeysWithValues: all.map { ($0.path, $0) } + [("reservations", .reservations(after: 0))])
     }()
@@ -128,6 +131,7 @@ extension Query {
         case ("attempts", 2...3) where rest.count == 2 || rest[2] == "here":
             natural(1).map { .attempts(gather: name, after: $0, isLocal: rest.count == 3) }
         case ("running-errors", 1): .runningErrors(gather: name)
+        case ("shard-timings", 1): .shardTimings(gather: name)
         case ("scatter", 1): .scatterRevision(name)
         case ("scatter", 3):
             UInt32(rest[1]).flatMap { segments in
@@ -140,6 +144,8 @@ extension Query {
         case ("own-traffic", 1):
             (try? JSONValue(parsing: Array(name.utf8))).flatMap(ServiceTraffic.init(document:)).map { .ownTraffic($0) }
         case ("traffic", 1) where name == "here": .traffic(isLocal: true)
+        case ("own-flow", 2): FlowAccount(text: rest[1]).map { .ownFlow(container: name, $0) }
+        case ("flows", 1): FlowScope(rawValue: name).map { .flows($0) }
         default: nil
         }
     }
@@ -178,13 +184,13 @@ extension Query {
 }
 
 extension ContainerNotice.Kind {
-    /// The kinds that a container may report about itself. Its node finds the others.
+    /// The kinds of notice that a container may report about itself. The container's node detects all other kinds.
     public static let reported: [ContainerNotice.Kind] = [
         .cannotShip, .lostLines, .cannotConvert, .cannotVerify, .failed, .noMaster, .cannotWork, .cannotCampaign,
         .partialAnswers, .slowShard,
     ]
 
-    /// Two kinds keep the names under which containers of 0.3.0 report them.
+    /// The name of the kind in a query's path. Two kinds keep the names under which containers of 0.3.0 report them.
     fileprivate var pathSegment: String {
         switch self {
         case .cannotShip: "shipping"

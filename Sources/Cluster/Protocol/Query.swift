@@ -13,33 +13,34 @@ public enum Query: Hashable, Sendable {
     case raft
     case metrics
     case usage(UsageQuery)
-    /// Between two nodes, given by name or id. Only one of the two can answer.
+    /// The round-trip time between two nodes, given by name or id. Only one of these two nodes can answer.
     case roundTrip(String, String)
     case keys
     case credentials
-    /// Fixes the replicated state for a download.
+    /// Takes a snapshot of the replicated state, which the client then downloads in pieces.
     case snapshot
     case snapshotPiece(id: UInt64, offset: Int)
 
     /// All queues. Only the leader knows the waiting workers, so other nodes ask it.
     case queues
-    /// The same without asking another node.
+    /// All queues, answered from this node's state without asking the leader.
     case localQueues
     case queueTotals
-    /// The last hour of one queue, or of the busiest ones and the sum of all.
+    /// The statistics of the last hour for one queue or, without a name, for the busiest queues and the sum of all
+    /// queues.
     case queueHistory(String?)
     case queue(String)
     case queueSettings(String)
-    /// The jobs in one state, or in all, without their bodies.
+    /// The jobs of a queue in one state, or in all, without their bodies.
     case queueJobs(String, state: JobState?, limit: Int)
-    /// Without a state: a ready job, else a delayed one, else a buried one.
+    /// The next job of a queue in the given state. Without a state: a ready job, else a delayed job, else a buried job.
     case nextJob(String, state: JobState?)
     case job(UInt64)
     case jobStatistics(UInt64)
     case jobOutcome(UInt64)
     /// How this node's connections of the queue protocol use tubes.
     case tubeUse
-    /// The workers and their jobs, after a number from an earlier answer.
+    /// The workers and the jobs that they have reserved. `after` is a cursor from an earlier answer.
     case reservations(after: UInt64)
 
     case elections
@@ -54,39 +55,48 @@ public enum Query: Hashable, Sendable {
     case volumeClaim(String)
     case configs(ConfigReference.Kind)
     case config(ConfigReference)
-    /// The values, which are sealed for a Secret.
+    /// The values of a ConfigMap or Secret. A Secret's values are encrypted.
     case configData(ConfigReference)
     case services
     case service(String)
-    /// The recent requests of all standing services. With `isLocal`, the reports of this node's roots instead.
+    /// Statistics of the recent requests to all standing services (scatter-gather services whose shards keep running
+    /// and answer requests). With `isLocal`, the raw reports of the root pods on this node instead.
     case traffic(isLocal: Bool)
+    /// What the supplied containers and the Services have taken, delivered and dropped.
+    case flows(FlowScope)
     case images
 
     case gathers
     case gather(String)
-    /// With `isLocal`, the node asks no other node.
+    /// The attempts to run the shards of a scatter job. With `isLocal`, the node asks no other node.
     case attempts(gather: String, after: Int, isLocal: Bool)
-    /// The end of what each running shard has written to standard error.
+    /// The last part of what each running shard has written to standard error.
     case runningErrors(gather: String)
-    /// For watches: changes whenever the job's record does.
+    /// The nodes and durations of a scatter job's finished shards.
+    case shardTimings(gather: String)
+    /// The revision of a scatter job, for watches: it changes whenever the job's record changes.
     case scatterRevision(String)
-    /// The job's record, without the input segments and result batches that the client has.
+    /// A scatter job's record, without the parts that the client already has: the first `segments` parts of the input
+    /// and the first `batches` batches of results.
     case scatterRecord(String, segments: Int, batches: Int)
-    /// The caller's newest job that has the archive of files with this SHA-256.
+    /// The caller's newest job whose archive of uploaded files has this SHA-256.
     case ownArchive(digest: String)
 
     /// The containers of the calling pod.
     case ownPod
-    /// The same, from a container whose work does not progress. An empty `text` withdraws the notice of this kind.
+    /// Like `ownPod`, but also reports a notice that a container's work does not progress. An empty `text` withdraws
+    /// the notice of this kind.
     case notice(container: String, ContainerNotice.Kind, text: String)
-    /// The same, from the root of a standing service.
+    /// Like `ownPod`, but also reports the request statistics of the calling root of a standing service.
     case ownTraffic(ServiceTraffic)
+    /// Like `ownPod`, but also reports the account of one of a container's flows.
+    case ownFlow(container: String, FlowAccount)
 
-    /// The parameters are those of `CentralLogs.LogQuery`.
+    /// Lines from the cluster's log store. The parameters are those of `CentralLogs.LogQuery`.
     case storedLogs(parameters: String)
-    /// Only for watches.
+    /// The log of a pod. This query can only be watched.
     case podLog(PodLogQuery)
-    /// Only for watches.
+    /// The events after the given number. This query can only be watched.
     case events(after: UInt64, follows: Bool)
 }
 
@@ -96,16 +106,21 @@ public struct PodLogQuery: Hashable, Sendable {
     public var container: String?
     public var follows: Bool
     public var tail: Int?
-    /// In the format of `LogTime`.
+    /// The earliest time of the lines to return, in the format of `LogTime`.
     public var since: String?
     public var isPrevious: Bool = false
     /// Follow the container that runs now, until it ends.
     public var attaches: Bool = false
-    /// Another node has passed the query on. Prevents a circle between nodes that disagree about the pod's place.
+    /// Another node has passed the query on. The flag prevents a forwarding loop between nodes that disagree about
+    /// where the pod runs.
     public var isForwarded: Bool = false
 
     public init(pod: String, container: String? = nil, follows: Bool = false, tail: Int? = nil, since: String? = nil) {
-        (self.pod, self.container, self.follows, self.tail, self.since) = (pod, container, follows, tail, since)
+        self.pod = pod
+        self.container = container
+        self.follows = follows
+        self.tail = tail
+        self.since = since
     }
 }
 
@@ -114,21 +129,23 @@ extension Query {
         /// The answer concerns only the caller, or is public.
         case anybody
         case claim(Claim)
-        /// This use of the queue that has the job.
+        /// The caller needs permission for this kind of use of the queue that contains the job.
         case queueOfJob(UInt64, Claim.QueueUse)
-        /// `read`; but the pods of a scatter job log the standard error of its shards, which needs the permission for its data.
+        /// A pod's logs need the permission `read`. The logs of a scatter job's pods contain the standard error of the
+        /// job's shards, so they need the permission for that job's data instead.
         case logsOfPod(String)
     }
 
     /// The switch has no default, so that a query without a permission does not compile.
     public var permission: Permission {
         switch self {
-        case .version, .leader, .ownPod, .notice, .ownTraffic, .ownArchive: .anybody
-        // Each problem is shown only to those who may read the object that has it.
+        case .version, .leader, .ownPod, .notice, .ownTraffic, .ownFlow, .ownArchive: .anybody
+        // The list of problems needs little permission, because it shows a client only the problems of objects that the
+        // client may read.
         case .members, .problems: .claim(.members)
         case .status, .raft, .metrics, .roundTrip, .keys, .tubeUse, .reservations, .pods, .pod, .workloads, .workload,
             .workloadHistory, .volumeClaims, .volumeClaim, .configs, .config, .services, .service, .images, .gathers,
-            .traffic, .storedLogs, .events:
+            .traffic, .flows, .storedLogs, .events:
             .claim(.read)
         case .podLog(let log): .logsOfPod(log.pod)
         case .usage(let usage): .claim(usage.claim)
@@ -141,11 +158,14 @@ extension Query {
         case .elections: .claim(.election("*", .observe))
         case .election(let name): .claim(.election(name, .observe))
         case .gather(let id), .attempts(let id, _, _), .runningErrors(let id): .claim(.gather(id, reports: false))
-        // The whole record has the values of the job's environment.
+        case .shardTimings(let id): .claim(.gather(id, reports: false))
+        // The whole record needs the stronger permission, because it contains the values of the job's environment.
         case .scatterRevision(let id), .scatterRecord(let id, _, _): .claim(.gather(id, reports: true))
-        // Only those need the values who may put them into a pod.
+        // The values of ConfigMaps and Secrets need the permission `pods`, because only clients that create pods have a
+        // use for them.
         case .configData: .claim(.pods)
-        // A snapshot has the secrets of pods, and credentials name the ways in.
+        // These queries need `admin`: a snapshot contains the secrets of pods, and the list of credentials shows who
+        // can access the cluster.
         case .snapshot, .snapshotPiece, .credentials: .claim(.admin)
         }
     }

@@ -1,4 +1,5 @@
-// The recent requests of one root of a standing service. The root tells its node, which keeps the figures in memory only.
+// Statistics of the recent requests to one root of a standing service. The root is the pod that distributes each
+// request to the service's long-running shards. It reports the statistics to its node, which keeps them in memory only.
 import Model
 import Wire
 
@@ -7,28 +8,28 @@ public struct ServiceTraffic: Hashable, Sendable {
     public static let interval: TimeSpan = .seconds(2)
     /// A report names at most this many shards, so that it fits the path of a query.
     private static let shardLimit: Int = 32
-    /// The bounds of the buckets rise by a factor of 1.2, from 0.1 ms to over an hour.
+    /// The upper bounds of the latency buckets rise by a factor of 1.2, from 0.1 ms to over an hour.
     private static let bounds: [TimeSpan] = Array(
         sequence(first: TimeSpan.microseconds(100)) { TimeSpan(nanoseconds: $0.nanoseconds * 6 / 5) }.prefix(97))
-    /// Sums of many reports cannot overflow.
+    /// Each count in a report must be below this limit, so that sums of many reports cannot overflow.
     private static let countLimit: Int64 = 1 << 40
 
-    /// The time that the figures cover.
+    /// The time that the statistics cover.
     public var milliseconds: Int = 0
-    /// Answers with status 200 that lacked a shard.
+    /// The number of answers with status 200 that lacked the result of a shard.
     public var partial: Int = 0
-    /// Answers with another status.
+    /// The number of answers with a status other than 200.
     public var failed: Int = 0
-    /// How many answers lacked each shard.
+    /// For each shard, the number of answers that lacked its result.
     public var missing: [Int: Int] = [:]
-    /// How many answers took a time in each bucket.
+    /// The latency histogram: the number of answers in each bucket of ``bounds``.
     private var latencies: [Int] = Array(repeating: 0, count: ServiceTraffic.bounds.count)
 
     public init() {}
 
     public var requests: Int { latencies.reduce(0, +) }
 
-    /// The shards that were missed most often come first.
+    /// The shards whose results were missing, most often missed first, limited to ``shardLimit``.
     public var mostMissed: [(shard: Int, answers: Int)] {
         missing.sorted { ($1.value, $0.key) < ($0.value, $1.key) }.prefix(ServiceTraffic.shardLimit).map { ($0, $1) }
     }
@@ -45,7 +46,8 @@ public struct ServiceTraffic: Hashable, Sendable {
         for index in latencies.indices { latencies[index] += other.latencies[index] }
     }
 
-    /// The time within which this share of the requests was answered, at most a fifth too high. Nil without requests.
+    /// The latency at this percentile. It is the upper bound of a histogram bucket, and so up to 20 % too high. Nil
+    /// without requests.
     public func latency(percentile: Int) -> TimeSpan? {
         var left: Int = (requests * percentile + 99) / 100
         for (count, bound) in zip(latencies, ServiceTraffic.bounds) where count > 0 {
@@ -63,7 +65,7 @@ public struct ServiceTraffic: Hashable, Sendable {
         ]
     }
 
-    /// Nil unless all figures are there and in range.
+    /// Parses a report. Returns nil unless all values are present and in range.
     public init?(document: JSONValue) {
         func counts(_ values: [JSONValue?], expected: Int) -> [Int]? {
             let valid: [Int64] = values.compactMap { $0?.intValue }.filter((0..<ServiceTraffic.countLimit).contains)

@@ -1,4 +1,6 @@
-// Causes only repeat what the texts beside them say. So below their feature level a command loses them, instead of being refused.
+// Some commands contain an error or status text together with a `Cause`, its machine-readable form. If the cluster's
+// feature level is too low for the log to contain causes, they are removed and the command is still accepted: the text
+// carries the same information.
 import Model
 import Queues
 import ScatterJobs
@@ -8,7 +10,7 @@ extension StateCommand {
     /// The form in which the log takes the command at this feature level.
     public func fitted(to level: Int) -> StateCommand { level < Cause.featureLevel ? withoutCauses ?? self : self }
 
-    /// Nil if the command has none.
+    /// This command with its causes removed. Nil if the command has no causes.
     var withoutCauses: StateCommand? {
         switch self {
         case .scatter(let command): return command.withoutCauses.map { .scatter($0) }
@@ -29,7 +31,8 @@ extension StateCommand {
 }
 
 extension PodStatus {
-    /// The count of updates is the cause of some restarts.
+    /// This status with its causes removed. Each container's `updateCount` is cleared too, because it is also a cause:
+    /// it says how many restarts were due to in-place updates.
     fileprivate var withoutCauses: PodStatus {
         var status: PodStatus = self
         status.recordedFindings = PodFindings()

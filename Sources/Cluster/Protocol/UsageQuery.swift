@@ -1,21 +1,22 @@
-// A question about CPU and memory. Each node measures its own, and the node that is asked collects the answers.
+// A query for CPU and memory usage. Each node measures its own usage, and the node that receives the query collects the
+// answers.
 import Model
 import Wire
 
 public struct UsageQuery: Hashable, Sendable {
     public enum Subject: Hashable, Sendable {
-        /// The nodes and their pods now.
+        /// The current usage of the nodes and their pods.
         case present
-        /// The last hour of the nodes.
+        /// The usage of the nodes during the last hour.
         case history
-        /// The leaves of a scatter job, also those that have ended.
+        /// The usage of a scatter job's leaves (the pods that process its shards), including leaves that have ended.
         case gather(String)
     }
 
     public var subject: Subject
-    /// Only the node of this name is asked.
+    /// If set, only the node of this name is asked.
     public var node: String?
-    /// The node asks no other node, and answers with its own part.
+    /// Whether the node answers with its own usage only, without asking other nodes.
     public var isLocal: Bool
 
     public init(_ subject: Subject = .present, node: String? = nil, isLocal: Bool = false) {
@@ -37,7 +38,7 @@ public struct UsageQuery: Hashable, Sendable {
         return parameters.isEmpty ? name : name + "?" + parameters.joined(separator: "&")
     }
 
-    /// - Parameter segments: those of the path after `usage`.
+    /// - Parameter segments: the segments of the path after `usage`.
     init?(_ segments: [String], _ parameters: [String: String]) {
         let subject: Subject
         switch (segments.first, segments.count) {

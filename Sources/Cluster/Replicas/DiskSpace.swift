@@ -1,9 +1,9 @@
-// The room on a file system, and the part of it that the stores leave to the journal.
+// The space on a file system. The stores of job data and logs leave a reserve of it free for the Raft journal.
 import Glibc
 
 public struct DiskSpace: Sendable {
     public let total: Int
-    /// Zero if the inodes are used up.
+    /// The free bytes. Zero if the inodes are nearly used up.
     public let free: Int
 
     init(_ info: statvfs) {
@@ -15,7 +15,7 @@ public struct DiskSpace: Sendable {
         free = info.f_files > 0 && info.f_favail < 64 ? 0 : bytes(info.f_bavail)
     }
 
-    /// Nil if the file system does not tell. A directory that does not exist yet is measured by its parent.
+    /// Nil if the file system does not report its size. A directory that does not exist yet is measured by its parent.
     public init?(of directory: String) {
         var info = statvfs()
         let parent = String(directory.reversed().drop { $0 != "/" }.reversed())

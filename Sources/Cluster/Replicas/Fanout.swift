@@ -10,12 +10,13 @@ public func askEach<Answer>(
     nodes.map { node in (node, LoopFuture(on: loop) { () throws(CoterieError) in try await request(node) }) }
 }
 
-/// The outcome of writing copies to the first nodes of a list that take them.
+/// The outcome of writing copies to the first nodes of a list that accept the write.
 public struct CopyPlacement<Answer> {
     public private(set) var written: [(node: NodeID, answer: Answer)] = []
     public private(set) var failed: [(node: NodeID, error: CoterieError)] = []
 
-    /// Writes as many copies at a time as are missing. Stops when they are complete, or too few candidates are left.
+    /// Writes as many copies at a time as are missing. Stops when enough copies are written, or too few candidates are
+    /// left.
     public init(
         copies: Int, among candidates: [NodeID], on loop: EventLoop,
         write: @escaping (NodeID) async throws(CoterieError) -> Answer

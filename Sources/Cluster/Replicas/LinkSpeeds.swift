@@ -1,15 +1,18 @@
-// Finds the nodes whose links are much slower than the others', so that copies can avoid them.
+// Finds the nodes whose network links are much slower than the others', so that copies of stored data can be placed on
+// other nodes.
 import Model
 
 public struct LinkSpeeds {
-    /// A measurement counts for this long. Then a slow node is tried again.
+    /// How long a measurement stays valid. After that time a slow node is tried again.
     static let memory: TimeSpan = .seconds(600)
-    /// Smaller transfers measure latency and the disk, and quicker ones set no job's pace.
+    /// Transfers below `leastBytes` are ignored, because they measure latency and the disk rather than the link. A
+    /// transfer shorter than `leastTime` never marks a node as slow, because it delays no job noticeably.
     static let leastBytes: Int = 64 << 10
     static let leastTime: TimeSpan = .milliseconds(500)
     static let factor: Double = 8
 
-    /// The best transfer to each node. Load only ever makes a link look slower than it is.
+    /// The fastest recent transfer to each node. Only the fastest counts, because load only ever makes a link look
+    /// slower than it is.
     private var best: [NodeID: (bytesPerSecond: Double, took: TimeSpan, at: MonotonicTime)] = [:]
 
     public init() {}

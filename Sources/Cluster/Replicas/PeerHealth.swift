@@ -1,25 +1,30 @@
-// What a store knows of the other nodes: which to ask first, and whose copies to replace.
+// What a replicated store (of job data or logs) knows of the other nodes: which nodes to ask first, and which are lost,
+// so that their copies must be replaced.
 import Model
 
 /// Another member of the cluster.
 public struct ReplicaPeer: Sendable {
     public var id: NodeID
-    /// For messages.
+    /// The node's name in error messages.
     public var name: String
     public var address: SocketAddress
     public var isAlive: Bool
-    /// False for a worker, and for a node that is being emptied.
+    /// Whether the node stores copies. False for a worker node, and for a node whose copies are being moved away.
     public var keepsCopies: Bool = true
 
     public init(id: NodeID, name: String = "a node", address: SocketAddress, isAlive: Bool) {
-        (self.id, self.name, self.address, self.isAlive) = (id, name, address, isAlive)
+        self.id = id
+        self.name = name
+        self.address = address
+        self.isAlive = isAlive
     }
 }
 
 struct PeerHealth {
     /// A peer that has failed is asked last for this long. It is still asked, because it may be the only one.
     static let backOff = TimeSpan.seconds(10)
-    /// Longer than the grace period of any store.
+    /// How long a store remembers when a dead peer was last alive. Must exceed the grace period after which any store
+    /// replaces the copies of a dead peer.
     private static let memory = TimeSpan.seconds(600)
 
     private(set) var peers: [ReplicaPeer] = []
@@ -30,7 +35,7 @@ struct PeerHealth {
     init(now: MonotonicTime) { startedAt = now }
 
     mutating func follow(_ peers: [ReplicaPeer], now: MonotonicTime) {
-        // A peer has counted as alive until the update that says otherwise.
+        // A peer that was alive in the previous update counts as alive until now.
         for peer in self.peers where peer.isAlive { lastAlive[peer.id] = now }
         lastAlive = lastAlive.filter { now - $0.value < PeerHealth.memory }
         failedAt = failedAt.filter { now - $0.value < PeerHealth.backOff }

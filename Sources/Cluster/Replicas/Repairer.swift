@@ -1,4 +1,5 @@
-// The background work of a store: repairs, and whatever it checks at intervals. Confined to the store's loop.
+// The background work of a replicated store: repairs, such as replacing the copies that a lost node held, and periodic
+// checks. Confined to the store's event loop.
 import EventLoop
 import Model
 
@@ -21,9 +22,10 @@ public final class Repairer {
         let failure: String
         let work: () async throws(CoterieError) -> Void
 
-        /// - Parameter failure: what it means if `work` throws, for the log.
+        /// - Parameter failure: the text that precedes the error in the log if `work` throws.
         public init(failure: String, _ work: @escaping () async throws(CoterieError) -> Void) {
-            (self.failure, self.work) = (failure, work)
+            self.failure = failure
+            self.work = work
         }
     }
 

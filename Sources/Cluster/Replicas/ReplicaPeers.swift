@@ -1,4 +1,5 @@
-// The streams from a store to the same store on the other nodes. Confined to the store's loop.
+// The streams from a replicated store (of job data or logs) to the same store on the other nodes. Confined to the
+// store's event loop.
 import Client
 import EventLoop
 import Model
@@ -27,13 +28,18 @@ public final class ReplicaPeers {
 
     /// - Parameter timeout: the longest time for one request.
     public init(loop: EventLoop, service: String, speaking streams: StoreProtocol, timeout: TimeSpan, key: ClusterKey) {
-        (self.loop, self.service, self.streams, self.timeout, self.key) = (loop, service, streams, timeout, key)
+        self.loop = loop
+        self.service = service
+        self.streams = streams
+        self.timeout = timeout
+        self.key = key
         health = PeerHealth(now: loop.now)
     }
 
     public var all: [ReplicaPeer] { health.peers }
 
-    /// Requests to a peer that has died, moved or left fail at once.
+    /// Updates the list of peers and the cluster key. Connections to peers that have died, moved or left are closed, so
+    /// that their requests fail at once. A new key closes all connections.
     public func follow(_ peers: [ReplicaPeer], key: ClusterKey) {
         health.follow(peers, now: loop.now)
         for (id, link) in links where key != self.key || health.living(id)?.address != link.address {
@@ -44,7 +50,7 @@ public final class ReplicaPeers {
 
     public func close() { follow([], key: key) }
 
-    /// The living peers in the store's order, but those that have just failed come last.
+    /// The living peers, sorted by `precedes`, except that peers that have just failed come last.
     public func candidates(by precedes: (NodeID, NodeID) -> Bool) -> [NodeID] {
         health.candidates(now: loop.now, by: precedes)
     }
@@ -55,10 +61,11 @@ public final class ReplicaPeers {
     /// Whether a node has not been seen alive for `grace`, so that its copies should be replaced.
     public func isLost(_ id: NodeID, after grace: TimeSpan) -> Bool { health.isLost(id, after: grace, now: loop.now) }
 
-    /// Puts a peer behind the other candidates for a while. A request that fails does this, unless the peer has only refused it.
+    /// Moves a peer to the end of the candidates for a while. A failed request does this automatically, unless the peer
+    /// was working and only refused the request.
     public func backOff(from id: NodeID) { health.noteFailure(of: id, now: loop.now) }
 
-    /// After `unavailable`, the request may have been carried out.
+    /// Sends a request to a peer. After the error `unavailable`, the request may still have been carried out.
     public func send(_ request: [UInt8], attachment: [UInt8] = [], to id: NodeID) async throws(CoterieError) -> [UInt8]
     {
         guard let peer = health.living(id) else {
@@ -67,7 +74,8 @@ public final class ReplicaPeers {
         let link: Link = links[id] ?? connect(to: peer.address)
         links[id] = link
         do { return try await link.store.send(request, attachment: attachment) } catch {
-            // An older release answers a request that it does not know with `badInput`.
+            // These errors are refusals by a working peer, so they cause no back-off. `badInput` is how an older
+            // release answers a request that it does not know.
             if ![.notFound, .tooLarge, .badInput].contains(error.code) { backOff(from: id) }
             throw error
         }

@@ -1,4 +1,4 @@
-// The serving end of one request stream: see ``Protocol/StoreProtocol``.
+// The serving end of one stream of requests to a store of job data or logs: see ``Protocol/StoreProtocol``.
 import Client
 import EventLoop
 import Model
@@ -30,11 +30,14 @@ final class StoreConnection<Session: StoreSession> {
     private let store: StoreProtocol
     private var active = 0
     private var waiting = FIFO<(frame: Frame, attachment: Frame?)>()
-    /// For the next request.
+    /// Bulk data that has arrived in a frame of its own, kept until the request to which it belongs follows.
     private var attachment: Frame?
 
     init(_ stream: SecureStream, loop: EventLoop, speaking store: StoreProtocol, session: Session) {
-        (self.stream, self.loop, self.store, self.session) = (stream, loop, store, session)
+        self.stream = stream
+        self.loop = loop
+        self.store = store
+        self.session = session
         link = FrameLink(stream, frameLimit: store.frameBytes)
         link.onFrame = { [weak self] frame in
             guard let self else { return }

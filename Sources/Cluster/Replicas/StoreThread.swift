@@ -1,5 +1,6 @@
-// A store runs on a loop and a thread of its own, so that bulk data and its disk never delay consensus. The agent checks a
-// client's permission, hands its stream over, and posts what the store must know of the cluster.
+// A store of job data or logs runs on an event loop and a thread of its own, so that its bulk transfers and disk writes
+// never delay Raft. The agent checks a client's permission, hands its stream over, and posts what the store must know
+// of the cluster.
 import EventLoop
 import Model
 import Protocol
@@ -13,7 +14,8 @@ public protocol ReplicaStore: AnyObject, SendableMetatype {
 }
 
 public final class StoreThread<Store: ReplicaStore> {
-    /// Sendable, because only `loop.post` is called from outside, and everything else is confined to that loop.
+    /// The part that lives on the store's thread. It is Sendable, because only `loop.post` is called from outside, and
+    /// everything else is confined to that loop.
     private final class Inside: @unchecked Sendable {
         let loop: EventLoop
         var store: Store?
@@ -57,8 +59,8 @@ public final class StoreThread<Store: ReplicaStore> {
     private let thread: WorkerThread
 
     /// - Parameters:
-    ///   - name: of the thread.
-    ///   - open: called on the new thread, before anything that is posted.
+    ///   - name: the name of the thread.
+    ///   - open: creates the store. Called on the new thread, before anything that is posted.
     public init(loop: EventLoop, name: String, open: @escaping @Sendable (EventLoop) -> Store) throws(CoterieError) {
         do throws(UVError) { (inside, thread) = (try Inside(), try WorkerThread(loop: loop, name: name)) } catch {
             throw CoterieError(.unavailable, "cannot start the \(Store.streams.name): \(error)")

@@ -2,7 +2,7 @@
 // The option counts only before the first use of OpenSSL, so it is set before main.
 #include <openssl/crypto.h>
 
-// Not every program that has this target links OpenSSL.
+// A weak reference, because some programs link this file but not OpenSSL.
 #pragma weak OPENSSL_init_crypto
 
 __attribute__((constructor)) static void keep_openssl_at_exit(void) {

@@ -54,8 +54,8 @@ static int by_sock_diag(const struct sockaddr_storage *own, const struct sockadd
     int link = socket(AF_NETLINK, SOCK_DGRAM | SOCK_CLOEXEC, NETLINK_SOCK_DIAG);
     if (link < 0) return -errno;
     // The kernel normally answers during `send`. The timeout is a precaution.
-    struct timeval patience = {.tv_sec = 0, .tv_usec = 100000};
-    setsockopt(link, SOL_SOCKET, SO_RCVTIMEO, &patience, sizeof patience);
+    struct timeval timeout = {.tv_sec = 0, .tv_usec = 100000};
+    setsockopt(link, SOL_SOCKET, SO_RCVTIMEO, &timeout, sizeof timeout);
     _Alignas(struct nlmsghdr) char answer[4096];
     ssize_t count = -1;
     if (send(link, &request, sizeof request, 0) == (ssize_t)sizeof request) count = recv(link, answer, sizeof answer, 0);

@@ -2,10 +2,10 @@
 // coterie_platform.h documents each function.
 #define _GNU_SOURCE
 #include "coterie_platform.h"
+#include "descriptors.h"
 
 #include <errno.h>
 #include <fcntl.h>
-#include <linux/close_range.h>
 #include <linux/errqueue.h>
 #include <malloc.h>
 #include <netinet/in.h>
@@ -131,8 +131,8 @@ static int spawn_child(const struct coterie_spawn *options, int *moved, pid_t pa
     } else if (options->new_group && setpgid(0, 0) != 0) {
         return errno;
     }
-    // Move all descriptors above the numbers that will be assigned, then assign them. Otherwise one could overwrite
-    // another. dup2 clears the close-on-exec flag.
+    // First move all descriptors above the target numbers 0, 1, 2, …, and then assign those numbers. Otherwise an
+    // assignment could overwrite a descriptor that is still needed. dup2 clears the close-on-exec flag.
     for (int i = 0; i < options->descriptor_count; i++) {
         moved[i] = -1;
         if (options->descriptors[i] < 0) {
@@ -154,7 +154,7 @@ static int spawn_child(const struct coterie_spawn *options, int *moved, pid_t pa
         if (dup2(moved[i], i) < 0) return errno;
     }
     // Mark all other descriptors close-on-exec, since this process may have inherited some from its own parent.
-    syscall(SYS_close_range, options->descriptor_count, ~0U, CLOSE_RANGE_CLOEXEC);
+    close_from(options->descriptor_count, true);
     if (options->directory != NULL && chdir(options->directory) != 0) return errno;
     // Use the raw system calls. glibc's versions would change all threads of the parent, because the child
     // shares its memory.
@@ -171,7 +171,8 @@ static int spawn_child(const struct coterie_spawn *options, int *moved, pid_t pa
     if (options->death_signal != 0 && prctl(PR_SET_PDEATHSIG, options->death_signal) != 0) return errno;
     // If the parent died before prctl, the signal would never arrive.
     if (options->death_signal != 0 && getppid() != parent) return ESRCH;
-    // An all-zero kernel structure means the default action. glibc's sigaction refuses two signals that it uses itself.
+    // Reset all signals to their default action, which an all-zero kernel structure means. Use the raw system call,
+    // because glibc's sigaction refuses the two signals that glibc uses itself.
     static const unsigned long standard[8];
     for (int number = 1; number < 65; number++) syscall(SYS_rt_sigaction, number, standard, NULL, 8);
     sigset_t none;

@@ -1,6 +1,6 @@
-// A directory of immutable files, each named by its SHA-256 hash. Images and scatter jobs keep their data in such
-// directories. A file is written under a temporary name and renamed once it is complete and synced, so several threads
-// or processes may add at the same time. Every call blocks.
+// A directory of immutable files, called blobs, each named by its SHA-256 hash. Images and scatter jobs keep their data
+// in such directories. A file is written under a temporary name and renamed once it is complete and synced, so several
+// threads or processes may add at the same time. Every call blocks.
 import EventLoop
 import Glibc
 import Model
@@ -13,7 +13,7 @@ public struct ContentStore: Sendable {
         public var name: String
         public var size: UInt64
         public var ageSeconds: Int
-        /// Equal for the names of one file.
+        /// The inode number, which is equal for all hard links to one file.
         public var inode: UInt64
     }
 
@@ -24,7 +24,7 @@ public struct ContentStore: Sendable {
 
     public func path(_ digest: ContentDigest) -> String { directory + "/" + digest.digits }
 
-    /// Begins to write a blob. It is there when ``NewBlob/finish()`` has returned.
+    /// Begins to write a blob. The blob appears in the store when ``NewBlob/finish()`` has returned.
     public func add(_ digest: ContentDigest, size: UInt64) throws(CoterieError) -> NewBlob {
         try NewBlob(digest, size: size, in: self, isVerified: false)
     }
@@ -36,8 +36,10 @@ public struct ContentStore: Sendable {
         try blob.finish()
     }
 
-    /// Writes a new blob under its final name. The caller can then ``sync(_:)`` file and directories at the same time. A crash
-    /// before that can leave a damaged file, so nothing may count on this copy yet. False if the blob must be ``put(_:digest:)``.
+    /// Writes a new blob directly under its final name, without syncing it, so that the caller can ``sync(_:)`` the
+    /// file and the directories in parallel. A crash before those syncs can leave a damaged file, so nothing may rely
+    /// on this copy until then. Returns false if the file exists or cannot be written; use ``put(_:digest:)`` in that
+    /// case.
     public func putUnsynced(_ bytes: [UInt8], digest: ContentDigest) -> Bool {
         if access(directory, F_OK) != 0 { try? makeDirectory(directory, mode: 0o700) }
         let descriptor: Int32 = open(path(digest), O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0o600)
@@ -50,7 +52,7 @@ public struct ContentStore: Sendable {
         return true
     }
 
-    /// Gives a blob of a store on the same file system a name in this one. The caller syncs it.
+    /// Hard-links a blob from another store on the same file system into this store. The caller syncs the link.
     public func link(_ digest: ContentDigest, from other: ContentStore) throws(CoterieError) {
         if access(directory, F_OK) != 0 { try makeDirectory(directory, mode: 0o700) }
         guard Glibc.link(other.path(digest), path(digest)) == 0 else {
@@ -67,8 +69,9 @@ public struct ContentStore: Sendable {
         }
     }
 
-    /// The content of a blob; nil if it is missing. A blob that is damaged or unreadable is removed, so that it gets repaired.
-    /// - Parameter isKnownSound: a faster test than the hash. If it fails, the hash decides.
+    /// The content of a blob; nil if it is missing. A blob that is damaged or unreadable is removed, so that it is
+    /// fetched again from another copy.
+    /// - Parameter isKnownSound: a fast check of the content. If it returns true, the content is not hashed.
     public func get(
         _ digest: ContentDigest, limit: Int, staysCached: Bool = true, isKnownSound: ([UInt8]) -> Bool = { _ in false }
     ) -> [UInt8]? {
@@ -95,13 +98,13 @@ public struct ContentStore: Sendable {
     public func remove(_ name: String) { unlink(directory + "/" + name) }
 
     public func removeAll() {
-        for name in ContentStore.names(in: directory) { remove(name) }
+        for name in directoryEntries(directory) { remove(name) }
         rmdir(directory)
     }
 
     public var entries: [Entry] {
         let now = time(nil)
-        return ContentStore.names(in: directory).compactMap { name in
+        return directoryEntries(directory).compactMap { name in
             var info = stat()
             guard lstat(directory + "/" + name, &info) == 0 else { return nil }
             return Entry(
@@ -112,18 +115,5 @@ public struct ContentStore: Sendable {
 
     public static func temporaryPath(in directory: String) -> String {
         "\(directory)/.new-\(getpid())-\(hexadecimal(UInt64.random(in: 0 ... .max)))"
-    }
-
-    public static func names(in directory: String) -> [String] {
-        guard let stream = opendir(directory) else { return [] }
-        defer { closedir(stream) }
-        var names: [String] = []
-        while let entry = readdir(stream) {
-            let name = withUnsafePointer(to: &entry.pointee.d_name) {
-                String(cString: UnsafeRawPointer($0).assumingMemoryBound(to: CChar.self))
-            }
-            if name != ".", name != ".." { names.append(name) }
-        }
-        return names
     }
 }

@@ -5,16 +5,17 @@ import Model
 import Security
 import Transport
 
-/// A blob that is being written.
+/// A blob (a file that is named by its hash) that is being written.
 ///
-/// Sendable, because its user lets one thread at a time write: the next piece follows when the one before is on the disk.
+/// Sendable, because callers write from one thread at a time, and start each write only after the previous one has
+/// finished.
 public final class NewBlob: @unchecked Sendable {
     private let digest: ContentDigest
     private let size: UInt64
     private let store: ContentStore
     private let temporary: String
     private let descriptor: Int32
-    /// Nil if the content is known to match its digest.
+    /// Computes the digest of the written bytes. Nil if the content is already known to match its digest.
     private let hasher: ContentHasher?
     private var written: UInt64 = 0
     private var isDone = false
@@ -27,7 +28,9 @@ public final class NewBlob: @unchecked Sendable {
         do throws(SecurityError) { hasher = isVerified ? nil : try ContentHasher() } catch {
             throw CoterieError(.failed, "cannot compute hashes: \(error)")
         }
-        (self.digest, self.size, self.store) = (digest, size, store)
+        self.digest = digest
+        self.size = size
+        self.store = store
         temporary = ContentStore.temporaryPath(in: store.directory)
         descriptor = open(temporary, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0o600)
         guard descriptor >= 0 else { throw CoterieError(.failed, "cannot write to \(store.directory): \(errnoText())") }
@@ -54,7 +57,7 @@ public final class NewBlob: @unchecked Sendable {
         written += UInt64(bytes.count)
     }
 
-    /// Compares the content with its name, and makes both durable.
+    /// Checks the content against its digest, gives the file its final name, and syncs the file and the directory.
     public func finish() throws(CoterieError) {
         guard isComplete, hasher.map({ (try? $0.finish()) == digest }) ?? true else {
             throw CoterieError(.badInput, "the content of \(digest) is not what its name says")

@@ -49,7 +49,9 @@ public final class ByteStream: LoopHandleOwner {
         didSet { if queuedBytes > lowWater { needsDrain = true } }
     }
 
-    /// Set for streams that may carry any amount of data for others. They take turns in reading: see ``ReadingTurns``.
+    /// If true, the stream shares a read budget in each iteration of the loop with all other such streams: see
+    /// ``ReadingTurns``. Set it for streams that relay unbounded amounts of data, so that they do not starve other
+    /// work.
     public var sharesTurns = false
 
     /// Bytes have arrived. The buffer is valid only during the call.
@@ -133,16 +135,16 @@ public final class ByteStream: LoopHandleOwner {
     }
 
     private static func owner(_ pointer: UnsafeMutableRawPointer?) -> ByteStream? {
-        // Both types store their context at the same place.
+        // TCP and pipe handles store their context pointer at the same offset.
         HandleBox<uv_stream_t, ByteStream>.owner(pointer)
     }
 
     func connected() {
         guard case .tcp(let box) = box else { return }
         uv_tcp_nodelay(box.raw, 1)
-        // There is no congestion between two processes on the same machine. Some systems use an algorithm that paces
-        // packets (BBR) by default. The timer for each packet costs a cluster on loopback 15 % of its commits
-        // (measured), so use "reno".
+        // Use the congestion control "reno" on loopback. Some systems default to BBR, which paces packets with a timer.
+        // Loopback has no congestion, and those timers were measured to cost a cluster on one machine 15 % of its
+        // commit rate.
         guard let descriptor, peerAddress?.isLoopback ?? false else { return }
         _ = "reno".withCString { setsockopt(descriptor, Int32(IPPROTO_TCP), TCP_CONGESTION, $0, 4) }
     }
@@ -152,8 +154,9 @@ public final class ByteStream: LoopHandleOwner {
     /// Connects to an address. `then` is called once, on the loop, and never during this call. After the timeout it
     /// gets `ETIMEDOUT`, and a connection that is established later is closed.
     ///
-    /// With `socket`, this unconnected TCP socket is connected, for example to an address in the network of a pod in which the socket
-    /// was made. It is closed with the stream, and also if this fails.
+    /// If `socket` is given, that unconnected TCP socket is used instead of a new one. For example, a socket that was
+    /// created in a pod's network namespace can reach addresses in that pod. The socket is closed with the stream, and
+    /// also if this fails.
     public static func connect(
         loop: EventLoop, to address: SocketAddress, from socket: Int32? = nil, timeout: TimeSpan,
         then: @escaping (Result<ByteStream, UVError>) -> Void
@@ -251,7 +254,7 @@ public final class ByteStream: LoopHandleOwner {
             { handle, _, buffer in
                 guard let stream = ByteStream.owner(handle), let buffer else { return }
                 let slab = stream.loop.slab
-                // Without room libuv reads nothing, and reports ENOBUFS.
+                // An empty buffer makes libuv read nothing and report ENOBUFS, which pauses the stream.
                 let room = stream.sharesTurns && stream.loop.readingTurns.isSpent ? 0 : slab.count
                 buffer.pointee = uv_buf_init(slab.baseAddress?.assumingMemoryBound(to: CChar.self), UInt32(room))
             },
@@ -275,14 +278,15 @@ public final class ByteStream: LoopHandleOwner {
         loop.readingTurns.add(self)
     }
 
-    /// It is this stream's turn to read again.
+    /// Resumes reading after ``ReadingTurns`` has paused this stream to let other streams read.
     func endRest() {
         isResting = false
         if isReading { beginReading() }
     }
 
-    /// Hands over what has come and was not read yet, without waiting for more: a pipe that outlives the process behind it may
-    /// never end. Bounded, since somebody may still be writing.
+    /// Passes the bytes that have already arrived to `body`, without waiting for more. A pipe may never end if another
+    /// process has inherited its writing end. The number of reads is limited, because that process may still be
+    /// writing.
     public func readRemaining(_ body: (UnsafeRawBufferPointer) -> Void) {
         for _ in 0..<64 {
             guard let descriptor else { return }
@@ -318,7 +322,9 @@ public final class ByteStream: LoopHandleOwner {
         if done == nil { write(Array(bytes)) }
     }
 
-    /// Needs no copy, unless the array has much spare capacity, which a queue would keep too.
+    /// Sends an array. The part that the kernel does not accept at once is queued without a copy. The exception is an
+    /// array with much spare capacity: its unsent part is copied, so that the queue does not keep all that memory
+    /// allocated.
     public func write(_ bytes: [UInt8]) {
         let unsent: Int = bytes.withUnsafeBytes { writeAtOnce($0) }
         guard unsent > 0 else { return }
@@ -333,7 +339,7 @@ public final class ByteStream: LoopHandleOwner {
         queue(Array(UnsafeRawBufferPointer(rebasing: bytes.suffix(unsent)).assumingMemoryBound(to: UInt8.self))[...])
     }
 
-    /// Returns the number of bytes that must be queued.
+    /// Writes as much as the kernel accepts now, and returns the number of bytes that must be queued.
     private func writeAtOnce(_ bytes: UnsafeRawBufferPointer) -> Int {
         guard !isClosed, !isShuttingDown, !bytes.isEmpty else { return 0 }
         guard queuedBytes == 0 else { return bytes.count }
@@ -374,7 +380,8 @@ public final class ByteStream: LoopHandleOwner {
         guard !isClosed, !isShuttingDown, !hasShutDown else { return }
         isShuttingDown = true
         guard isSocket else {
-            // The end of a pipe is announced by closing it, see `wrote`.
+            // A pipe has no shutdown(2), so its end is announced by closing it. If data is still queued, `wrote` does
+            // that later.
             if queuedBytes == 0 { loop.beforeWaiting { [weak self] in self?.didShutDown() } }
             return
         }
@@ -460,8 +467,7 @@ public final class ByteStream: LoopHandleOwner {
 
     // MARK: - Properties of the connection
 
-    /// The descriptor, for questions that only the system can answer. Nil once the stream is closed. The stream
-    /// still owns it.
+    /// The descriptor, for direct system calls. Nil once the stream is closed. The stream still owns it.
     public var descriptor: Int32? {
         guard !isClosed else { return nil }
         var value: uv_os_fd_t = -1

@@ -21,6 +21,11 @@ public final class ChildProcess: LoopHandleOwner {
         case exited(Int32)
         case signaled(Int32)
 
+        init(waitStatus: Int32) {
+            let signal = waitStatus & 0x7F
+            self = signal == 0 ? .exited((waitStatus >> 8) & 0xFF) : .signaled(signal)
+        }
+
         /// The exit code that a shell would report: 128 + signal for a signal.
         public var shellCode: Int32 {
             switch self {
@@ -56,7 +61,7 @@ public final class ChildProcess: LoopHandleOwner {
         /// Signal that the child receives when the thread that started it ends (the loop's thread), at the latest when
         /// this process ends. 0 for none.
         public var parentDeathSignal: Int32 = 0
-        /// User and group of the child. If either is set, the child gives up all supplementary groups.
+        /// The user and group to run the child as. If either is set, the child gives up all supplementary groups.
         public var user: UInt32?
         public var group: UInt32?
 
@@ -140,7 +145,7 @@ public final class ChildProcess: LoopHandleOwner {
         }
     }
 
-    private static func spawn(_ options: Options, _ descriptors: [Int32]) -> Int32 {
+    static func spawn(_ options: Options, _ descriptors: [Int32]) -> Int32 {
         func withStrings<T>(_ strings: [String], _ body: (UnsafePointer<UnsafeMutablePointer<CChar>?>) -> T) -> T {
             var pointers: [UnsafeMutablePointer<CChar>?] = strings.map { strdup($0) }
             pointers.append(nil)
@@ -195,8 +200,7 @@ public final class ChildProcess: LoopHandleOwner {
         hasEnded = true
         let report = onExit
         close()
-        let low = status & 0x7F
-        report?(low == 0 ? .exited((status >> 8) & 0xFF) : .signaled(low))
+        report?(ExitStatus(waitStatus: status))
     }
 
     /// Called when the loop is closed. There is no report, and the child is not collected.
@@ -210,13 +214,13 @@ public final class ChildProcess: LoopHandleOwner {
     /// Sends a signal to the child, or to the process group that it leads. Does nothing after the child has ended. For
     /// a group that lives on, use ``killGroup(_:)``.
     public func kill(signal: Int32, group: Bool = false) {
-        // The child has not been collected yet, so no other process can have its number.
+        // The child has not been collected yet, so no other process can have its pid.
         guard !hasEnded else { return }
         _ = Glibc.kill(group && isGroupLeader ? -pid : pid, signal)
     }
 
     /// Sends a signal to the rest of the group, even if its leader has ended. Call it only shortly after that, because
-    /// the system reuses process numbers.
+    /// the system reuses pids.
     public func killGroup(_ signal: Int32) {
         guard isGroupLeader else { return }
         _ = Glibc.kill(-pid, signal)

@@ -1,9 +1,11 @@
 // Lines of text between two processes of one machine, each with the descriptors that belong to it.
 import Glibc
 
-/// A conversation over a ``DescriptorSocket``. On the wire, a line begins with the number of its descriptors and a space.
+/// Exchanges lines of text over a ``DescriptorSocket``. On the wire, a line begins with the number of its descriptors
+/// and a space.
 public final class DescriptorLines {
-    /// Maximum length of a line. The peer is a process of the same user, so more means that one of the two is broken.
+    /// Maximum length of a line. The peer is a trusted process of the same user, so a longer line indicates a bug, and
+    /// closes the connection.
     private static let limit = 1 << 20
 
     private let socket: DescriptorSocket
@@ -53,6 +55,9 @@ public final class DescriptorLines {
     public func close() {
         socket.close()
         for descriptor in descriptors { Glibc.close(descriptor) }
-        (bytes, descriptors, onLine, onClose) = ([], [], nil, nil)
+        bytes = []
+        descriptors = []
+        onLine = nil
+        onClose = nil
     }
 }

@@ -60,8 +60,8 @@ public final class DescriptorSocket: LoopHandleOwner {
 
     private func ready(_ status: Int32, _ events: Int32) {
         if status < 0 {
-            // The peer is gone. (libuv reports EBADF for POLLERR and stops polling.) Read the data that arrived before,
-            // and after it the real reason.
+            // The peer is gone. libuv then stops polling, and reports EBADF for POLLERR whatever the cause was. Read
+            // the remaining data; the read after that gives the real error.
             receive(rounds: DescriptorSocket.lastRounds)
             return fail(UVError(code: status))
         }
@@ -70,7 +70,8 @@ public final class DescriptorSocket: LoopHandleOwner {
         if events & Int32(UV_WRITABLE.rawValue) != 0 { flush() }
     }
 
-    /// Enough to empty a socket's buffer, unless its messages are tiny.
+    /// The number of reads after the connection has failed: enough to empty a socket's buffer, unless its messages are
+    /// tiny.
     private static let lastRounds = 4096
 
     /// Reads a limited number of messages. If more are waiting, the loop calls again, because polling is
@@ -78,7 +79,8 @@ public final class DescriptorSocket: LoopHandleOwner {
     private func receive(rounds: Int) {
         for _ in 0..<rounds {
             guard !isClosed else { return }
-            // Not initialised, because each new connection to a Service brings a message of one byte.
+            // The buffer is not zeroed, which would be wasteful: each new connection to a Service sends a one-byte
+            // message here.
             let buffer = UnsafeMutableRawPointer.allocate(byteCount: 65_536, alignment: 1)
             defer { buffer.deallocate() }
             var descriptors = [Int32](repeating: -1, count: 16)
@@ -97,8 +99,8 @@ public final class DescriptorSocket: LoopHandleOwner {
     }
 
     /// Queues a message with at most 32 descriptors. The descriptors are duplicated, so the caller still owns and
-    /// closes the originals. If one cannot be duplicated (`EMFILE`, `EBADF`), the socket breaks: otherwise the receiver
-    /// would confuse the remaining ones.
+    /// closes the originals. If one cannot be duplicated (`EMFILE`, `EBADF`), the connection fails, because the
+    /// receiver would otherwise match later descriptors to the wrong messages.
     public func send(_ bytes: [UInt8], descriptors: [Int32] = []) {
         guard !isClosed, !isBroken, !bytes.isEmpty else { return }
         var copies: [Int32] = []

@@ -1,4 +1,4 @@
-// What a program does with a plain descriptor, without a loop.
+// Helpers for blocking writes to a plain descriptor, without an event loop, and for their errors.
 import Glibc
 import Model
 
@@ -33,4 +33,23 @@ public func writeAll(_ descriptor: Int32, _ bytes: ArraySlice<UInt8>) -> Int32? 
         }
     }
     return nil
+}
+
+/// Waits for the next bytes, also on a descriptor that is non-blocking. With an `offset`, reads there and leaves the
+/// descriptor's position alone. Empty at the end. Nil, with `errno` set, on failure.
+package func readChunk(_ descriptor: Int32, at offset: off_t? = nil, limit: Int) -> [UInt8]? {
+    var failure: Int32 = 0
+    let bytes = [UInt8](unsafeUninitializedCapacity: limit) { buffer, count in
+        while true {
+            let start = buffer.baseAddress
+            let got = offset.map { pread(descriptor, start, limit, $0) } ?? read(descriptor, start, limit)
+            failure = got < 0 ? errno : 0
+            count = max(got, 0)
+            guard failure == EINTR || failure == EAGAIN else { return }
+            var entry = pollfd(fd: descriptor, events: Int16(POLLIN), revents: 0)
+            poll(&entry, 1, -1)
+        }
+    }
+    errno = failure
+    return failure == 0 ? bytes : nil
 }

@@ -1,11 +1,11 @@
-// Notices the end of a connection that nobody reads.
+// Detects that a peer has closed a connection that this process is not reading from.
 import CUV
 import Glibc
 
-/// Reports that the peer of a socket has ended its side, even while input lies unread before that end.
+/// Reports that the peer of a socket has closed its sending side, even if the socket still has unread input.
 public final class EndWatcher: LoopHandleOwner {
     private let box: HandleBox<uv_poll_t, EndWatcher>
-    /// A descriptor of its own, because libuv allows only one handle for each.
+    /// A duplicate of the socket's descriptor, because libuv allows only one handle for each descriptor.
     private let copy: Int32
     private var onEnd: (() -> Void)?
 

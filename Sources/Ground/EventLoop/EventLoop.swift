@@ -13,7 +13,7 @@ import Model
 ///     loop.run()
 ///     loop.close()
 ///
-/// Each turn of the loop has three parts. The last one sends together what the callbacks have gathered:
+/// Each turn of the loop has three parts. The last part sends, in one batch, the output that the callbacks have queued:
 ///
 ///     ┌─▶ wait for events ──▶ callbacks: sockets, timers, posted work ──▶ closures from beforeWaiting ──┐
 ///     └─────────────────────────────────────────────────────────────────────────────────────────────────┘
@@ -33,7 +33,8 @@ public final class EventLoop {
     let slab: UnsafeMutableRawBufferPointer
     var readingTurns = ReadingTurns()
     private var beforeWait: [() -> Void] = []
-    /// How often this turn has checked for more input, and the number of callbacks at the last check.
+    /// How often this turn has polled for more input (see `prepareToWait`), and the total number of callbacks at the
+    /// last poll.
     private var looks = 0
     private var seenCalls: UInt64 = 0
     /// Maximum number of such checks in one turn. Without a limit, endless input could delay the gathered
@@ -42,7 +43,7 @@ public final class EventLoop {
     private var isRunning = false
     private(set) var isShut = false
     private var isFree = false
-    /// Whether timers are being called, see `LoopTimer.arm`.
+    /// Whether a timer's callback is running. `LoopTimer.arm` then delays new timers by at least a millisecond.
     var isInTimer = false
 
     /// Runs actors on this loop's thread. Return it as the `unownedExecutor` of an actor.
@@ -85,9 +86,11 @@ public final class EventLoop {
         idle.attach(self)
         wake.attach(self)
         uv_prepare_start(prepare.raw) { HandleBox<uv_prepare_t, EventLoop>.owner($0)?.prepareToWait() }
-        // `owner` has counted this callback, but it is no input.
+        // `HandleBox.owner` counts every callback as input for the turn meter. This hook is not input, so undo the
+        // count.
         uv_check_start(check.raw) { HandleBox<uv_check_t, EventLoop>.owner($0)?.meter.uncount() }
-        // Only `wake` keeps the loop running, so that a node also waits for posted work when nothing else is open.
+        // Unreference the other handles, so that only `wake` keeps the loop running. Thanks to `wake`, the loop waits
+        // for posted work even when nothing else is open.
         for handle in [prepare.handle, check.handle, idle.handle] { uv_unref(handle) }
     }
 
@@ -121,7 +124,7 @@ public final class EventLoop {
         // The inbox may contain work from before the start.
         drainInbox()
         uv_run(raw, UV_RUN_DEFAULT)
-        // Send what the last turn gathered.
+        // Send the output that the last turn has queued.
         endTurn()
         uv_run(raw, UV_RUN_NOWAIT)
         meter.end()
@@ -137,8 +140,8 @@ public final class EventLoop {
     /// `body` is dropped.
     public func post(_ body: @escaping @Sendable () -> Void) { inbox.post(body) }
 
-    /// Runs `body` once, after all callbacks of this turn and before the loop waits again. Use it to send together what
-    /// a turn has gathered.
+    /// Runs `body` once, after all callbacks of this turn and before the loop waits again. Use it to send a turn's
+    /// output in one batch.
     public func beforeWaiting(_ body: @escaping () -> Void) {
         guard !isShut else { return }
         beforeWait.append(body)
@@ -147,13 +150,14 @@ public final class EventLoop {
     /// The longest time for which callbacks have blocked the loop in the last one to two minutes.
     public var longestTurn: TimeSpan { meter.longestTurn(now: now) }
 
-    /// For how long callbacks have blocked the loop, each time, since it was made.
+    /// A histogram of how long callbacks have blocked the loop in each turn since the loop was created.
     public var turns: Histogram { meter.turns }
 
     private func drainInbox() { inbox.drain() }
 
-    /// Checks for more input before the turn ends, and repeats that while input arrives. So on a busy machine, many
-    /// small turns become a few large ones that share messages, syncs and wake-ups. The check costs one system call.
+    /// Runs before the loop waits. If output is queued and input has just arrived, it polls for more input first,
+    /// instead of ending the turn. So on a busy machine, many small turns become a few large ones that share messages,
+    /// disk syncs and wake-ups. Each poll costs one system call.
     private func prepareToWait() {
         meter.uncount()
         if !beforeWait.isEmpty, meter.calls != seenCalls, looks < EventLoop.looksLimit {
@@ -180,11 +184,12 @@ public final class EventLoop {
         }
         let readers = readingTurns.next()
         for stream in readers.streams { stream.endRest() }
-        // The rest runs after the next check of the sockets.
+        // Wake the loop again, so that the remaining closures and paused streams run after the next poll of the
+        // sockets.
         if !beforeWait.isEmpty || readers.hasMore { uv_async_send(wake.raw) }
         meter.end()
-        // libuv computes the waiting time from a time that it stored when the turn began. After a long turn, timers
-        // would be late.
+        // Refresh libuv's cached time, from which it computes how long to wait. The cache dates from the start of the
+        // turn, so after a long turn timers would be late.
         uv_update_time(raw)
     }
 
@@ -212,7 +217,8 @@ public final class EventLoop {
     /// never ends if the loop is closed before.
     nonisolated(nonsending) public func sleep(_ span: TimeSpan) async {
         precondition(isOnLoop, "this runs on the loop's thread only")
-        // Unchecked, because a loop may close while tasks sleep, and the runtime would print a warning for each.
+        // The continuation is unchecked, because a loop may close while tasks sleep, and the runtime would print a
+        // warning for each.
         await withUnsafeContinuation { continuation in
             let timer = LoopTimer(loop: self)
             timer.start(after: span) {

@@ -1,9 +1,9 @@
-// A process that another one has started, and whose end matters here.
+// Watches for the end of a process that is not a child of this one.
 import CPlatform
 import CUV
 import Glibc
 
-/// Watches a process by a pidfd, so that a later process with the same number is never taken for it.
+/// Watches a process by a pidfd, so that a later process with the same pid is never mistaken for it.
 public final class FoundProcess: LoopHandleOwner {
     private let box: HandleBox<uv_poll_t, FoundProcess>
     private let pidfd: Int32

@@ -79,7 +79,7 @@ final class HandleBox<Raw, Owner: AnyObject> {
     func detach() { context.owner = nil }
 
     /// Returns the owner of a handle within a callback; nil after ``close()``. Every callback must call this function,
-    /// because the first one after the wait starts the measurement of the turn.
+    /// because it also starts ``TurnMeter``'s measurement of how long callbacks block the loop.
     static func owner(_ pointer: UnsafeMutableRawPointer?) -> Owner? {
         guard let handle = pointer?.assumingMemoryBound(to: uv_handle_t.self), let data = handle.pointee.data else {
             return nil

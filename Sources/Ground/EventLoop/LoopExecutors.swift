@@ -1,6 +1,6 @@
 // Brings work from other threads to the loop: posted closures, and jobs of Swift's concurrency. The serial executor and
-// the task executor are two objects on purpose: a single object in both roles made every switch ten times slower
-// (measured; see the notes on executors in docs/internals/development.md).
+// the task executor are two objects on purpose: with a single object in both roles, every hop to the loop was ten times
+// slower (measured; see the notes on executors in docs/internals/development.md).
 import CUV
 import Glibc
 
@@ -19,7 +19,7 @@ final class LoopInbox: @unchecked Sendable {
     private var items: [Item] = []
     private var signalled = false
     /// Number of threads that are about to wake the loop. Waking happens without the lock, because the loop would
-    /// otherwise wake only to wait for it.
+    /// otherwise wake only to wait for the lock.
     private var senders = 0
     private var isShut = false
     private var thread: pthread_t?

@@ -1,5 +1,6 @@
-// Tasks that run on a loop's thread, and two ways for them to wait for each other. They let a driver whose steps follow
-// one another be written in that order, with state that stays confined to the loop.
+// Tasks that run on a loop's thread, and two ways for them to wait for each other. With them, a sequence of
+// asynchronous steps can be written as straight-line code instead of callbacks, while its state stays confined to the
+// loop's thread.
 import Model
 
 extension EventLoop {
@@ -17,7 +18,7 @@ extension EventLoop {
 
 /// A condition variable for the tasks of one loop: check the condition, ``wait()``, and check again.
 public final class LoopCondition {
-    /// Unchecked, because tasks may still wait when their loop closes.
+    /// The continuations are unchecked, because tasks may still wait when their loop closes.
     private var waiting: [UnsafeContinuation<Void, Never>] = []
 
     public init() {}
@@ -40,7 +41,7 @@ public final class LoopCondition {
     }
 }
 
-/// The result of a task that has been started, for any number of tasks on the same loop.
+/// The result of a running task. Any number of other tasks on the same loop can wait for it.
 public final class LoopFuture<Value> {
     private var result: Result<Value, CoterieError>?
     private let isDone = LoopCondition()

@@ -45,12 +45,13 @@ public final class LoopTimer: LoopHandleOwner {
         self.deadline = deadline
         box.attach(self)
         let left = UInt64(max(deadline - loop.now, .zero).nanoseconds)
-        // libuv counts whole milliseconds, from a time that it stored earlier. Choose the first one that is
-        // not too early.
-        let (exact, cached) = (uv_hrtime(), uv_now(loop.raw))
+        // libuv counts whole milliseconds, from a time that it stored earlier. Round up to the first millisecond that
+        // is not before the deadline.
+        let exact = uv_hrtime()
+        let cached = uv_now(loop.raw)
         var milliseconds = left == 0 ? 0 : (exact &+ left &+ 999_999) / 1_000_000 &- cached
-        // libuv calls timers until none is due. A timer without delay that another timer starts would block
-        // everything else.
+        // libuv keeps calling timers until none is due. If timer callbacks kept starting timers with no delay, the loop
+        // would never get to its sockets, so such a timer waits at least a millisecond.
         if loop.isInTimer { milliseconds = max(milliseconds, 1) }
         uv_timer_start(box.raw, { HandleBox<uv_timer_t, LoopTimer>.owner($0)?.fire() }, milliseconds, 0)
     }

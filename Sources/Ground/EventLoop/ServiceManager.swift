@@ -32,7 +32,7 @@ public final class ServiceManager {
         address.sun_family = sa_family_t(AF_UNIX)
         withUnsafeMutableBytes(of: &address.sun_path) { $0.copyBytes(from: path.utf8) }
         if path.hasPrefix("@") { address.sun_path.0 = 0 }
-        // The length of the address ends an abstract name, a NUL ends a path.
+        // An abstract name is delimited by the length of the address, and a path by a NUL byte.
         let length = (MemoryLayout<sockaddr_un>.offset(of: \.sun_path) ?? 2) + path.utf8.count
         addressLength = socklen_t(path.hasPrefix("@") ? length : length + 1)
         socket = Glibc.socket(AF_UNIX, Int32(SOCK_DGRAM.rawValue | SOCK_CLOEXEC.rawValue | SOCK_NONBLOCK.rawValue), 0)

@@ -1,5 +1,6 @@
 // Measures how long callbacks block the loop. libuv runs many callbacks during its wait, so hooks before and after the
-// wait would miss them. A turn therefore starts with the first callback after the wait, whichever it is.
+// wait would miss them. So a turn (one iteration of the loop) is measured from its first callback, of whatever kind,
+// until the loop waits again.
 import CUV
 import Model
 
@@ -11,7 +12,8 @@ final class TurnMeter {
     private(set) var calls: UInt64 = 0
     /// Durations of all turns.
     private(set) var turns = Histogram.ofRequests
-    /// The longest turn of this minute, and that of the minute before. So every reader sees every long turn, however many there are.
+    /// The longest turn of this minute, and that of the minute before. Reading does not reset the values, so any number
+    /// of readers see the same maximum.
     private var longest = (minute: UInt64(0), this: TimeSpan.zero, before: TimeSpan.zero)
 
     /// Returns the meter of a loop. The loop owns the meter; `uv_loop_t.data` holds an unretained pointer to it.
@@ -28,7 +30,7 @@ final class TurnMeter {
         began = EventLoop.clock()
     }
 
-    /// Takes back a count, because the loop's own hooks are no input.
+    /// Undoes the count of a callback, because the loop's own hooks are not input.
     func uncount() { calls &-= 1 }
 
     /// Ends the turn, because the loop is about to wait.

@@ -13,7 +13,8 @@ public final class UDPSocket: LoopHandleOwner {
     private let box: HandleBox<uv_udp_t, UDPSocket>
     private let slab: UnsafeMutableRawBufferPointer
     private var isClosed = false
-    /// Refusals noticed while sending, to be reported after the caller's own call.
+    /// Addresses whose ICMP refusals were noticed during ``send(_:to:)``. They are reported later from the loop, so
+    /// that `onRefused` never runs during that call.
     private var refused: [SocketAddress] = []
     public private(set) var localAddress: SocketAddress?
     /// Number of datagrams that were lost because the kernel did not accept them at once.
@@ -124,8 +125,8 @@ public final class UDPSocket: LoopHandleOwner {
     public func send(_ bytes: [UInt8], to address: SocketAddress) {
         guard !box.isClosed else { return }
         var status = trySend(bytes, address)
-        // The kernel reports the error of an earlier datagram when the next one is sent, and does not send that one.
-        // So try again.
+        // A send can fail because of an ICMP error for an earlier datagram, and the kernel then drops the new datagram.
+        // So collect those errors and try again.
         if status < 0 && status != UV_EAGAIN.rawValue && status != UV_EMSGSIZE.rawValue && status != UV_EINVAL.rawValue
         {
             drainErrors()
@@ -153,7 +154,8 @@ public final class UDPSocket: LoopHandleOwner {
     }
 
     deinit {
-        // The socket was never started or bound, so only the reference that has just ended kept it alive.
+        // The handle is still open here only if the socket was never started, because the loop keeps a started socket
+        // alive.
         box.close()
         slab.deallocate()
     }

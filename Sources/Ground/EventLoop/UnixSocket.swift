@@ -25,8 +25,8 @@ public enum UnixSocket {
         return (pair[0], pair[1])
     }
 
-    /// Calls `body` with a new socket and the address of `path`. A path that is too long for an address is reached through
-    /// its open directory.
+    /// Calls `body` with a new socket and the address of `path`. If the path is too long for a socket address, its
+    /// directory is opened, and the address is `/proc/self/fd/N/NAME`.
     private static func withAddress(
         _ path: String, _ body: (Int32, UnsafePointer<sockaddr>, socklen_t) -> Bool
     ) throws(UVError) -> Int32 {

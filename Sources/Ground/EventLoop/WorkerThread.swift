@@ -95,9 +95,9 @@ public final class WorkerThread: @unchecked Sendable {
     }
 }
 
-/// Carries a value of the loop through other threads and back. The value is stored and taken out on the loop's thread,
-/// so it is never freed on another one. The only exception is a closed loop, which may drop it elsewhere. Then nothing
-/// that the value holds is open any more.
+/// Lets a non-Sendable value that belongs to the loop pass through other threads and back. The value is stored and
+/// taken out on the loop's thread, so it is normally not freed on another thread. That can happen only after the loop
+/// is closed, which is safe, because all the loop's handles are closed by then.
 final class LoopBound<Value>: @unchecked Sendable {
     private var value: Value?
     init(_ value: Value) { self.value = value }

@@ -4,7 +4,8 @@ import CUV
 /// A queued write: libuv's request and its bytes.
 final class WriteRequest {
     private let request = UnsafeMutablePointer<uv_write_t>.allocate(capacity: 1)
-    /// Shares the storage of the writer's array. That neither moves nor changes while this reference exists.
+    /// The unsent bytes, which share the storage of the writer's array. That storage neither moves nor changes while
+    /// this reference exists.
     private let bytes: ArraySlice<UInt8>
     private let stream: ByteStream
 

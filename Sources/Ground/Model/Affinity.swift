@@ -1,4 +1,4 @@
-// On which nodes a pod may run, beside which other pods, as Kubernetes' `affinity` says it.
+// Kubernetes' `affinity`: rules for the nodes on which a pod may run, and for the pods that it may run beside.
 
 /// A requirement for the value of one label.
 public struct LabelRequirement: Hashable, Sendable {
@@ -38,9 +38,10 @@ public struct LabelRequirement: Hashable, Sendable {
     }
 }
 
-/// Rules for the node of a pod. All of them must hold when the pod gets its node, and not later.
+/// Rules for choosing a pod's node. All rules must hold when the pod is placed; they are not checked afterwards.
 public struct Affinity: Hashable, Sendable {
-    /// Other pods, and the label of nodes that says what counts as the same place: `kubernetes.io/hostname` or a zone.
+    /// A selector for other pods, and a topology key (`place`): the node label, such as `kubernetes.io/hostname` or a
+    /// zone, whose value says which nodes count as the same place.
     public struct Neighbours: Hashable, Sendable {
         public var labels: [LabelRequirement]
         public var place: String
@@ -53,11 +54,11 @@ public struct Affinity: Hashable, Sendable {
         public func include(_ pod: PodSpec) -> Bool { labels.allSatisfy { $0.isMet(by: pod.labels[$0.key]) } }
     }
 
-    /// The node meets all requirements of at least one of these lists. Empty: any node will do.
+    /// Node affinity: the node must meet all requirements of at least one of these lists. Empty: any node will do.
     public var nodes: [[LabelRequirement]] = []
-    /// Such pods run at the same place.
+    /// Pod affinity: a matching pod must run in the same topology domain.
     public var together: [Neighbours] = []
-    /// No such pods run at the same place.
+    /// Pod anti-affinity: no matching pod may run in the same topology domain.
     public var apart: [Neighbours] = []
 
     public init() {}

@@ -10,9 +10,14 @@ public struct BackOff: Sendable {
         self.longest = longest
     }
 
+    /// The next delay without the random part, for retries that do not compete with others.
+    package mutating func next() -> TimeSpan {
+        defer { failures += 1 }
+        return min(first * (1 << min(failures, 16)), longest)
+    }
+
     public mutating func next(using generator: inout SeededGenerator) -> TimeSpan {
-        let whole = min(first * (1 << min(failures, 16)), longest)
-        failures += 1
+        let whole = next()
         return TimeSpan(
             nanoseconds: whole.nanoseconds - Int64(generator.next() % UInt64(max(whole.nanoseconds / 2, 1))))
     }

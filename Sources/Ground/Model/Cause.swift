@@ -1,16 +1,18 @@
-// Why something has failed or waits, as a value. Rules test the cause, so the text beside it can be reworded.
+// Machine-readable reasons why something has failed or waits. Code makes decisions by the cause and not by the message
+// that comes with it, so messages can be reworded.
 
-/// The name is stored and sent, so it never changes. A name from a newer release is kept, and equals no cause of this one.
+/// A cause, identified by its name. Names are stored and sent, so they never change. A name from a newer release is
+/// kept, and equals no cause of this release.
 public struct Cause: Hashable, Sendable {
     public static let nameBytes: Int = 64
-    /// The log may contain causes from this feature level on.
+    /// The replicated log may contain causes from this feature level on.
     public static let featureLevel: Int = 4
 
     public let name: String
 
     public init(name: String) { self.name = name }
 
-    /// No rule tells this cause from others.
+    /// Any cause that no rule needs to distinguish.
     public static let other = Cause(name: "other")
 
     // MARK: - Commands and jobs
@@ -20,33 +22,34 @@ public struct Cause: Hashable, Sendable {
     public static let timedOut = Cause(name: "timedOut")
     public static let cancelled = Cause(name: "cancelled")
     public static let outOfMemory = Cause(name: "outOfMemory")
-    /// A stream leaf has skipped an answer or added one.
+    /// A stream leaf (one long-running command that answers a job's shards in order) has skipped an answer or added
+    /// one, so its answers no longer match the shards.
     public static let misalignedAnswers = Cause(name: "misalignedAnswers")
-    /// The job's client fell silent before it had sent all input.
+    /// The job's client stopped responding before it had sent all input.
     public static let clientGone = Cause(name: "clientGone")
     /// No node can enforce the limits of the job's leaves.
     public static let limitsNotEnforceable = Cause(name: "limitsNotEnforceable")
     /// A job from which this one takes data is still running.
     public static let sourceRunning = Cause(name: "sourceRunning")
-    /// Such a job has failed, or cannot give its results.
+    /// A job from which this one takes data has failed, or cannot provide its results.
     public static let sourceUnusable = Cause(name: "sourceUnusable")
 
-    // MARK: - Room
+    // MARK: - Storage space
 
-    /// Too few nodes have room for a write at present.
+    /// Too few nodes have free storage for a write at present.
     public static let noRoom = Cause(name: "noRoom")
-    /// The input would not fit even if the nodes released all that they can.
+    /// The job's input would not fit even if the nodes freed all the storage that they can.
     public static let inputNeverFits = Cause(name: "inputNeverFits")
-    /// A file system, rather than a budget, has no room.
+    /// A file system is full, as opposed to a configured storage budget.
     public static let diskFull = Cause(name: "diskFull")
 
     // MARK: - Placing pods
 
-    /// The scheduler has considered every node in vain.
+    /// The scheduler has found no node that can take the pod.
     public static let noNodeFits = Cause(name: "noNodeFits")
-    /// The pod must run on the node that has the data of its claim.
+    /// The pod must run on the node that has the data of its PersistentVolumeClaim.
     public static let tiedToNode = Cause(name: "tiedToNode")
-    /// The node with the data of the pod's claim has left the cluster.
+    /// The node with the data of the pod's PersistentVolumeClaim has left the cluster.
     public static let claimLost = Cause(name: "claimLost")
     public static let nodeDown = Cause(name: "nodeDown")
     public static let nodeCordoned = Cause(name: "nodeCordoned")
@@ -72,7 +75,7 @@ public struct WaitReason: Hashable, Sendable {
         self.cause = cause
     }
 
-    /// Pairs texts with their causes. Older releases recorded none.
+    /// Pairs texts with their causes. Older releases recorded no causes, so missing causes are derived from the texts.
     public static func list(_ texts: [String], causes: [Cause]) -> [WaitReason] {
         guard causes.count == texts.count else {
             return texts.map { WaitReason($0, cause: LegacyWording.cause(ofWait: $0)) }

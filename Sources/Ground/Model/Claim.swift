@@ -7,34 +7,35 @@
 //
 // The same type says what a request needs. A request is allowed if the client's claims cover all that it needs.
 
-/// A permission. Only the last character of a name may be `*`, which stands for any rest.
+/// A permission. Only the last character of a name may be `*`, which stands for any suffix.
 public enum Claim: Hashable, Sendable, CustomStringConvertible {
     case queue(String, QueueUse)
     case election(String, ElectionUse)
-    /// One scatter-gather job. Only its own pods have this claim, and it has no text.
+    /// Access to one scatter-gather job. Only the job's own pods have this claim, and it cannot be parsed from text.
     case gather(String, reports: Bool)
     /// The names and addresses of the nodes, so that a client finds another node when its own is gone.
     case members
-    /// Everything that the console shows: status, pods, logs, events and figures, but no contents of jobs.
+    /// Everything that the console shows: status, pods, logs, events and statistics, but no contents of jobs.
     case read
-    /// Run scatter-gather jobs whose pods get nothing of the host or the cluster, and use one's own jobs.
+    /// Run scatter-gather jobs whose pods have no special access to the host or the cluster, and use the jobs that this
+    /// client has submitted.
     case jobs
     /// Apply and delete pods, run scatter-gather jobs, and connect to the services of pods.
     case pods
     /// Cordon, drain, stop and remove nodes, and hand over leadership.
     case nodes
-    /// Everything, also credentials and snapshots.
+    /// Everything, including credentials and snapshots.
     case admin
 
     public enum QueueUse: String, Sendable, CaseIterable {
-        /// The numbers of jobs, but not the jobs.
+        /// See the counts of jobs, but not the jobs themselves.
         case stats
         case put
         /// Reserve, release, bury, touch, kick and delete jobs.
         case work
         /// Look at jobs without taking them.
         case read
-        /// All of the above. The text leaves this word out.
+        /// All of the above. This is the default, so a claim's text omits `:use`.
         case use
         /// All of the above; also pause, purge and set.
         case manage
@@ -51,7 +52,7 @@ public enum Claim: Hashable, Sendable, CustomStringConvertible {
 
     public enum ElectionUse: String, Sendable, CaseIterable {
         case observe
-        /// Campaign, lead, resign and observe. The text leaves this word out.
+        /// Campaign, lead, resign and observe. This is the default, so a claim's text omits `:lead`.
         case lead
     }
 
@@ -82,7 +83,7 @@ public enum Claim: Hashable, Sendable, CustomStringConvertible {
 
     private static func pattern(_ pattern: String, covers name: String) -> Bool {
         guard pattern.utf8.last == UInt8(ascii: "*") else { return pattern == name }
-        // Bytes, because `hasPrefix` compares characters, and a name may go on with a combining one.
+        // Compare bytes: `hasPrefix` compares characters, and would fail if a combining character follows the prefix.
         return name.utf8.starts(with: pattern.utf8.dropLast())
     }
 
@@ -90,7 +91,7 @@ public enum Claim: Hashable, Sendable, CustomStringConvertible {
         switch self {
         case .queue(let name, let use): "queue:\(name)" + (use == .use ? "" : ":\(use.rawValue)")
         case .election(let name, .observe): "election:\(name):observe"
-        // A name that ends like a claim needs the word, or the text would mean something else.
+        // A name with a colon needs an explicit `:lead`, or its last part would be parsed as the kind of use.
         case .election(let name, .lead): "election:\(name)" + (name.contains(":") ? ":lead" : "")
         case .gather(let id, _): "gather:\(id)"
         case .members: "members"
@@ -173,11 +174,11 @@ extension Claim {
 public enum Role: String, Sendable, CaseIterable {
     /// Sees everything, but changes nothing.
     case reader
-    /// Also puts jobs into every queue.
+    /// Has a reader's permissions, and puts jobs into every queue.
     case submitter
     /// Sees what the console shows, and runs scatter jobs.
     case runner
-    /// Also works on all queues, takes part in all elections, and runs pods and nodes.
+    /// Sees everything, manages all queues, takes part in all elections, and runs pods and nodes.
     case `operator`
     case admin
 
@@ -199,10 +200,11 @@ extension PodSpec {
     /// commas: `coterie.internal/allow: "queue:pages:put,election:boss"`.
     public static let allowAnnotation = "coterie.internal/allow"
 
-    /// What the processes of the pod may do: the claims of the annotation, and what the workers, electors, roots and
-    /// leaves among its containers need for the queue, election or scatter job in their command.
+    /// What the processes of the pod may do. Besides the claims in the annotation, a container that runs
+    /// `coterie worker`, `elector`, `root` or `leaf` gives the pod a claim for the queue, election or scatter job that
+    /// its command names.
     public var claims: [Claim] {
-        // The annotation was checked when the manifest was read. A pod from elsewhere with a wrong one may do nothing.
+        // The annotation was checked when the manifest was read. If it is invalid nevertheless, it grants no claims.
         var claims = annotations[PodSpec.allowAnnotation].flatMap { try? Claim.list($0) } ?? []
         for container in allContainers {
             let words = container.command + container.arguments
@@ -220,12 +222,12 @@ extension PodSpec {
     }
 
     private static func name(after option: String, in words: ArraySlice<String>) -> String? {
-        // A star in a command is a character of the name, but in a claim it would stand for other names too.
+        // Refuse a name with `*`: the command takes it literally, but in a claim it would be a wildcard.
         words.value(of: option).flatMap { $0.isEmpty || $0.contains("*") ? nil : expandReferences($0, [:]) }
     }
 }
 
-/// The tubes of a worker. They are written with commas between them, which no tube's name contains.
+/// Splits a worker's comma-separated list of tubes (queues). A tube's name cannot contain a comma.
 public func tubeNames(in list: String) -> [String] {
     list.split(separator: ",", omittingEmptySubsequences: false).map(String.init)
 }

@@ -21,12 +21,12 @@ extension ConfigReference: CustomStringConvertible {
     public var description: String { "\(kind.rawValue) \(name)" }
 }
 
-/// A ConfigMap or Secret. Outside of clients, the values of a Secret are sealed.
+/// A ConfigMap or Secret. Outside of clients, the values of a Secret are encrypted.
 public struct ConfigObject: Hashable, Sendable {
     public var reference: ConfigReference
     public var data: [String: [UInt8]]
 
-    /// The maximum size of the values of one object, before a Secret is sealed. Kubernetes has the same limit.
+    /// The maximum size of the values of one object, before a Secret is encrypted. Kubernetes has the same limit.
     public static let byteLimit = 1 << 20
 
     public init(_ reference: ConfigReference, _ data: [String: [UInt8]]) {

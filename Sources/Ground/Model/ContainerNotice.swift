@@ -1,10 +1,10 @@
-// What a node has found wrong with a container. A pod's status has its notices as values, and also in its message, which nodes
-// and clients of all releases store and show:
+// A problem that a node has found with a container. A pod's status has its notices both as structured values and as
+// text in its message, because nodes and clients of older releases store and show only the message:
 //
 //     container app: readiness probe failed: HTTP status 503 (since 2026-01-02T03:04:05Z); container logs: cannot ship: …
 
 public struct ContainerNotice: Hashable, Sendable, CustomStringConvertible {
-    /// The names are stored, so they never change.
+    /// The kinds of notice. Their raw values are stored, so they never change.
     public enum Kind: String, Sendable, CaseIterable {
         case readinessProbe, livenessProbe, startupProbe, crashLoop, outOfMemory, cannotShip
         /// The container has ended for good, or keeps failing its requests.
@@ -13,7 +13,7 @@ public struct ContainerNotice: Hashable, Sendable, CustomStringConvertible {
         case unsentLogs
         /// An adapter rejects an input, or finds a field in none of its records.
         case cannotConvert
-        /// An adapter has taken an input for whole without knowing that its writer was done.
+        /// An adapter has treated an input as complete without knowing that its writer had finished.
         case cannotVerify
         /// The container would use more CPU than its limit allows.
         case throttled
@@ -23,9 +23,10 @@ public struct ContainerNotice: Hashable, Sendable, CustomStringConvertible {
         case noMaster
         /// A worker cannot reserve jobs, or cannot start its command.
         case cannotWork
-        /// An elector gets no answer from the keeper of its lease.
+        /// An elector gets no answer from the server that stores its lease.
         case cannotCampaign
-        /// The root of a standing service keeps answering without some shards.
+        /// The root of a standing service (a scatter-gather that keeps running and answers requests) keeps giving
+        /// answers that lack some shards.
         case partialAnswers
         /// The root of a scatter job has a shard that runs far longer than the others did.
         case slowShard
@@ -54,19 +55,20 @@ public struct ContainerNotice: Hashable, Sendable, CustomStringConvertible {
     }
 
     public static let textBytes: Int = 300
-    /// How often a container repeats a notice. Its node forgets one that is not repeated.
+    /// How often a container repeats a notice while the problem lasts. The node drops a notice that is no longer
+    /// repeated.
     public static let repeatInterval: TimeSpan = .seconds(10)
     private static let sinceMark: String = " (since "
 
     public let container: String
     public let kind: Kind
     public let text: String
-    /// In milliseconds since 1970.
+    /// When the problem began, in milliseconds since 1970.
     public let since: UInt64?
 
     public init(container: String, _ kind: Kind, _ text: String, since: UInt64? = nil) {
         (self.container, self.kind, self.since) = (container, kind, since)
-        // Semicolons separate the parts of a message.
+        // Replace control characters, and also semicolons, which separate the notices in a pod's message.
         let bytes: [UInt8] = text.clipped(ContainerNotice.textBytes).utf8.map {
             $0 == UInt8(ascii: ";") ? UInt8(ascii: ",") : $0 < 32 ? UInt8(ascii: " ") : $0
         }
@@ -82,7 +84,7 @@ public struct ContainerNotice: Hashable, Sendable, CustomStringConvertible {
 /// What a node has found wrong with a pod. The message of the pod's status says the same to people.
 public struct PodFindings: Hashable, Sendable {
     public var notices: [ContainerNotice]
-    /// The pod wanted the newest image, and got the one that the cluster had.
+    /// The pod asked for the newest image, but its registry was unavailable, so it got the cluster's stored copy.
     public var hasOutdatedImage: Bool
 
     public init(notices: [ContainerNotice] = [], hasOutdatedImage: Bool = false) {

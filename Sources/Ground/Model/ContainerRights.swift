@@ -1,5 +1,5 @@
-/// The rights that `securityContext` gives a container with an image of its own. Containers of `localhost/host`
-/// have no rights at all.
+/// The rights that `securityContext` gives a container with an image of its own. Containers that use the host's file
+/// system (the image `localhost/host`) get no privileges at all.
 public struct ContainerRights: Hashable, Sendable {
     /// The user and the group instead of those that the image names.
     public var user: UInt32?
@@ -7,16 +7,16 @@ public struct ContainerRights: Hashable, Sendable {
     /// The container does not start if its user is root.
     public var mustNotBeRoot = false
     public var hasReadOnlyRoot = false
-    /// No program of the container can get more rights than it has, also not by a file's setuid bit.
+    /// No program of the container can gain privileges, not even through a file's setuid bit.
     public var neverGainsRights = false
-    /// Names of capabilities, without `CAP_`. `ALL` stands for all.
+    /// Names of the capabilities to drop and to add, without `CAP_`. `ALL` stands for all.
     public var dropped: [String] = []
     public var added: [String] = []
 
     public init() {}
 
-    /// The capabilities that the container's root has, one bit each as the kernel numbers them. Without changes they are those that
-    /// most container runtimes give.
+    /// The capabilities of the container's root user, as a bit mask in the kernel's numbering. If none are dropped or
+    /// added, they are the defaults of most container runtimes.
     public var capabilities: UInt64 {
         func bits(_ names: [String]) -> UInt64 {
             names.reduce(0) { bits, name in
@@ -46,15 +46,15 @@ public struct ContainerRights: Hashable, Sendable {
 
 /// The groups that a pod's `securityContext` adds to those of each container with an image of its own.
 public struct PodGroups: Hashable, Sendable {
-    /// The most supplemental groups.
+    /// The maximum number of supplemental groups.
     public static let limit = 31
 
-    /// `fsGroup`: this group also owns the pod's emptyDir volumes and the data of its claims.
+    /// `fsGroup`: this group also owns the pod's emptyDir volumes and its PersistentVolumeClaims.
     public var ofVolumes: UInt32?
     public var supplemental: [UInt32] = []
 
     public init() {}
 
-    /// The group of the volumes comes first.
+    /// All of the pod's groups, with `fsGroup` first.
     public var all: [UInt32] { (ofVolumes.map { [$0] } ?? []) + supplemental }
 }

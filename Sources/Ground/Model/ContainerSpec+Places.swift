@@ -1,9 +1,9 @@
-// Places in a container that the node prepares, and that a leaf must know.
+// Directories in a container that the node prepares, and that a scatter job's leaf process must know.
 
 extension ContainerSpec {
-    /// Has the GPU driver's libraries under all their names, where NVIDIA's images look for them.
+    /// The directory that has the GPU driver's libraries under all their names. NVIDIA's images look for them there.
     public static let gpuLibraryDirectory: String = "/usr/local/nvidia/lib64"
-    /// Tells a leaf which directory belongs to its container alone: the temporary one, or `/` with an image. What is mounted below
-    /// it does not.
+    /// The environment variable that tells a leaf which directory is private to its container: the temporary directory,
+    /// or `/` if the container has its own image. Mounts below that directory are not private.
     public static let ownDirectoryVariable: String = "COTERIE_OWN_DIRECTORY"
 }

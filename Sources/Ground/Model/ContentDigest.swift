@@ -1,4 +1,4 @@
-/// The name of some content by its SHA-256 hash. Whoever has the name can check the content, wherever that comes from.
+/// A SHA-256 digest that identifies content. With the digest, content from any source can be verified.
 public struct ContentDigest: Hashable, Comparable, Sendable, CustomStringConvertible {
     static let prefix = "sha256:"
 

@@ -1,7 +1,7 @@
-// With `strict`, a doubt about a job's input or results is an error instead of a warning.
+// Turns a warning about a job's input or results into an error, for jobs with the `strict` option.
 
 extension CoterieError {
-    /// - Parameter doubt: the text of the warning, which has its remedy.
+    /// - Parameter doubt: the text of the warning, including its remedy.
     public init(doubt: String, code: Code = .badInput) {
         self.init(code, doubt, hint: "in a strict job this is an error")
     }

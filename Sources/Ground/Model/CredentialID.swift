@@ -1,5 +1,5 @@
-/// The public part of a credential: 64 random bits, which a client shows when it connects. The secret part is computed
-/// from them and the cluster's key.
+/// The public part of a credential: 64 random bits, which a client shows when it connects. The secret part is derived
+/// from this id and the cluster's issuing key.
 public struct CredentialID: Hashable, Comparable, Sendable, CustomStringConvertible {
     public var number: UInt64
 

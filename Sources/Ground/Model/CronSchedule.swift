@@ -4,7 +4,7 @@
 public struct CronSchedule: Hashable, Sendable {
     /// The schedule as it was written.
     public let text: String
-    /// The seconds of `@every PERIOD`. The fields then have no meaning. Needs feature level 3.
+    /// The seconds of `@every PERIOD`. The cron fields are then ignored. Needs feature level 3.
     public let period: UInt64?
     private let minutes: Field
     private let hours: Field
@@ -12,7 +12,7 @@ public struct CronSchedule: Hashable, Sendable {
     private let months: Field
     private let weekdays: Field
 
-    /// The allowed values as bits, and whether the field allows all of them.
+    /// A bit mask of the allowed values, and whether the field was written with `*` or `?`.
     private struct Field: Hashable, Sendable {
         var values: UInt64 = 0
         var isAny = false
@@ -55,7 +55,8 @@ public struct CronSchedule: Hashable, Sendable {
         "h": 3_600, "m": 60, "s": 1, "ms": 1e-3, "us": 1e-6, "\u{B5}s": 1e-6, "\u{3BC}s": 1e-6, "ns": 1e-9,
     ]
 
-    /// Reads a duration of Go, such as `1h30m` or `1.5h`. Like Kubernetes, drops fractions of a second and makes it at least one.
+    /// Reads a duration in Go's syntax, such as `1h30m` or `1.5h`, and returns whole seconds. As in Kubernetes,
+    /// fractions of a second are dropped, and the result is at least 1.
     private static func seconds(in duration: Substring) -> UInt64? {
         func isDigit(_ character: Character) -> Bool { character.isASCII && (character.isNumber || character == ".") }
         var (total, rest): (Double, Substring) = (0, duration)
@@ -66,7 +67,7 @@ public struct CronSchedule: Hashable, Sendable {
             total += count * factor
             rest = rest.dropFirst(digits.count + unit.count)
         }
-        // The addend makes up for binary fractions that lie just below a whole number.
+        // Adding 1e-6 keeps a floating-point total just below a whole number from being rounded down.
         return total > 0 && total < 1e10 ? max(1, UInt64(total + 1e-6)) : nil
     }
 
@@ -103,8 +104,8 @@ public struct CronSchedule: Hashable, Sendable {
         return field
     }
 
-    /// The last time of the schedule that is after `start` and not after `end`. Looks back ten years at most.
-    /// Periods count from the minute `origin`, and a time within a minute is put off to the next full one.
+    /// The last time of the schedule that is after `start` and not after `end`. Looks back ten years at most. For
+    /// `@every`, the periods count from the minute `origin`, and the end of a period is rounded up to a full minute.
     public func latest(after start: UInt64, notAfter end: UInt64, origin: UInt64 = 0) -> UInt64? {
         guard end > start else { return nil }
         if let period {
@@ -131,7 +132,8 @@ public struct CronSchedule: Hashable, Sendable {
         let date = LogTime.civil(days: day)
         guard months.contains(date.month) else { return false }
         // 1 January 1970 was a Thursday.
-        let (isDay, isWeekday) = (days.contains(date.day), weekdays.contains((day + 4) % 7))
+        let isDay = days.contains(date.day)
+        let isWeekday = weekdays.contains((day + 4) % 7)
         return days.isAny || weekdays.isAny ? isDay && isWeekday : isDay || isWeekday
     }
 }

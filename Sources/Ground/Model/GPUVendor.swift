@@ -2,12 +2,12 @@
 public enum GPUVendor: UInt8, Hashable, Sendable, CaseIterable {
     case nvidia = 1, amd = 2
 
-    /// Its resource in manifests, and its kind in files of the Container Device Interface.
+    /// The vendor's resource name in manifests, which is also its kind in Container Device Interface files.
     public var resource: String { "\(self).com/gpu" }
 
     /// The resource that a GPU of any vendor satisfies, which is what `--gpus` asks for.
     public static let anyResource: String = "coterie.internal/gpu"
-    /// The most GPUs of one container, and of one node.
+    /// The maximum number of GPUs of one container, and of one node.
     public static let countLimit: UInt64 = 64
 }
 

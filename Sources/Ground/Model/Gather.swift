@@ -29,7 +29,8 @@ public struct GatherFailure: Hashable, Sendable {
     public var error: String
     /// The last part of the standard error of the last attempt's command.
     public var standardError: String
-    /// Nil from older releases, and in the replicated state below feature level 4. Rules use ``cause``.
+    /// The machine-readable cause, as it was recorded. Nil in failures from older releases, and in the replicated state
+    /// below feature level 4. To make decisions, use ``cause``, which derives a missing cause from `error`.
     public var recordedCause: Cause?
 
     public init(
@@ -79,7 +80,7 @@ public struct GatherProgress: Hashable, Sendable {
     public var bytesOut: UInt64
     /// The first ``failureLimit`` failures: the failure of the job as a whole, then those of shards, sorted by shard.
     public var failures: [GatherFailure]
-    /// How many of the successful shards came from the result cache; nil for a job without it.
+    /// How many of the successful shards came from the result cache; nil for a job that does not use the cache.
     public var reused: Int?
 
     public init(
@@ -118,9 +119,9 @@ public struct GatherProgress: Hashable, Sendable {
         if failures.count > GatherProgress.failureLimit { failures.removeLast() }
     }
 
-    /// Shortens the standard error of all failures until it has at most `limit` bytes in all. Short texts stay whole.
-    /// The others share the rest in pieces of at least 512 bytes, because shorter ones say little; the last may get
-    /// none.
+    /// Shortens the failures' standard error texts until they have at most `limit` bytes in total. Short texts stay
+    /// whole. A longer one gets an equal share of the remaining bytes, but at least 512, because a shorter excerpt is
+    /// of little use. So the bytes may run out, and the last failures then keep no text.
     public mutating func shortenStandardErrors(to limit: Int = GatherProgress.standardErrorBytes) {
         guard failures.reduce(0, { $0 + $1.standardError.utf8.count }) > limit else { return }
         var left = limit

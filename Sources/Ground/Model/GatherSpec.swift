@@ -1,7 +1,11 @@
-// The types within the description of a scatter job, whose properties are generated.
+// Types and constants of a scatter job's specification. Its stored properties are in generated code.
 
 extension ScatterGatherSpec {
-    /// The memory of a leaf's own process, with the results that it holds. It is added to the job's limit.
+    /// After the job's deadline, the merge of a partial result may still run for this long.
+    public static let mergeGrace: TimeSpan = .seconds(10)
+
+    /// The memory that Coterie's own process in a leaf needs, including the results that it buffers. This is added to
+    /// the job's memory limit.
     public static let leafOverheadBytes: UInt64 = 48 << 20
 
     /// How the input is split into shards.
@@ -20,7 +24,7 @@ extension ScatterGatherSpec {
 
     /// When to start a second attempt of a slow shard on another node.
     public enum Hedge: Hashable, Sendable, CustomStringConvertible {
-        /// Decides based on the times of the shards that are done.
+        /// Chooses the delay from the run times of the finished shards.
         case automatic
         case off
         case after(TimeSpan)

@@ -21,7 +21,8 @@ public struct Grid: Hashable, Sendable {
             switch self {
             case .text(let text): return text
             case .integers(let first, let step, _, let width):
-                // The result lies between the ends of the range, even if the product wraps around.
+                // Wrapping arithmetic is safe here: the product may overflow, but the final number lies within the
+                // range, so it is exact.
                 let number: Int64 = first &+ step &* Int64(index)
                 let digits = String(number.magnitude)
                 return (number < 0 ? "-" : "") + String(repeating: "0", count: max(0, width - digits.count)) + digits
@@ -32,7 +33,8 @@ public struct Grid: Hashable, Sendable {
     private struct Axis: Hashable {
         var name: String
         var values: [Values] = []
-        /// For each of `values`, how many values the axis has up to its end.
+        /// Cumulative counts: for each element of `values`, how many values the axis has up to and including that
+        /// element.
         var ends: [Int] = []
 
         var count: Int { ends.last ?? 0 }
@@ -44,7 +46,7 @@ public struct Grid: Hashable, Sendable {
 
     /// - Parameters:
     ///   - axes: each is `NAME=VALUES`.
-    ///   - limit: the most combinations.
+    ///   - limit: the maximum number of combinations.
     public init(_ axes: [String], limit: Int = ScatterGatherSpec.shardLimit) throws(CoterieError) {
         for text in axes {
             let axis: Axis = try Grid.axis(text, limit: limit)
@@ -69,7 +71,7 @@ public struct Grid: Hashable, Sendable {
         }
     }
 
-    /// For a grid that is repeated for each file, folder or row.
+    /// The variables of a shard when the whole grid is repeated for each input file, folder or row.
     public func repeatingVariables(ofShard shard: Int) -> [Variable] { variables(ofShard: shard % count) ?? [] }
 
     // MARK: - Parsing
@@ -121,7 +123,7 @@ public struct Grid: Hashable, Sendable {
         guard item.contains(where: isDigit), item.allSatisfy({ isDigit($0) || "+-.".utf8.contains($0) }),
             zip(item, item.dropFirst()).contains(where: { $0 == 46 && $1 == 46 })
         else { return nil }
-        // Between the numbers, each pair of dots leaves one empty part.
+        // Splitting `1..9..2` at single dots gives an empty part between each two numbers.
         let parts: [ArraySlice<UInt8>] = item.split(separator: 46, omittingEmptySubsequences: false)
         let numbers: [Int64] = parts.compactMap { Int64(String(decoding: $0, as: UTF8.self)) }
         guard parts.count == 2 * numbers.count - 1, numbers.count <= 3, parts[1].isEmpty,
@@ -131,7 +133,9 @@ public struct Grid: Hashable, Sendable {
                 text, "a range is FIRST..LAST or FIRST..LAST..STEP, in integers and with a positive step",
                 hint: "list other numbers between commas")
         }
-        let (first, last, step) = (numbers[0], numbers[1], numbers.count == 3 ? numbers[2] : 1)
+        let first = numbers[0]
+        let last = numbers[1]
+        let step = numbers.count == 3 ? numbers[2] : 1
         let steps: UInt64 = UInt64(bitPattern: max(first, last) &- min(first, last)) / UInt64(step)
         guard steps < UInt64(clamping: limit) else { throw tooLarge(text, limit: limit) }
         let ends: [[UInt8]] = [parts[0].filter(isDigit), parts[2].filter(isDigit)]

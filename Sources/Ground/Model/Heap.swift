@@ -41,8 +41,9 @@ public struct Heap<Order: HeapOrder>: Sendable {
         settle(item ?? items[position], from: position, in: &store)
     }
 
-    /// The number of items for which `isEarly` is true, counted up to `limit`. `isEarly` must be true for each item that
-    /// precedes one for which it is. Takes time in proportion to the result, not to the heap.
+    /// The number of items for which `isEarly` is true, counted up to `limit`. `isEarly` must be monotonic: if it is
+    /// true for an item, it must be true for all smaller items. Takes time in proportion to the result, not to the
+    /// heap.
     public func count(upTo limit: Int, while isEarly: (Order.Item) -> Bool) -> Int {
         var count = 0
         var open = [0]
@@ -87,8 +88,9 @@ public struct Heap<Order: HeapOrder>: Sendable {
         return hole
     }
 
-    /// Moves the smaller child of each level up into the hole, and so the hole down to a leaf. An item that is put in the
-    /// place of another is usually large, so to look for its place from there takes the fewest comparisons.
+    /// Moves the hole down to a leaf of the tree, by moving the smaller child up at each level. The caller then sifts
+    /// the replacement item up from there. That item is usually large and belongs near the bottom, so this takes fewer
+    /// comparisons than sifting it down.
     private mutating func sink(from hole: Int, in store: inout Order.Store) -> Int {
         var hole = hole
         while true {

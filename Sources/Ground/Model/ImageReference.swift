@@ -1,4 +1,5 @@
-/// The value of a container's `image:`. Names mean what they mean elsewhere: `nginx` is `docker.io/library/nginx:latest`.
+/// The value of a container's `image:`. Names have the same defaults as in Docker: `nginx` is
+/// `docker.io/library/nginx:latest`.
 public struct ImageReference: Hashable, Sendable, CustomStringConvertible {
     /// The name that stands for the host's own file system, mounted read-only.
     public static let host = "localhost/host"
@@ -6,9 +7,9 @@ public struct ImageReference: Hashable, Sendable, CustomStringConvertible {
     private static let usualPlace = "docker.io"
     private static let usualFolder = "library/"
 
-    /// The registry with the path in it.
+    /// The registry's host and the image's path in it, such as `docker.io/library/nginx`.
     public let repository: String
-    /// Nil if only a digest was given.
+    /// The image's tag; nil if only a digest was given.
     public let tag: String?
     /// The hash of the image's manifest.
     public let digest: ContentDigest?
@@ -49,7 +50,7 @@ public struct ImageReference: Hashable, Sendable, CustomStringConvertible {
             && text.utf8.allSatisfy(isPlainNameByte)
     }
 
-    /// HOST or HOST:PORT.
+    /// Whether the text is a registry's address: HOST or HOST:PORT.
     private static func isPlace(_ text: String) -> Bool {
         let parts = text.split(separator: ":", omittingEmptySubsequences: false)
         guard parts.count <= 2, let host = parts.first, !hasMarkAtEdge(of: host), host.utf8.allSatisfy(isPlainNameByte)
@@ -72,7 +73,7 @@ public struct ImageReference: Hashable, Sendable, CustomStringConvertible {
     public var name: String { repository + (tag.map { ":" + $0 } ?? "") }
     public var description: String { name + (digest.map { "@\($0)" } ?? "") }
 
-    /// The name as people write it, without what everybody leaves out.
+    /// The name without the default prefixes `docker.io/` and `library/`.
     public var shortName: String {
         let usual = ImageReference.usualPlace + "/"
         var text = name
@@ -81,11 +82,13 @@ public struct ImageReference: Hashable, Sendable, CustomStringConvertible {
         return text
     }
 
-    /// The same image, whatever becomes of its tag.
+    /// The same reference with a digest, so that it names the same image even if the tag moves.
     public func pinned(to digest: ContentDigest) -> ImageReference { ImageReference(repository, tag, digest) }
 
     private init(_ repository: String, _ tag: String?, _ digest: ContentDigest) {
-        (self.repository, self.tag, self.digest) = (repository, tag, digest)
+        self.repository = repository
+        self.tag = tag
+        self.digest = digest
     }
 }
 

@@ -1,23 +1,24 @@
 // Turns the options of any client into the specification of a job. The options and their rules are generated from
-// `codegen/job_options.py`; this file has the terms that the rules use, and what is derived from several options.
+// `codegen/job_options.py`; this file has the helper properties that those rules use, and the values that depend on
+// several options.
 
-/// The Python client submits its jobs through HTTP.
+/// The interface through which a job is submitted. The Python client uses HTTP.
 public enum JobClient: Int, Sendable { case commandLine, manifest, http, swift }
 
 extension JobOptions {
     /// A rule that the options break.
     public struct Finding: Hashable, Sendable {
-        /// The client's name of the option at fault, which is the subject of the message.
+        /// The option at fault, spelled as in this client. The error text begins with this name.
         public var option: String?
         public var message: String
         public var hint: String?
-        /// The job can run nevertheless.
+        /// Whether the job can run although the rule is broken.
         public var isWarning: Bool
 
         var error: CoterieError { CoterieError(.badInput, option.map { "\($0) \(message)" } ?? message, hint: hint) }
     }
 
-    /// Throws the first refusal, and returns the warnings.
+    /// Throws the first broken rule that is an error, and returns the warnings.
     @discardableResult
     public func check() throws(CoterieError) -> [String] {
         let findings: [Finding] = findings
@@ -25,8 +26,8 @@ extension JobOptions {
         return findings.map(\.error.description)
     }
 
-    /// Does not check the rules.
-    /// - Parameter id: used if the options have no name.
+    /// Builds the job's specification, without checking the rules.
+    /// - Parameter id: the job's name if the options have none.
     public func spec(id: String) throws(CoterieError) -> ScatterGatherSpec {
         var spec = ScatterGatherSpec(name: name ?? id, leaf: "", sharder: try sharder() ?? .lines(1))
         copy(into: &spec)
@@ -35,7 +36,7 @@ extension JobOptions {
         return spec
     }
 
-    /// Nil if none is given, and the client has no fixed default.
+    /// The way of splitting the input. Nil if the options choose none and the client has no fixed default.
     public func sharder() throws(CoterieError) -> ScatterGatherSpec.Sharder? {
         if let lines { return .lines(lines) }
         if let shards { return .shards(shards) }
@@ -50,16 +51,17 @@ extension JobOptions {
 
     static let allSharders: [JobOption] = [.lines, .shards, .bytes, .index, .args, .shardFiles, .rows, .grid]
 
-    /// The names of all sharders that the client has.
+    /// The names of all sharding options that this client offers.
     public var sharderNames: [String] { JobOptions.allSharders.compactMap { $0.names[client.rawValue] } }
 
-    /// Those that are given. A grid over files or rows is none of its own.
+    /// The sharding options that are set. A grid does not count if it is combined with files or rows.
     public var sharders: [JobOption] {
         let given: [Bool] = [
             lines != nil, shards != nil, bytes != nil, index != nil, args, hasShardFiles, hasRows,
             !grid.isEmpty && !hasFileShards && !hasRows,
         ]
         return zip(JobOptions.allSharders, given).filter(\.1).map(\.0) + (fromFiles.isEmpty ? [] : [.fromFiles])
+            + (each.isEmpty ? [] : [.each])
     }
 
     var recordKinds: [JobOption] {
@@ -67,7 +69,7 @@ extension JobOptions {
         return zip([.csv, .recordStart, .recordLines, .nulTerminated], given).filter(\.1).map(\.0)
     }
 
-    var hasFileShards: Bool { hasShardFiles || !fromFiles.isEmpty }
+    var hasFileShards: Bool { hasShardFiles || !fromFiles.isEmpty || !each.isEmpty }
     var takesRecords: Bool { index == nil && grid.isEmpty && !hasFileShards && !hasRows }
     var headerLines: Int { header ?? (csv ? 1 : 0) }
     var hasRecordFormat: Bool { !recordKinds.isEmpty || headerLines > 0 }
@@ -77,7 +79,7 @@ extension JobOptions {
             .map(\.key.debugDescription).sorted().joined(separator: ", ")
     }
 
-    /// Those of `env` that the grid sets too.
+    /// The names of the variables that both `env` and the grid set, separated by commas.
     var gridVariables: String {
         grid.map { String($0.prefix { $0 != "=" }) }.filter { env[$0] != nil }.joined(separator: ", ")
     }

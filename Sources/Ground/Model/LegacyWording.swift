@@ -1,14 +1,17 @@
-// The sentences in which releases up to 0.3.0 gave causes, in their records and to their peers. Only this file reads a cause from
-// one of Coterie's own texts. Never reword anything here: stored data has these words, and nodes of two releases must read it alike.
+// Releases up to 0.3.0 stored and sent the reasons for failures only as English sentences. This file maps those
+// sentences to machine-readable ``Cause`` values; no other code may parse Coterie's own messages for that purpose.
+// Never reword anything here: stored data has these words, and nodes of two releases must read it alike.
 
 public enum LegacyWording {
     // MARK: - Scatter jobs
 
-    /// The messages between a leaf and its root have no field for a cause, so these words mark it there in all releases.
+    /// The messages between a leaf and its root have no field for a cause. So every release, including this one,
+    /// recognises three causes by the following texts.
     public static let misalignedAnswers: String = "any earlier answers may belong to other shards"
     public static let outOfMemory: String = "out of memory: one of its processes was killed; raise --memory"
     public static let notStored: String = "the node could not store its output: "
-    /// A stored result has no such field either, and clients of all releases read it. These words end its standard error.
+    /// A stored result has no field for a cause either, and clients of all releases read it. This text, at the end of
+    /// the result's standard error, says that leftover processes were killed.
     public static let killedProcesses: String =
         "processes that the command had left running were killed, so their output may be incomplete; "
         + "end the command with `wait`, or stop them"
@@ -29,7 +32,7 @@ public enum LegacyWording {
         }
     }
 
-    /// For a line of the scheduler, or the obstacle of a job's root.
+    /// The cause in the scheduler's explanation of why a pod waits, or in a root's explanation of why its job waits.
     static func cause(ofWait text: String) -> Cause {
         if text.hasPrefix(noRoom) { return .noRoom }
         return placement.first { text.contains($0.words) }?.cause ?? .other
@@ -59,7 +62,7 @@ public enum LegacyWording {
 
     // MARK: - Requests that older nodes do not know
 
-    public static func isUnknownOrder(_ error: CoterieError) -> Bool {
+    public static func isUnknownAdminRequest(_ error: CoterieError) -> Bool {
         error.code == .badInput && error.message.hasPrefix("unknown order")
     }
 
@@ -69,7 +72,8 @@ public enum LegacyWording {
 
     // MARK: - Pods
 
-    /// Why `coterie-init` has not started a command. A pod keeps its init through an upgrade, and all of them report only a text.
+    /// The cause in an error from `coterie-init` (a pod's first process) about a command that it could not start. Every
+    /// release of `coterie-init` reports only a text, and a pod keeps its old `coterie-init` through an upgrade.
     public static func cause(ofExecError message: String) -> Cause? {
         if message == "the container does not run" { return .containerNotRunning }
         return message.hasPrefix("run ") ? .programNotStarted : nil
@@ -92,7 +96,8 @@ public enum LegacyWording {
         ("has a slow shard", .slowShard),
     ]
 
-    /// Works on bytes, because a combining character in a text would merge with the separator before it.
+    /// Parses one notice. Works on bytes, because a combining character in a text would merge with the separator before
+    /// it.
     private static func notice(_ part: ArraySlice<UInt8>) -> ContainerNotice? {
         let sinceMark: String.UTF8View = " (since ".utf8
         var rest: ArraySlice<UInt8> = part.drop { $0 == UInt8(ascii: " ") }
@@ -104,7 +109,7 @@ public enum LegacyWording {
         guard let found = noticeKinds.first(where: { rest.starts(with: $0.words.utf8) }) else { return nil }
         rest = rest.dropFirst(found.words.utf8.count)
         var since: UInt64?
-        // The end consists of the mark, a time of 20 bytes, and the closing parenthesis.
+        // A notice may end with `sinceMark`, a timestamp of 20 bytes, and a closing parenthesis.
         let end: ArraySlice<UInt8> = rest.suffix(sinceMark.count + 21)
         if end.starts(with: sinceMark),
             let time = LogTime.nanoseconds(String(decoding: end.suffix(21).prefix(19), as: UTF8.self) + ".000000000Z")

@@ -32,9 +32,10 @@ public enum LogTime {
             let minute = number(14..<16), let second = number(17..<19), let fraction = number(20..<29), year >= 1970,
             (1...12).contains(month), (1...31).contains(day), hour < 24, minute < 60, second < 60
         else { return nil }
-        let value =
-            UInt64(days(year, month, day) * 86_400 + hour * 3_600 + minute * 60 + second) * 1_000_000_000
-            + UInt64(fraction)
+        let seconds = UInt64(days(year, month, day) * 86_400 + hour * 3_600 + minute * 60 + second)
+        // 64 bits of nanoseconds end in the year 2554.
+        guard seconds < UInt64.max / 1_000_000_000 else { return nil }
+        let value = seconds * 1_000_000_000 + UInt64(fraction)
         return self.text(nanoseconds: value) == text ? value : nil
     }
 

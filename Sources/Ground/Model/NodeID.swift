@@ -29,8 +29,9 @@ public struct NodeID: Hashable, Comparable, Sendable, CustomStringConvertible {
     public var description: String { hexadecimal(high) + hexadecimal(low) }
 }
 
-/// One run of an agent: 64 random bits, made when the process starts and stored nowhere. A copy of a data directory has
-/// the id and the start counter of the original. This value tells the two processes apart.
+/// One run of an agent: 64 random bits, made when the process starts and stored nowhere. If a data directory is copied,
+/// the agents on the original and on the copy have the same node id and the same count of starts. Only the run id tells
+/// them apart.
 public struct RunID: Hashable, Sendable {
     public var rawValue: UInt64
 

@@ -28,8 +28,8 @@ extension String {
         self = String(decoding: whole, as: UTF8.self).ending(bytes: limit)
     }
 
-    /// At most the last `limit` bytes of UTF-8. Starts at the beginning of a line, if at least half of the bytes
-    /// remain.
+    /// At most the last `limit` bytes of UTF-8. If the text is cut, the partial first line is dropped too, unless that
+    /// would leave less than half of `limit`.
     public func ending(bytes limit: Int) -> String {
         guard utf8.count > limit else { return self }
         var start = utf8.index(utf8.endIndex, offsetBy: -limit)

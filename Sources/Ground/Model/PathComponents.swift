@@ -1,6 +1,7 @@
-// Paths as the kernel reads them. It sees bytes, while Swift compares characters: a slash that is followed by a combining accent, or
-// that follows some letters of other scripts, is no "/" for `split(separator: "/")` and `hasPrefix("/")`. With such a name, somebody
-// else's path could lead where its checks do not look.
+// Path operations that agree with the kernel. The kernel sees bytes, while Swift compares whole characters (grapheme
+// clusters). A slash can merge with an adjacent scalar, such as a combining accent, into one character.
+// `split(separator: "/")` and `hasPrefix("/")` then miss that slash. An untrusted path could use such a name to bypass
+// checks.
 
 extension StringProtocol {
     public var isAbsolutePath: Bool { utf8.first == UInt8(ascii: "/") }
@@ -11,7 +12,8 @@ extension StringProtocol {
             .map { String(decoding: $0, as: UTF8.self) }
     }
 
-    /// Whether the path stays where it begins: it is relative, and has no `.`, no `..` and no doubled slash.
+    /// Whether the path stays below its starting directory: it is relative, and has no `.`, no `..` and no doubled
+    /// slash.
     public var isPlainRelativePath: Bool {
         !isEmpty && pathComponents(omittingEmpty: false).allSatisfy { !$0.isEmpty && $0 != "." && $0 != ".." }
     }

@@ -21,7 +21,7 @@ public struct CIDR: Hashable, Sendable, CustomStringConvertible {
 
     /// The number of addresses in the range.
     public var count: UInt64 { 1 << UInt64(32 - prefix) }
-    /// The range with its first address.
+    /// The same range, with the host bits of the address cleared.
     public var range: CIDR { CIDR(address: address & ~UInt32(count - 1), prefix: prefix) }
     public var addressText: String { SocketAddress(host: .v4(address), port: 0).hostText }
     public var description: String { "\(addressText)/\(prefix)" }
@@ -32,13 +32,16 @@ public struct CIDR: Hashable, Sendable, CustomStringConvertible {
 
 /// The range from which each pod of a cluster gets an address.
 public enum PodNetwork {
-    /// The smallest range has an address for each of the 10,000 pods that a cluster may have.
+    /// The allowed prefix lengths. Even the smallest range, a /18, has an address for each of the 10,000 pods that a
+    /// cluster may have.
     public static let prefixes = 8...18
 
-    /// The name server of all pods. The node's proxy answers if the cluster has a Service, and otherwise the host's name server.
+    /// The address of the name server in every pod, 192.0.0.3. If the cluster has a Service, the node's Service proxy
+    /// answers queries to it. Otherwise they go to the host's name server.
     public static let resolver: UInt32 = 0xC000_0003
 
-    /// "This host", loopback, link-local, the addresses of gateways and relays, multicast and above.
+    /// Ranges that pods cannot use: "this host", loopback, link-local, the addresses of gateways and relays, multicast
+    /// and above.
     private static let reserved = ["0.0.0.0/8", "127.0.0.0/8", "169.254.0.0/16", "192.0.0.0/24", "224.0.0.0/3"]
         .compactMap { CIDR(text: $0) }
 

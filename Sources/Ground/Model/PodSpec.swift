@@ -23,7 +23,7 @@ public struct PodSpec: Hashable, Sendable {
     /// Maximum running time of the pod, after which it fails.
     public var activeDeadline: TimeSpan?
     public var affinity = Affinity()
-    /// Further names in /etc/hosts, by their addresses.
+    /// Additional entries for the pod's /etc/hosts.
     public var hostAliases: [HostAlias] = []
     public var groups = PodGroups()
     /// The names of Secrets with logins for registries (`imagePullSecrets`).
@@ -55,16 +55,16 @@ public struct PodSpec: Hashable, Sendable {
 
     public static let defaultGracePeriod = TimeSpan.seconds(30)
 
-    /// The ports of the node that lead to the pod.
+    /// The container ports that are published on a port of the node (`hostPort`).
     public var hostPorts: [ContainerPort] {
         hostNetwork ? [] : allContainers.flatMap(\.ports).filter { $0.hostPort != nil }
     }
 
-    /// The init containers first, as everywhere where containers have numbers.
+    /// All containers, with the init containers first. Containers are numbered in this order everywhere.
     public var allContainers: [ContainerSpec] { initContainers + containers }
 
-    /// Whether a running pod becomes like another one if only some of its containers are replaced, while at least one goes on.
-    /// `changingFiles`: whether the files of ConfigMaps and Secrets may differ, which needs feature level 3.
+    /// Whether a running pod can be updated in place to `other`, by replacing some containers while at least one keeps
+    /// running. `changingFiles`: whether the files of ConfigMaps and Secrets may differ, which needs feature level 3.
     public func canBecome(_ other: PodSpec, changingFiles: Bool) -> Bool {
         guard self != other, changingFiles || volumes == other.volumes, differsOnlyInContainers(from: other) else {
             return false
@@ -73,9 +73,10 @@ public struct PodSpec: Hashable, Sendable {
         return lastingContainers.contains { !replaced.contains($0.name) }
     }
 
-    /// Whether the node of a running pod can make it like another one by replacing containers. Everything that was made for the whole
-    /// pod has to be equal: volumes, network, permissions, and the resources for which its node was chosen. Only the files of a
-    /// ConfigMap or Secret may differ, if containers mount them and none of those is a plain init container.
+    /// Whether the node of a running pod can update it to `other` by replacing containers. Everything that was made for
+    /// the whole pod has to be equal: volumes, network, permissions, and the resources for which its node was chosen.
+    /// The one exception is the files of a ConfigMap or Secret volume. They may differ if some container mounts the
+    /// volume, and no init container other than a sidecar does.
     public func differsOnlyInContainers(from other: PodSpec) -> Bool {
         var rest = other
         (rest.initContainers, rest.containers) = (initContainers, containers)
@@ -97,7 +98,7 @@ public struct PodSpec: Hashable, Sendable {
         Set(zip(volumes, other.volumes).filter { $0 != $1 }.map(\.0.name))
     }
 
-    /// The names of the containers that are different in another specification, or mount a volume that is.
+    /// The names of the containers that differ in `other`, or that mount a volume that differs.
     public func containersReplaced(by other: PodSpec) -> Set<String> {
         let changed = volumesChanged(by: other)
         let pairs = zip(allContainers, other.allContainers)
@@ -118,7 +119,8 @@ public struct PodSpec: Hashable, Sendable {
         for i in initContainers.indices { set(&initContainers[i]) }
     }
 
-    /// The namespace for which the manifest was written. The names of other namespaces are NAME.NAMESPACE.
+    /// The namespace for which the manifest was written. Outside the default namespace, objects are stored under the
+    /// name NAME.NAMESPACE.
     public var namespace: String { labels[PodSpec.namespaceLabel] ?? PodSpec.defaultNamespace }
 
     /// The name without its namespace, as the programs of the pod expect it.
@@ -133,16 +135,17 @@ public struct PodSpec: Hashable, Sendable {
     /// Name of an annotation that, with the value `true`, keeps the pod from ever running twice at the same time.
     public static let singleAnnotation = "coterie.internal/single"
 
-    /// Name of an annotation that says, with `true` or `false`, whether the readiness probes of a pod with an elector pass only while
-    /// the pod leads.
+    /// Name of an annotation that says, with `true` or `false`, whether the readiness probes of a pod with an elector
+    /// (the sidecar for leader election) pass only while the pod is the leader.
     public static let readyOnlyAsLeaderAnnotation: String = "coterie.internal/ready-only-as-leader"
 
-    /// Name of an annotation that, with the value `none`, leaves the pod no way out to other hosts. Services still work.
+    /// Name of an annotation that, with the value `none`, blocks the pod's egress to other hosts. Services still work.
     public static let egressAnnotation = "coterie.internal/egress"
 
     public var hasEgress: Bool { annotations[PodSpec.egressAnnotation] != "none" }
 
-    /// Holds `dnsPolicy`, if that has an effect. As an annotation, it is readable by nodes and clients of every release.
+    /// Name of the annotation that holds `dnsPolicy`, if the policy has an effect. An annotation is used instead of a
+    /// new field so that older nodes and clients can still decode the pod.
     public static let dnsPolicyAnnotation: String = "coterie.internal/dns-policy"
     public static let hostDNSPolicy: String = "ClusterFirstWithHostNet"
 
@@ -150,15 +153,16 @@ public struct PodSpec: Hashable, Sendable {
         hostNetwork && annotations[PodSpec.dnsPolicyAnnotation] == PodSpec.hostDNSPolicy
     }
 
-    /// Name of an annotation that asks for listeners on the pod's localhost, for containers that connect from the
-    /// host's network: `coterie.internal/listen: "CONTAINER=6379[,CONTAINER=PORT…]"`.
+    /// Name of an annotation that lets a container in the host's network accept connections on the pod's localhost, by
+    /// giving it listening sockets there: `coterie.internal/listen: "CONTAINER=6379[,CONTAINER=PORT…]"`.
     public static let listenAnnotation = "coterie.internal/listen"
 }
 
 extension String {
     /// The text without the last occurrence of a part.
     fileprivate func removing(_ part: String) -> String {
-        let (all, part) = (Array(utf8), Array(part.utf8))
+        let all = Array(utf8)
+        let part = Array(part.utf8)
         guard all.count > part.count,
             let at = (0...(all.count - part.count)).last(where: { all[$0..<$0 + part.count].elementsEqual(part) })
         else { return self }
@@ -182,9 +186,9 @@ public enum RestartPolicy: String, Sendable, CaseIterable {
     case never = "Never"
 }
 
-/// When the registry of an image is asked.
+/// When an image is pulled from its registry.
 public enum PullPolicy: String, Sendable, CaseIterable {
-    /// If the cluster does not have the image.
+    /// Only if the cluster does not have the image.
     case ifNotPresent = "IfNotPresent"
     /// Before each start of a pod, because the tag may have moved on.
     case always = "Always"
@@ -209,7 +213,7 @@ public struct ContainerSpec: Hashable, Sendable {
     public var startupProbe: Probe?
     public var livenessProbe: Probe?
     public var readinessProbe: Probe?
-    /// Runs as soon as the container does. Before its end the container counts as not started.
+    /// A hook that runs as soon as the container starts. The container counts as started only when the hook has ended.
     public var postStart: LifecycleHook?
     /// Runs before the container gets its SIGTERM, within the grace period.
     public var preStop: LifecycleHook?
@@ -243,8 +247,9 @@ public struct EnvironmentVariable: Hashable, Sendable {
         /// A value from the pod itself (`fieldRef`): `metadata.name`, `metadata.namespace`, `spec.nodeName`,
         /// `status.podIP`, `status.hostIP`, `metadata.labels['KEY']`, `metadata.annotations['KEY']`.
         case field(String)
-        /// An amount of a container (`resourceFieldRef`), such as `limits.memory`, in units of `divisor` bytes or thousandths of a
-        /// core. Without a container, that of the variable is meant.
+        /// A resource request or limit of a container (`resourceFieldRef`), such as `limits.memory`, divided by
+        /// `divisor`. The divisor is in bytes for memory, and in thousandths of a core for CPU. If `container` is nil,
+        /// the container that has the variable is meant.
         case resource(String, container: String?, divisor: UInt64)
         /// A key of a ConfigMap or Secret (`configMapKeyRef`, `secretKeyRef`): the key, the object, and the value when
         /// the pod was applied. Only the container may see the value.
@@ -265,12 +270,13 @@ public struct Volume: Hashable, Sendable {
         /// A directory that exists as long as the pod, on disk or in memory (tmpfs). `sizeLimit` is in bytes.
         case emptyDir(inMemory: Bool, sizeLimit: UInt64?)
         case hostPath(String, type: String?)
-        /// Files from a ConfigMap or Secret: relative path to content. Pods of earlier builds have no
-        /// origin.
+        /// Files from a ConfigMap or Secret: maps each relative path to its content. `from` is nil in pods that earlier
+        /// builds stored.
         case files([String: [UInt8]], from: FileOrigin? = nil)
         /// The data of a PersistentVolumeClaim.
         case claim(VolumeClaimUse)
-        /// Files that tell the pod about itself (`downwardAPI`): relative path to a field or an amount.
+        /// Files that tell the pod about itself (`downwardAPI`): maps each relative path to a field of the pod or a
+        /// resource amount.
         case fields([String: EnvironmentVariable.Source])
         /// The files of several sources, each ``files(_:from:)`` or ``fields(_:)``, in one directory.
         case projected([Source])
@@ -336,7 +342,7 @@ public struct VolumeMount: Hashable, Sendable {
 public struct ContainerPort: Hashable, Sendable {
     public var name: String?
     public var port: UInt16
-    /// A port of the node that leads to this one.
+    /// A port of the node that is forwarded to this container port.
     public var hostPort: UInt16?
 
     public init(name: String? = nil, port: UInt16, hostPort: UInt16? = nil) {
@@ -352,10 +358,11 @@ public struct Resources: Hashable, Sendable {
     public var memoryBytes: UInt64?
     /// Thousandths of a CPU core.
     public var cpuMilli: UInt64?
-    /// The most that the container may write outside of volumes. Nil: ``defaultStorageBytes`` with an image of its own, else unlimited.
+    /// The maximum number of bytes that the container may write outside of volumes. Nil means ``defaultStorageBytes``
+    /// for a container with its own image, and no limit for one that uses the host's file system.
     public var storageBytes: UInt64?
     public static let defaultStorageBytes: UInt64 = 10 << 30
-    /// The amounts that placement counts. Nil: as much as the limit.
+    /// The resource requests, which the scheduler reserves on the node. Nil means the same as the limit.
     public var requestedMemoryBytes: UInt64?
     public var requestedCPUMilli: UInt64?
     /// Whole GPUs that the container has to itself, and their vendor if it matters.

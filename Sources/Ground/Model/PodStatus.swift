@@ -1,15 +1,16 @@
 /// The state of a pod, as reported by its node.
 public struct PodStatus: Hashable, Sendable {
-    /// The reason of a pod whose node cannot enforce its resource limits.
+    /// The `reason` of a pod whose node cannot enforce its resource limits.
     public static let limitNotEnforceable: String = "LimitNotEnforceable"
-    /// The reason of a pod whose node cannot run it in its shared directory.
+    /// The `reason` of a pod whose node does not share the submitter's directory, in which the pod's job must run
+    /// (`--here`).
     public static let directoryNotShared: String = "DirectoryNotShared"
-    /// The reasons of a pod whose specification its node finds unusable.
+    /// The `reason` values of a pod whose specification its node finds unusable.
     public static let refusalReasons: Set<String> = [
         "InvalidAnnotation", "InvalidContainer", "InvalidDevice", "InvalidImage", "InvalidImageName", "InvalidMount",
         "InvalidName", "InvalidPod", "InvalidVolume",
     ]
-    /// The reasons of a pod that cannot get its image.
+    /// The `reason` values of a pod that cannot get its image.
     public static let imageFailureReasons: Set<String> = [
         "ErrImageNeverPull", "ImageNotAvailable", "ImagePullBackOff", "InvalidImage", "InvalidImageName",
     ]
@@ -32,7 +33,9 @@ public struct PodStatus: Hashable, Sendable {
     public var sandbox: String
     /// When the node started the pod, in milliseconds since 1970.
     public var startedAt: UInt64?
-    /// Empty from older releases, and in the replicated state below feature level 4. Rules use ``findings``.
+    /// The problems that the node has found with the pod, as structured values. Empty in a status from an older
+    /// release, and in the replicated state below feature level 4. To make decisions, use ``findings``, which parses
+    /// `message` if this is empty.
     public var recordedFindings: PodFindings = PodFindings()
 
     public init(
@@ -76,8 +79,8 @@ public struct ContainerStatus: Hashable, Sendable {
     public var state: State
     public var ready: Bool
     public var restartCount: Int
-    /// How many of those restarts were in-place updates. Zero from older releases, and in the replicated state below feature
-    /// level 4.
+    /// How many of the restarts in `restartCount` were in-place updates. Zero from older releases, and in the
+    /// replicated state below feature level 4.
     public var updateCount: Int = 0
     /// Whether this is an init container. Native sidecars count as such.
     public var isInit: Bool

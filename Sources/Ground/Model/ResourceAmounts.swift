@@ -7,7 +7,7 @@ public struct ResourceAmounts: Hashable, Sendable {
     /// The vendor of a node's GPUs.
     public var gpuVendor: GPUVendor?
 
-    /// Larger numbers of a pod count as this one. So the sum over all pods of a cluster does not overflow.
+    /// Amounts are capped at this value, so that the sum over all pods of a cluster does not overflow.
     private static let largest: UInt64 = 1 << 48
 
     public init(memoryBytes: UInt64 = 0, cpuMilli: UInt64 = 0, gpus: UInt64 = 0) {
@@ -22,15 +22,16 @@ public struct ResourceAmounts: Hashable, Sendable {
             gpus: min(a.gpus + b.gpus, largest))
     }
 
-    /// The larger of each.
+    /// The maximum of the two amounts, for each resource.
     private func combined(_ other: ResourceAmounts) -> ResourceAmounts {
         ResourceAmounts(
             memoryBytes: max(memoryBytes, other.memoryBytes), cpuMilli: max(cpuMilli, other.cpuMilli),
             gpus: max(gpus, other.gpus))
     }
 
-    /// The amounts that a pod needs on its node, by the rules of Kubernetes: init containers run one after another, and sidecars beside
-    /// all that start later.
+    /// The amounts that a pod needs on its node, by the rules of Kubernetes: the highest total at any moment, given
+    /// that init containers run one at a time and that a sidecar keeps running beside all containers that start after
+    /// it.
     fileprivate init(of pod: PodSpec) {
         var sidecars = ResourceAmounts()
         var highest = ResourceAmounts()

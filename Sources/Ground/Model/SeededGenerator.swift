@@ -1,5 +1,6 @@
-/// The only source of randomness in the cores: xoshiro256** (Blackman and Vigna, 2018), seeded through SplitMix64.
-/// Equal seeds give equal sequences on every machine, so that a simulation can be repeated from its seed.
+/// The only source of randomness in the deterministic state machines: xoshiro256** (Blackman and Vigna, 2018), seeded
+/// through SplitMix64. Equal seeds give equal sequences on every machine, so that a simulation can be repeated from its
+/// seed.
 public struct SeededGenerator: RandomNumberGenerator, Sendable {
     private var s: (UInt64, UInt64, UInt64, UInt64)
 

@@ -11,7 +11,8 @@ public struct ServiceSpec: Hashable, Sendable {
         public var name: String?
         public var port: UInt16
         public var target: Target
-        /// The port on which every node serves others than pods. 0 if the cluster chooses it; nil for none.
+        /// The port on which every node accepts connections from clients outside pods. 0 if the cluster chooses it; nil
+        /// for none.
         public var nodePort: UInt16?
 
         public init(name: String? = nil, port: UInt16, target: Target, nodePort: UInt16? = nil) {
@@ -48,13 +49,15 @@ public struct ServiceSpec: Hashable, Sendable {
         self.kind = kind
     }
 
-    /// With this label and the value `true` in its selector, a Service leads only to a pod that holds its election. No pod has it.
+    /// A Service whose selector has this label with the value `true` routes only to a pod that has won its leader
+    /// election. No pod carries the label itself.
     public static let leaderLabel: String = "coterie.internal/leader"
 
     public var isForLeader: Bool { selector[ServiceSpec.leaderLabel] == "true" }
 
-    /// Whether the Service may lead to this pod. Only the selectors of other namespaces than `default` name their namespace.
-    /// No Service leads to a pod that runs under a user's account, since only that user may reach it.
+    /// Whether the Service may route to this pod. A selector without a namespace label means the namespace `default`.
+    /// No Service routes to a pod of a `--here` job, which runs under its submitter's account, because only that user
+    /// may reach the pod.
     public func selects(_ pod: PodSpec) -> Bool {
         pod.here == nil && !selector.isEmpty
             && selector[PodSpec.namespaceLabel] ?? PodSpec.defaultNamespace == pod.namespace
@@ -68,10 +71,11 @@ public struct ServiceSpec: Hashable, Sendable {
 
 /// The addresses of Services, which are those of the network 127.64.0.0/10. All pods have the same ones, on their own loopback interfaces.
 public enum ServiceAddress {
-    /// The port of each pod to which connections to Services are led.
-    public static let door: UInt16 = 15_001
+    /// The port in each pod to which connections to Services are redirected.
+    public static let listener: UInt16 = 15_001
 
-    /// The numbers of the pods of headless Services. Those of Services lie below, from 1 on.
+    /// Offsets from 127.64.0.0 that give addresses to the pods of headless Services. Services themselves use the lower
+    /// offsets, from 1.
     public static let podNumbers = 1 << 16..<1 << 22
 
     public static func text(_ number: Int) -> String {
@@ -87,7 +91,7 @@ public struct ServiceName: Hashable, Sendable {
     /// The name of the pod, if this is the name of one pod of a headless Service.
     public var pod: String?
 
-    /// `name` is that of the object.
+    /// `name` is the Service object's name: NAME, or NAME.NAMESPACE outside the default namespace.
     public init(address: String, object name: String, pod: PodSpec? = nil) {
         let parts = name.split(separator: ".", maxSplits: 1)
         self.address = address
@@ -98,11 +102,11 @@ public struct ServiceName: Hashable, Sendable {
 
     public var fullName: String { "\(name).\(namespace).svc.cluster.local" }
 
-    /// All forms of the name in a pod of this namespace, the shortest first.
+    /// All forms of the name that work in a pod of the namespace `pods`, the shortest first.
     public func forms(in pods: String) -> [String] {
         (pods == namespace ? [name] : []) + ["\(name).\(namespace)", "\(name).\(namespace).svc", fullName]
     }
 
-    /// The line of /etc/hosts in a pod of this namespace.
+    /// The line for /etc/hosts in a pod of the namespace `pods`.
     public func line(in pods: String) -> String { ([address] + forms(in: pods)).joined(separator: " ") + "\n" }
 }

@@ -1,26 +1,34 @@
 // What the options of a job mean for the numbering and the variables of its shards.
 
 extension ScatterGatherSpec {
-    /// How many shards each file, folder or row makes: one for each combination of the grid.
+    /// How many shards each file, folder or row makes: one for each combination of values in the parameter grid.
     public var shardsPerInput: Int { shardsAreFiles && !grid.isEmpty ? (try? Grid(grid).count) ?? 1 : 1 }
 
-    /// The count of `--index`, which a grid is not.
+    /// Whether the job's shards come from other jobs, so that its client sends no input.
+    public var takesInputFromJob: Bool { fromJob != nil || !eachJobs.isEmpty }
+
+    /// Whether the job takes data from other jobs, or waits for them.
+    public var hasSources: Bool { takesInputFromJob || !fileFrom.isEmpty || !afterJobs.isEmpty }
+
+    /// The number of shards given with `--index`. Nil for other sharders, and for a grid, which also uses an index.
     public var indexCount: Int? {
         if case .index(let count) = sharder, grid.isEmpty { count } else { nil }
     }
 
-    /// The variables that differ between jobs whose results the cache takes for equal. Their commands do not get them.
+    /// The variables that a job with the result cache does not give its commands, because they differ between jobs that
+    /// may share cached results.
     public var withheldVariables: [String] {
         guard cache else { return [] }
         return ["COTERIE_JOB", "COTERIE_DEADLINE_MILLISECONDS"]
             + (indexCount == nil ? ["COTERIE_SHARD", "COTERIE_SHARDS"] : [])
     }
 
-    /// The environment of the setup or a leaf command, given that of a job without the cache.
+    /// Adapts the environment of a setup or leaf command for a job that uses the result cache.
     public func withholding(_ variables: [String: String]) -> [String: String] {
         guard cache else { return variables }
         var variables: [String: String] = variables
-        // The root releases shards to the leaves before it has looked up all of them, and tells no total until then.
+        // With the cache, the root does not report the total number of shards until it has looked up all of them, but
+        // shards start earlier. So take the total from `--index`.
         if let indexCount, variables["COTERIE_SHARD"] != nil { variables["COTERIE_SHARDS"] = "\(indexCount)" }
         for name in withheldVariables { variables[name] = nil }
         return variables

@@ -1,12 +1,12 @@
-/// Marks a pod of a job that runs in its submitter's directory, under the submitter's account. Only the command that creates the
-/// job may contain such a pod, and the node that receives it fills in `account` and `owner`.
+/// Marks a pod of a job that runs in its submitter's directory, under the submitter's account. Only the command that
+/// creates the job may contain such a pod, and the node that receives that command fills in `account` and `owner`.
 public struct SharedDirectory: Hashable, Sendable {
-    /// Stands for the user of an agent that is not root.
+    /// The value of `account` that means the agent's own user, if the agent is not root.
     public static let agentAccount: String = ""
     public static let pathBytes: Int = 1_024
 
     public var path: String
-    /// Nil if the client cannot see the directory.
+    /// The directory's identity as the client sees it; nil if the client cannot see the directory.
     public var identity: DirectoryIdentity?
     public var account: String = SharedDirectory.agentAccount
     /// The owner of the job.
@@ -20,11 +20,13 @@ public struct SharedDirectory: Hashable, Sendable {
     }
 }
 
-/// Tells a directory from another one at the same path on another host. A network file system shows all hosts the same inode number.
-/// Hosts that were cloned from one disk have equal numbers too, so the client also advances the time of the last status change.
+/// Lets a node check that it sees the same directory as the client, and not another one at the same path. A network
+/// file system shows all hosts the same inode number. But hosts that were cloned from one disk have equal inode numbers
+/// too. So the client also updates the directory's status change time (ctime), and a separate copy would still show an
+/// older time.
 public struct DirectoryIdentity: Hashable, Sendable {
     public var inode: UInt64
-    /// Nanoseconds since 1970, by the file system's clock.
+    /// The status change time (ctime), in nanoseconds since 1970, by the file system's clock.
     public var changed: UInt64
 
     public init(inode: UInt64, changed: UInt64) { (self.inode, self.changed) = (inode, changed) }

@@ -1,5 +1,6 @@
-/// A limit that several holders share. Each may hold a multiple of what is still free, so nobody can take all of it, and a
-/// newcomer finds room however many others are at their limit.
+/// A limit that several holders share. A holder may take another unit only while it holds less than `ratio` times the
+/// capacity that is still free. So no holder can take everything, and a new holder is admitted however many others are
+/// at their limit.
 public struct SharedLimit<Holder: Hashable & Sendable>: Sendable {
     public let capacity: Int
     private var held: [Holder: Int] = [:]
@@ -7,7 +8,9 @@ public struct SharedLimit<Holder: Hashable & Sendable>: Sendable {
 
     public init(capacity: Int) { self.capacity = capacity }
 
-    /// - Parameter ratio: with 1 a single holder gets half of the capacity, and with 3 three quarters.
+    /// Whether the holder may take one more unit.
+    /// - Parameter ratio: with a ratio of 1, a single holder can get half of the capacity; with 3, it can get three
+    ///   quarters.
     public func admits(_ holder: Holder, ratio: Int = 1) -> Bool { held[holder] ?? 0 < (capacity - total) * ratio }
 
     public mutating func take(_ holder: Holder) {

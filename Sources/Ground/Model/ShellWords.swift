@@ -1,4 +1,4 @@
-// Quoting for the commands that hints and problems offer.
+// Shell quoting for the commands that error hints and problem reports suggest.
 
 /// The text as one word of a POSIX shell.
 public func shellQuoted(_ text: String) -> String {

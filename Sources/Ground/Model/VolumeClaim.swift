@@ -1,9 +1,9 @@
 // PersistentVolumeClaims: directories with names, which outlive the pods that use them. Each stays on one node.
 
-/// The terms of a claim.
+/// The size and access mode that a claim requests.
 public struct VolumeClaimTerms: Hashable, Sendable {
     public enum Access: String, Sendable, CaseIterable {
-        /// Several pods at the same time. They all run on the claim's node.
+        /// Several pods may use the claim at the same time. They all run on the claim's node.
         case oneNode = "ReadWriteOnce"
         case onePod = "ReadWriteOncePod"
     }
@@ -31,7 +31,7 @@ public struct VolumeClaimSpec: Hashable, Sendable {
 
 /// The use of a claim as a volume of a pod.
 public struct VolumeClaimUse: Hashable, Sendable {
-    /// The claim's name. If the claim is made for the pod, only the first part of the name.
+    /// The claim's name. If `template` is set, this is only a prefix, and the full name is NAME-POD.
     public var name: String
     public var isReadOnly: Bool
     /// If set, each pod has a claim NAME-POD of its own with these terms. The claim is created when the pod gets its first

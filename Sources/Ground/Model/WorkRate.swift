@@ -1,6 +1,7 @@
 /// Estimates the speed of work and the remaining time from recent progress, for display to people.
 public struct WorkRate: Sendable {
-    /// Samples older than this do not count, unless fewer than `fewest` items were completed since.
+    /// The speed is measured over this recent period. If fewer than `fewest` items were completed in it, the speed is
+    /// measured from the start instead.
     private static let window = TimeSpan.seconds(20)
     private static let fewest: UInt64 = 5
 

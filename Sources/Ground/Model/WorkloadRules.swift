@@ -1,25 +1,25 @@
-// How the pods of a workload come, change and go. Each kind of workload follows one set of rules, which manifests give and the
-// cluster keeps.
+// How the pods of a workload are created, updated and deleted. Each kind of workload has one set of rules. The rules
+// come from the workload's manifest, and the cluster stores them.
 
 public enum WorkloadRules: Hashable, Sendable {
-    /// Equal pods, replaced a few at a time: Deployment, LeaderElection, WorkQueue.
+    /// Identical pods, replaced a few at a time: Deployment, LeaderElection, WorkQueue.
     case rolling
-    /// As `rolling`, but no pod of a new template starts before all those of the earlier one have ended.
+    /// As `rolling`, but no pod of a new template starts before all pods of the earlier template have ended.
     case recreate
-    /// Pods with an identity each, one after another: StatefulSet.
+    /// Pods with a stable identity, started and replaced one after another: StatefulSet.
     case ordered(OrderedRules)
     /// One pod on each node that fits the template: DaemonSet. The pods are named NAME-NODE.
     case everyNode
-    /// Pods that end: Job. The number of replicas says how many must succeed.
+    /// Pods that run to completion: Job. The number of replicas says how many must succeed.
     case job(JobRules)
-    /// Makes a Job again and again: CronJob.
+    /// Creates a Job on a schedule: CronJob.
     case schedule(ScheduleRules)
 }
 
 public struct OrderedRules: Hashable, Sendable {
-    /// All pods start and end at once.
+    /// Whether all pods start and stop at the same time, instead of one after another.
     public var isParallel: Bool
-    /// Pods with lower numbers keep the template that they have.
+    /// In an update, pods whose ordinal is below this number keep their old template.
     public var partition: Int
 
     public init(isParallel: Bool = false, partition: Int = 0) {
@@ -31,7 +31,7 @@ public struct OrderedRules: Hashable, Sendable {
 public struct JobRules: Hashable, Sendable {
     /// How many pods run at a time.
     public var parallelism: Int
-    /// The Job has failed when more pods than this have failed and containers were started again.
+    /// The Job fails when its failed pods and container restarts exceed this number.
     public var backoffLimit: Int
     /// If true, each container finds the number of its pod in `JOB_COMPLETION_INDEX`.
     public var isIndexed: Bool
@@ -56,7 +56,7 @@ public struct JobRules: Hashable, Sendable {
 }
 
 public struct ScheduleRules: Hashable, Sendable {
-    /// The choice when it is time for a Job and the one before still runs.
+    /// What to do when a Job is due while the previous Job still runs.
     public enum Concurrency: UInt8, Sendable {
         case allow = 0
         case forbid = 1
@@ -66,7 +66,7 @@ public struct ScheduleRules: Hashable, Sendable {
     public var schedule: CronSchedule
     public var job: JobRules
     public var concurrency: Concurrency
-    /// A Job that could not start for this long is left out.
+    /// A Job that could not start within this many seconds of its scheduled time is skipped.
     public var startingSeconds: UInt64?
     /// How many ended Jobs are kept.
     public var keptComplete: Int
@@ -87,13 +87,13 @@ public struct ScheduleRules: Hashable, Sendable {
     }
 }
 
-/// Lets the number of a WorkQueue's workers follow the jobs in its tube.
+/// Scales the number of a WorkQueue's workers with the number of jobs in its tube.
 public struct WorkerScaling: Hashable, Sendable {
     /// One tube, or several with commas between them.
     public var tube: String
     public var minimum: Int
     public var maximum: Int
-    /// One worker for so many jobs that are ready or reserved.
+    /// The number of ready or reserved jobs for which one worker is started.
     public var jobsPerWorker: Int
 
     public init(tube: String, minimum: Int, maximum: Int, jobsPerWorker: Int) {

@@ -1,8 +1,8 @@
 // Encrypts and decrypts single messages with AES-128 in Galois/counter mode. All messages share one OpenSSL context.
 import COpenSSL
 
-/// An AES-GCM context, confined to its owner. The key is set for each message. With AES instructions, that costs less
-/// than a separate context for each key.
+/// An AES-GCM context, which is not thread-safe. The key is set for each message. With AES instructions, that costs
+/// less than a separate context for each key.
 final class AESGCM {
     static let keyBytes = 16
     static let nonceBytes = 12

@@ -1,5 +1,6 @@
-// The authority that signs the certificates of a cluster's consoles. Every node derives the same key for it, so nothing is
-// replicated. Each node's copy of the authority's certificate has other bytes, but any of them verifies all consoles.
+// The certificate authority that signs the HTTPS certificates of a cluster's web consoles. Every node derives the same
+// private key for the authority, so nothing needs to be replicated. Each node issues its own copy of the authority's
+// certificate. The copies differ in their bytes, but have the same name and key, so any of them verifies all consoles.
 import COpenSSL
 import Model
 
@@ -7,11 +8,12 @@ public final class CertificateAuthority {
     /// How long a server's certificate is valid. Apple's clients refuse more than 825 days.
     public static let serverDays: Int = 396
 
-    /// Tells authorities apart: 8 hexadecimal digits.
+    /// A fingerprint that identifies the authority: 8 hexadecimal digits.
     public let name: String
     private let key: OpaquePointer
 
-    /// The key comes from the one secret of a keyring that no rotation replaces, so clients can pin the authority.
+    /// Derives the authority's key from the key that encrypts Secrets. That key is never rotated, so clients can pin
+    /// the authority.
     public init(_ keyring: Keyring) throws(SecurityError) {
         let secret = try KeyDerivation.extract(salt: Array("coterie authority v1".utf8), secret: keyring.secretsKey)
         name = hexadecimal(try KeyDerivation.expand(secret, info: Array("name".utf8), count: 4))
@@ -54,10 +56,11 @@ public final class CertificateAuthority {
             [(NID_basic_constraints, "critical,CA:TRUE,pathlen:0"), (NID_key_usage, "critical,keyCertSign,cRLSign")])
     }
 
-    /// Clients keep the authority's certificate, so its dates do not depend on a clock, and it does not expire (RFC 5280,
-    /// 4.1.2.5). A server's is valid from yesterday, because clocks differ.
+    /// Clients keep the authority's certificate, so its dates do not depend on a clock, and it does not expire (RFC
+    /// 5280, 4.1.2.5). A server's certificate is valid from yesterday, because clocks differ.
     private static func setDates(_ certificate: OpaquePointer, isAuthority: Bool) -> Bool {
-        let (from, until) = (X509_getm_notBefore(certificate), X509_getm_notAfter(certificate))
+        let from = X509_getm_notBefore(certificate)
+        let until = X509_getm_notAfter(certificate)
         guard isAuthority else {
             return X509_gmtime_adj(from, -86_400) != nil && X509_gmtime_adj(until, serverDays * 86_400) != nil
         }
@@ -94,7 +97,8 @@ public final class CertificateAuthority {
     /// A P-256 key from 32 random bytes. The caller frees it.
     private static func key(_ random: [UInt8]) throws(SecurityError) -> OpaquePointer {
         ERR_clear_error()
-        // An ECPrivateKey of RFC 5915. Without its top bit, the number is below the order of the curve.
+        // Encode the bytes as an ECPrivateKey (RFC 5915). Clearing the top bit keeps the private key below the order of
+        // the curve.
         var encoded: [UInt8] = [0x30, 0x31, 0x02, 0x01, 0x01, 0x04, 0x20, random[0] & 0x7F]
         encoded += random.dropFirst()
         encoded += [0xA0, 0x0A, 0x06, 0x08, 0x2A, 0x86, 0x48, 0xCE, 0x3D, 0x03, 0x01, 0x07]
@@ -106,7 +110,7 @@ public final class CertificateAuthority {
         return key
     }
 
-    /// What OpenSSL writes.
+    /// Returns the bytes that `write` puts into an OpenSSL memory buffer.
     private static func text(_ write: (OpaquePointer) -> Int32) throws(SecurityError) -> [UInt8] {
         guard let output = BIO_new(BIO_s_mem()) else { throw libraryError() }
         defer { BIO_free(output) }

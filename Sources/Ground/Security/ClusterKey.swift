@@ -10,12 +10,13 @@ public struct ClusterKey: AccessKey, Equatable, CustomStringConvertible, CustomD
     public static let byteCount = 32
 
     public let bytes: [UInt8]
-    /// Tells keys apart without telling anything about them: 8 hexadecimal digits.
+    /// A fingerprint that identifies the key without revealing it: 8 hexadecimal digits.
     public let name: String
     public let context: TLSContext
     /// The pre-shared key of TLS.
     let psk: [UInt8]
-    /// Makes the keys of credentials in a cluster that was founded with this key, until the issuing key is replaced.
+    /// The first issuing key of a cluster that was bootstrapped with this key. The keys of credentials are derived from
+    /// it, until an operator replaces it.
     let issuer: IssuingKey
     /// The secret from which the keys for datagrams are derived.
     let datagramSecret: [UInt8]

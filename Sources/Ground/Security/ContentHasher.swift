@@ -1,4 +1,4 @@
-// Names content by its hash, piece by piece, so that large files need no memory.
+// Computes the SHA-256 digest of content incrementally, so that large files need not be in memory.
 import COpenSSL
 import Model
 
@@ -29,7 +29,7 @@ public final class ContentHasher {
 
     public static func digest(of bytes: [UInt8]) throws(SecurityError) -> ContentDigest {
         let hasher = try ContentHasher()
-        // The buffer's own error type would be `any Error`.
+        // Wrap the error in a Result, because `withUnsafeBytes` would rethrow it as `any Error`.
         let result = bytes.withUnsafeBytes { buffer in
             Result { () throws(SecurityError) in
                 try hasher.update(buffer)

@@ -3,8 +3,9 @@
 //     first cluster key ──HKDF──▶ issuing key ──HKDF, id──▶ key of the credential
 //                      or random, once it is replaced
 //
-// So a node needs no list of keys to know a client, and the key of one credential tells nothing about another, nor
-// about the cluster's. What the credential may do is not part of the key: it stands in the replicated state.
+// So a node can authenticate a client without a list of keys, and one credential's key reveals nothing about another
+// credential's key or the cluster key. What the credential may do is not part of the key: it is stored in the
+// replicated state.
 import COpenSSL
 import Model
 
@@ -17,7 +18,7 @@ public protocol AccessKey: Sendable {
 struct IssuingKey: Sendable {
     static let byteCount = 32
 
-    /// Tells issuing keys apart without telling anything about them. Credentials name the key that made theirs.
+    /// A fingerprint that identifies the issuing key without revealing it. Each credential names its issuing key.
     let name: String
     let bytes: [UInt8]
 
@@ -45,7 +46,7 @@ public struct CredentialKey: AccessKey, CustomStringConvertible, CustomReflectab
 
     public let id: CredentialID
     public let context: TLSContext
-    /// Begins with the prefix and the name of the issuing key.
+    /// The TLS identity, which begins with the prefix and the name of the issuing key.
     private let identity: String
     private let secret: [UInt8]
 
@@ -53,7 +54,8 @@ public struct CredentialKey: AccessKey, CustomStringConvertible, CustomReflectab
         self.id = id
         self.identity = identity
         self.secret = secret
-        // The pods of a scatter-gather on Kubernetes have one credential, and are servers to each other.
+        // The pods of a scatter-gather on Kubernetes share one credential and connect to each other, so this context
+        // can also act as a server, for clients with the same credential.
         context = try TLSContext(
             identity: identity, psk: secret, accepted: AcceptedKeys(shared: (identity, secret, id)))
     }

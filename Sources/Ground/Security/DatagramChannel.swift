@@ -1,7 +1,9 @@
-// The datagrams of one process, in both directions.
+// Seals (encrypts and authenticates) and opens the datagrams of one process, and protects it against replayed
+// datagrams.
 //
-// A counter tells a receiver whether it has seen a datagram before, but a receiver that has just started has seen none. So
-// it believes a sender only after the sender has repeated a token that did not exist earlier:
+// Each datagram has a counter, by which a receiver detects a replay. But a receiver that has just started remembers no
+// counters, and would accept an old recording. So it trusts a sender only after the sender has echoed a fresh token
+// (the *proof*). A *run* is one process of a node:
 //
 //     A                                                    B, which does not know this run of A
 //     gossip ─────────────────────────────────────────────▶ is dropped
@@ -15,7 +17,7 @@
 import Model
 import Wire
 
-/// A number that never occurs twice: the run of the process that asks, and how many questions it asked before.
+/// A nonce for a challenge: the run id of the challenging process, and how many challenges it has made before.
 struct FreshnessToken: Hashable, Sendable {
     static let byteCount = 16
 
@@ -46,10 +48,11 @@ public struct DatagramChannel: ~Copyable {
     public static let overhead = DatagramHeader.byteCount + AESGCM.tagBytes
     /// Maximum size of the plain text in a datagram.
     public static let maximumPlain = Limits.datagramBytes - overhead
-    /// Number of sent datagrams that are kept, to send them again to a process that asks for a proof.
+    /// Number of sent datagrams that are kept, so that they can be sent again to a receiver that dropped them and
+    /// answered with a challenge.
     static let keptDatagrams = 16
-    /// Number of processes that may owe a proof at the same time. Further ones replace the oldest.
-    static let questionLimit = 256
+    /// Maximum number of unanswered challenges. A further challenge replaces the oldest.
+    static let challengeLimit = 256
 
     /// The outcome of an arrived datagram.
     public struct Arrival {
@@ -67,13 +70,13 @@ public struct DatagramChannel: ~Copyable {
     private let run: RunID
     private var sealer: DatagramSealer
     private var opener: DatagramOpener
-    /// The last datagrams that were sent, as a ring: `sentCount` modulo the size is the next place.
+    /// A ring buffer of the last datagrams that were sent. The next one goes to the index `sentCount % keptDatagrams`.
     private var sent: [Sent?] = []
     private var sentCount = 0
     /// The tokens that other processes have yet to repeat. `asked` lists these processes, oldest first.
-    private var questions: [DatagramOrigin: FreshnessToken] = [:]
+    private var challenges: [DatagramOrigin: FreshnessToken] = [:]
     private var asked: [DatagramOrigin] = []
-    private var questionCount: UInt64 = 0
+    private var challengeCount: UInt64 = 0
 
     /// `run` must be random, and new in each process.
     public init(key: ClusterKey, sender: NodeID, run: RunID) throws(SecurityError) {
@@ -108,17 +111,17 @@ public struct DatagramChannel: ~Copyable {
             if opened.isFresh {
                 arrival.gossip = opened.plain
             } else {
-                arrival.answers = [try sealer.seal(.challenge, encoded([question(to: origin)]))]
+                arrival.answers = [try sealer.seal(.challenge, encoded([challenge(to: origin)]))]
             }
         case .challenge:
             var tokens = [try FreshnessToken(&body)]
-            if !opened.isFresh { tokens.append(question(to: origin)) }
+            if !opened.isFresh { tokens.append(challenge(to: origin)) }
             arrival.answers = [try sealer.seal(.proof, encoded(tokens))]
             for plain in takeSent(to: address) { arrival.answers.append(try sealer.seal(.gossip, plain[...])) }
         case .proof:
             let token = try FreshnessToken(&body)
-            if !opened.isFresh, questions[origin] == token {
-                questions[origin] = nil
+            if !opened.isFresh, challenges[origin] == token {
+                challenges[origin] = nil
                 asked.removeAll { $0 == origin }
                 try opener.trust(opened.header)
             }
@@ -127,13 +130,13 @@ public struct DatagramChannel: ~Copyable {
         return arrival
     }
 
-    /// The token that this process must repeat.
-    private mutating func question(to origin: DatagramOrigin) -> FreshnessToken {
-        if let token = questions[origin] { return token }
-        if asked.count == DatagramChannel.questionLimit { questions[asked.removeFirst()] = nil }
-        let token = FreshnessToken(run: run, number: questionCount)
-        questionCount += 1
-        questions[origin] = token
+    /// The token that the process `origin` must repeat to prove that it is running.
+    private mutating func challenge(to origin: DatagramOrigin) -> FreshnessToken {
+        if let token = challenges[origin] { return token }
+        if asked.count == DatagramChannel.challengeLimit { challenges[asked.removeFirst()] = nil }
+        let token = FreshnessToken(run: run, number: challengeCount)
+        challengeCount += 1
+        challenges[origin] = token
         asked.append(origin)
         return token
     }

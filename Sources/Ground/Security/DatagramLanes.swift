@@ -1,13 +1,15 @@
-// The datagrams of one process while its cluster changes from one key to the next. Each key has a channel of its own, a lane.
+// The datagrams of one process while its cluster changes from one key to the next. Each key has its own
+// ``DatagramChannel``, called a lane here.
 //
-// Nobody knows which keys the process at an address has: one that was away knows only the old one. So a datagram goes out once with
-// each key, until somebody at that address was heard with the newest. In a cluster whose key is not being replaced there is one
-// lane, and nothing of this happens.
+// A sender does not know which keys a peer has: a node that was offline knows only the old key. So each datagram is
+// sent once with each key, until a datagram with the newest key has arrived from that address. In a cluster whose key
+// is not being replaced there is one lane, and each datagram is sent once.
 import Model
 
-/// Seals and opens the datagrams of one process. Confined to its owner.
+/// Seals and opens the datagrams of one process. Not thread-safe.
 public final class DatagramLanes {
-    /// Maximum number of addresses that are remembered. Then all are forgotten, which costs some datagrams more.
+    /// Maximum number of addresses that are remembered. At the limit all are forgotten, which only causes some
+    /// duplicate datagrams.
     static let addressLimit = 4_096
 
     private final class Lane {
@@ -26,7 +28,7 @@ public final class DatagramLanes {
     private var lanes: [Lane]
     /// Names of all keys that ever had a lane. A second lane with the same key would count from 0 again, and so use a nonce twice.
     private var used: Set<String>
-    /// Addresses that were heard with the newest key, and the process there.
+    /// The addresses from which gossip with the newest key has arrived, each with the run id of its sender.
     private var changedOver: [SocketAddress: RunID] = [:]
 
     /// `run` must be random, and new in each process.
@@ -39,7 +41,7 @@ public final class DatagramLanes {
         used = Set(lanes.map(\.key))
     }
 
-    /// Goes on with the keys of this keyring.
+    /// Switches to the keys of this keyring, and keeps the lanes of the keys that remain.
     public func use(_ keyring: Keyring) throws(SecurityError) {
         var next: [Lane] = []
         for key in keyring.keys {
@@ -73,13 +75,14 @@ public final class DatagramLanes {
         for (place, lane) in lanes.enumerated() {
             do throws(SecurityError) {
                 let arrival = try lane.channel.open(sealed, from: address)
-                // Only gossip is from a process that has proven that it runs: others may repeat what they have recorded.
+                // Only accepted gossip shows which key a peer has now. Any other datagram may be a replayed recording.
                 if lanes.count > 1, arrival.gossip != nil {
                     note(try DatagramHeader(sealed).origin.run, at: address, hasNewest: place == 0)
                 }
                 return arrival
             } catch {
-                // The counters of different lanes are independent: what one has seen may be new in the next.
+                // Try the next lane even after a replay error. That check comes before decryption, and the datagram may
+                // belong to another lane, which has its own counters.
                 if error != .forgedDatagram { refusal = error }
             }
         }

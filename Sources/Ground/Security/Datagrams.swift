@@ -3,9 +3,10 @@
 //     version u8 = 2 | kind u8 | sender u64 | run u64 | counter u64 | cipher text | tag, 16 bytes
 //     └──────────────────── authenticated, 26 bytes ───────────────┘
 //
-// Each run of a sender has its own key, derived with HKDF-SHA256 from the sender's id and the run's random number. The
-// nonce is the datagram's counter, which begins at 0. So no nonce repeats under one key, not even when a data directory is
-// restored from a backup, or when a copy of it runs elsewhere. Encryption adds 42 bytes.
+// A *run* is one process of a node, identified by a random number. Each run of a sender has its own key, derived with
+// HKDF-SHA256 from the cluster key, the sender's id and that number. The nonce is the datagram's counter, which begins
+// at 0. So no nonce repeats under one key, not even when a data directory is restored from a backup, or when a copy of
+// it runs elsewhere. Encryption adds 42 bytes.
 //
 // `DatagramChannel` says how a receiver recognises datagrams that were recorded before it started.
 import COpenSSL
@@ -15,9 +16,9 @@ import Wire
 /// The purpose of a datagram.
 enum DatagramKind: UInt8, Sendable {
     case gossip = 0
-    /// Asks a sender to prove that it runs now: a ``FreshnessToken``.
+    /// Asks a sender to prove that it is running now, and is not a recording. The body is a ``FreshnessToken``.
     case challenge = 1
-    /// Repeats the token of a challenge. The token of a challenge in return may follow.
+    /// Answers a challenge by repeating its token. A second token may follow, which challenges the other side in turn.
     case proof = 2
 }
 
@@ -122,7 +123,8 @@ struct DatagramOpener: ~Copyable {
     private struct Sender {
         var origin: DatagramOrigin
         var key: [UInt8]
-        /// The counter of the proof. Datagrams with a lower one may have been recorded before this process started.
+        /// The counter of the datagram with which the sender answered the challenge. Datagrams with a lower counter may
+        /// be recordings from before this process started.
         var proof: UInt64
         var window = ReplayWindow()
         // Neighbours in a linked list within the array, from the most recently heard sender to the least
@@ -187,7 +189,7 @@ struct DatagramOpener: ~Copyable {
         return Opened(header: header, plain: plain, isFresh: place != nil)
     }
 
-    /// Accepts what a process sends after this proof.
+    /// Marks the sender of this proof as running, so that its later datagrams are accepted.
     mutating func trust(_ proof: DatagramHeader) throws(SecurityError) {
         let sender = Sender(origin: proof.origin, key: try proof.origin.key(secret), proof: proof.counter)
         let place: Int
@@ -205,7 +207,8 @@ struct DatagramOpener: ~Copyable {
     }
 
     private mutating func unlink(_ place: Int) {
-        let (newer, older) = (senders[place].newer, senders[place].older)
+        let newer = senders[place].newer
+        let older = senders[place].older
         if newer >= 0 { senders[newer].older = older } else { newest = older }
         if older >= 0 { senders[older].newer = newer } else { oldest = newer }
     }

@@ -5,12 +5,13 @@
 //     bridge   a new cluster key, sealed with the one that it replaces: for nodes that have the old one
 //     vault    all other keys, sealed with the newest cluster key: for nodes that joined later and have only that one
 //
-// Whoever has an old key and the log can therefore find the new one. So a rotation ends the use of a key that somebody may have
-// kept; it does not shut out somebody who uses the key at that moment.
+// Whoever has an old key and the log can therefore decrypt the new key. So a rotation locks out somebody who only kept
+// a copy of the old key. It does not lock out an attacker who uses the old key to read the log during the rotation.
 import Model
 import Wire
 
-/// A value: replacing a key makes a new keyring. Copies share one TLS context, which accepts clients with any of the keys.
+/// The keys of one node, as an immutable value: replacing a key makes a new keyring. Copies share one TLS context,
+/// which accepts clients with any of the keys.
 public struct Keyring: AccessKey, CustomStringConvertible, CustomReflectable {
     /// Maximum number of keys of one kind.
     static let limit = 64
@@ -18,18 +19,18 @@ public struct Keyring: AccessKey, CustomStringConvertible, CustomReflectable {
     public let newest: ClusterKey
     /// Cluster keys that were replaced and are still accepted, newest first.
     public let older: [ClusterKey]
-    /// Makes the keys of new credentials.
+    /// The issuing key, from which the keys of new credentials are derived.
     let issuer: IssuingKey
     /// Issuing keys that were replaced, newest first. Their credentials may still be valid.
     let olderIssuers: [IssuingKey]
-    /// Seals Secrets. Made from the first cluster key, and never replaced: a Secret that is applied again must give the same bytes as
-    /// before.
+    /// The key that encrypts Secrets. Made from the first cluster key, and never replaced: a Secret that is applied
+    /// again must give the same bytes as before.
     let secretsKey: [UInt8]
     public let context: TLSContext
 
     public var keys: [ClusterKey] { [newest] + older }
     public var issuerNames: [String] { ([issuer] + olderIssuers).map(\.name) }
-    /// The key that all nodes accept, also those that have not heard of the newest yet.
+    /// The oldest cluster key that is still accepted. Nodes that have not received the newest key yet accept it too.
     public var oldest: ClusterKey { older.last ?? newest }
 
     /// The keyring of a cluster whose keys were never replaced.
@@ -54,7 +55,7 @@ public struct Keyring: AccessKey, CustomStringConvertible, CustomReflectable {
     /// The key of a credential of this cluster.
     public func credential(_ id: CredentialID) throws(SecurityError) -> CredentialKey { try issuer.credential(id) }
 
-    /// The box for Secrets.
+    /// The cipher that encrypts and decrypts the values of Secrets.
     public func secretBox() throws(SecurityError) -> SecretBox { try SecretBox(secretsKey) }
 
     // Keep the keys out of logs: no description or mirror contains them.
@@ -63,10 +64,10 @@ public struct Keyring: AccessKey, CustomStringConvertible, CustomReflectable {
 
     // MARK: - Replacing a key
 
-    /// A new key on its way into the cluster's log.
+    /// A new key in encrypted form, to be proposed to the cluster's log.
     public struct Replacement: Sendable {
         public var name: String
-        /// Empty for an issuing key.
+        /// The new cluster key, encrypted with the previous one. Empty when an issuing key is replaced.
         public var bridge: [UInt8]
         public var vault: [UInt8]
     }
@@ -79,7 +80,7 @@ public struct Keyring: AccessKey, CustomStringConvertible, CustomReflectable {
             name: next.name, bridge: try Keyring.box(newest).seal(next.bytes), vault: try keyring.vault())
     }
 
-    /// Makes a new issuing key, in the same way.
+    /// Makes a new issuing key. This keyring does not change until its node reads the key from the log.
     public func replacingIssuer() throws(SecurityError) -> Replacement {
         let next = try IssuingKey(randomBytes(IssuingKey.byteCount))
         let keyring = try Keyring(
@@ -94,8 +95,9 @@ public struct Keyring: AccessKey, CustomStringConvertible, CustomReflectable {
         try SecretBox(SecretBox.secret(of: key, for: "keyring"))
     }
 
-    /// The keyring that the cluster has now. `keys` and `issuers` are the names of its keys, newest first, and `bridges` are in the
-    /// order in which they were made. Nil if no key of this keyring opens what is sealed.
+    /// Derives the cluster's current keyring from this one and the replicated state. `keys` and `issuers` are the names
+    /// of the current keys, newest first, and `bridges` are in the order in which they were made. Nil if the vault
+    /// cannot be decrypted with a key of this keyring, or with a key obtained from the bridges.
     public func following(bridges: [[UInt8]], vault: [UInt8], keys names: [String], issuers issuerNames: [String])
         throws(SecurityError) -> Keyring?
     {
@@ -120,7 +122,7 @@ public struct Keyring: AccessKey, CustomStringConvertible, CustomReflectable {
             present, older: older, issuer, olderIssuers: Array(issuers.dropFirst()), secretsKey: sealed.secretsKey)
     }
 
-    /// The same keyring with a cluster key that an operator brought, in place of all that it had.
+    /// The same keyring with all its cluster keys replaced by one that an operator has supplied.
     public func adopting(_ key: ClusterKey) throws(SecurityError) -> Keyring {
         try Keyring(key, older: [], issuer, olderIssuers: olderIssuers, secretsKey: secretsKey)
     }

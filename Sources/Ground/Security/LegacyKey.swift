@@ -1,5 +1,6 @@
-// The release before feature level 1 announced every cluster key under one TLS identity, without the key's name. TLS reports an
-// unknown identity as it reports a wrong key. A handshake under the old identity tells the two apart.
+// The release before feature level 1 used one fixed TLS identity for every cluster key, while later releases put the
+// key's name into the identity. An old node rejects the new identity with the same TLS error as a wrong key. A second
+// handshake with the old identity shows which of the two happened.
 
 /// A cluster key as that release used it.
 public struct LegacyKey: AccessKey {

@@ -1,10 +1,11 @@
-// Seals values for storage, for instance Secrets in the cluster's log and snapshots, so that only who has the key opens
-// them. Equal values give equal bytes, because the cluster compares what is applied with what it has. For that, the nonce
-// is computed from the value (as in RFC 5297), with a key of its own.
+// Seals (encrypts and authenticates) values for storage, for instance Secrets in the cluster's log and snapshots, so
+// that only holders of the key can read them. Encryption is deterministic, so that the cluster can tell whether an
+// applied Secret has changed by comparing cipher texts. To achieve that, the nonce is derived from the value with a
+// separate key, as in RFC 5297.
 //
 //     version u8 = 1 | nonce 12 | cipher text | tag 16
 
-/// Confined to its owner.
+/// Encrypts and decrypts values with one key. Not thread-safe: only its owner may use it.
 public final class SecretBox {
     private static let version: UInt8 = 1
     private let aes: AESGCM

@@ -1,4 +1,5 @@
-// Whom a client of a server outside the cluster trusts: the elector, the log sidecar and the Redis ambassador.
+// TLS trust settings for clients of servers outside the cluster. The elector, the log sidecar and the Redis ambassador
+// use them.
 import COpenSSL
 
 /// The certificate authorities that may vouch for a server, and the server's name.

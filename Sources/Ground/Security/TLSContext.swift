@@ -1,17 +1,19 @@
-// The TLS settings that all sessions with the same key share (OpenSSL's SSL_CTX). There is no negotiation: TLS 1.3,
-// one cipher suite, one group, and a pre-shared key (RFC 8446, 2.2). A Diffie-Hellman exchange keeps recorded traffic
-// secret even if the key leaks later. Certificates, tickets, resumption, early data, compression and renegotiation
-// are disabled. Only the console and servers outside the cluster have a certificate in place of the key.
+// The TLS settings that all sessions with the same key share (OpenSSL's SSL_CTX). There is no negotiation: TLS 1.3, one
+// cipher suite, one group, and a pre-shared key (RFC 8446, 2.2). A Diffie-Hellman exchange keeps recorded traffic
+// secret even if the key leaks later. Certificates, tickets, resumption, early data, compression and renegotiation are
+// disabled. Two other kinds of context use certificates instead of the pre-shared key: the console's HTTPS server, and
+// clients of servers outside the cluster.
 import COpenSSL
 import Model
 
 /// The key with which a client proved to a server who it is.
 public struct ShownKey: Hashable, Sendable {
-    /// The name of the cluster key, or of the issuing key that made the credential's.
+    /// The name of the client's cluster key. If the client has a credential, the name of the issuing key from which the
+    /// credential's key was derived.
     public var name: String
     /// Nil if the client has a cluster key.
     public var credential: CredentialID?
-    /// The client announced the key as a ``LegacyKey``.
+    /// Whether the client used the fixed TLS identity of the oldest release: see ``LegacyKey``.
     public var isLegacy = false
 }
 
@@ -21,9 +23,9 @@ struct AcceptedKeys: Sendable {
     /// Pre-shared keys by the name of their cluster key.
     var clusterKeys: [String: [UInt8]] = [:]
     var issuers: [IssuingKey] = []
-    /// The credential that a server shares with all its clients.
+    /// A credential that the server itself has, and that all its clients use too.
     var shared: (identity: String, psk: [UInt8], id: CredentialID)?
-    /// The cluster key that a client means if it names none.
+    /// The cluster key that is assumed for a client of the oldest release, whose TLS identity names no key.
     var legacy: (name: String, psk: [UInt8])?
 
     /// The pre-shared key for a TLS identity, and what it proves. Nil if no key has that name.
@@ -44,15 +46,16 @@ struct AcceptedKeys: Sendable {
     }
 }
 
-/// Never changes after `init`, so OpenSSL allows any thread to use it.
+/// An OpenSSL context with its keys. It never changes after `init`, so OpenSSL allows any thread to use it.
 public final class TLSContext: @unchecked Sendable {
     let pointer: OpaquePointer
     /// Whether both sides must prove that they have a pre-shared key. If not, the server shows a certificate.
     let needsKey: Bool
     private let psk: [UInt8]
-    /// Empty in a client that has a credential.
+    /// The keys that this context accepts as a server. With a credential's key, only that same credential is accepted.
     private let accepted: AcceptedKeys
-    /// The name under which a client announces its key, at a fixed address, which OpenSSL may keep during a handshake.
+    /// The TLS identity that a client sends to name its key. It is stored at a fixed address, because OpenSSL may keep
+    /// the pointer during a handshake.
     private let identity: UnsafeMutableBufferPointer<UInt8>
 
     // Swift cannot import these options, because OpenSSL's header defines them as function-like macros.
@@ -62,7 +65,7 @@ public final class TLSContext: @unchecked Sendable {
     private static let noRenegotiation: UInt64 = 1 << 30
 
     init(identity name: String, psk: [UInt8], accepted: AcceptedKeys = AcceptedKeys()) throws(SecurityError) {
-        // Both sides must use this suite. The first default suite has the hash SHA-384, which does not work with an
+        // Both sides must use this cipher suite. OpenSSL would prefer one with SHA-384, which does not work with an
         // external pre-shared key for SHA-256.
         let context = try TLSContext.make {
             SSL_CTX_set_ciphersuites($0, "TLS_AES_128_GCM_SHA256") == 1 && setGroup($0, NID_X25519)
@@ -120,7 +123,8 @@ public final class TLSContext: @unchecked Sendable {
                 guard SSL_CTX_load_verify_file(context, file) == 1 else { return false }
             } else {
                 guard SSL_CTX_set_default_verify_paths(context) == 1 else { return false }
-                // The built-in paths are Debian's, but the program also runs in images of other systems.
+                // OpenSSL's built-in certificate paths are Debian's, but the program also runs in images of other
+                // distributions. So try the common bundle files too.
                 for bundle in ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt"] {
                     if SSL_CTX_load_verify_file(context, bundle) == 1 { break }
                 }
@@ -140,7 +144,7 @@ public final class TLSContext: @unchecked Sendable {
         identity = .allocate(capacity: 0)
     }
 
-    /// What all contexts have in common.
+    /// Creates a context with the settings that all contexts share, and lets `configure` add its own.
     private static func make(_ configure: (OpaquePointer) -> Bool) throws(SecurityError) -> OpaquePointer {
         ERR_clear_error()
         guard let context = SSL_CTX_new(TLS_method()) else { throw libraryError() }

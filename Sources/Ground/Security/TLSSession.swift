@@ -77,7 +77,8 @@ public final class TLSSession {
         self.role = role
         self.recordsPerKey = recordsPerKey
         context = key.context
-        // The callback that finds the client's key notes it here. `ssl` ends with this object.
+        // Let the callback that finds the client's key reach this object, to set `shownKey`. The pointer stays valid,
+        // because `ssl` is freed with this object.
         SSL_set_ex_data(ssl, 0, Unmanaged.passUnretained(self).toOpaque())
     }
 
@@ -112,8 +113,8 @@ public final class TLSSession {
         }
         guard !isClosed, hasMore else { return [] }
         var result: Int32 = 1
-        // The size is nearly always sufficient, because plain text is shorter than its cipher text. But OpenSSL may
-        // hold part of a record itself, so the data in the BIO is no upper bound.
+        // Size the buffer for the pending cipher text, which is longer than its plain text. That is not always enough,
+        // because OpenSSL may have buffered part of a record itself. The second loop reads any remainder.
         var plain = [UInt8](unsafeUninitializedCapacity: max(BIO_ctrl_pending(input), 1_024)) { buffer, count in
             while count < buffer.count, hasMore {
                 var n = 0
@@ -171,11 +172,12 @@ public final class TLSSession {
                 throw fail(.handshake(text + cause))
             }
             switch (role, reason) {
-            // The server noticed that the client's binder was made with another key, or the server's alert told
-            // the client so.
+            // The client's key has the right name but the wrong bytes. The server finds that the PSK binder does not
+            // verify, and the client learns it from the server's alert.
             case (.server, SSL_R_BINDER_DOES_NOT_VERIFY), (.client, SSL_R_SSLV3_ALERT_ILLEGAL_PARAMETER):
                 throw fail(.wrongKey)
-            // The server has no key of the name that the client announced: another cluster's, or one that was replaced.
+            // The server has no key with the name that the client announced. The client's key belongs to another
+            // cluster, or has been replaced.
             case (.server, SSL_R_NO_SUITABLE_SIGNATURE_ALGORITHM), (.client, SSL_R_SSLV3_ALERT_HANDSHAKE_FAILURE):
                 throw fail(.wrongKey)
             default: throw fail(.handshake(text))

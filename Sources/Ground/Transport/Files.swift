@@ -34,7 +34,8 @@ public func makeDirectory(_ path: String, mode: mode_t) throws(CoterieError) {
 
 /// Reads a whole file. Throws if it is larger than `limit` bytes.
 public func readFile(_ path: String, limit: Int) throws(CoterieError) -> [UInt8] {
-    // Standard input cannot be opened by name if it is a socket or another user's pipe, as under sudo -u.
+    // Duplicate standard input instead of opening /dev/stdin. Opening fails if standard input is a socket or another
+    // user's pipe, as under sudo -u.
     let descriptor = path == "/dev/stdin" ? fcntl(0, F_DUPFD_CLOEXEC, 3) : open(path, O_RDONLY | O_CLOEXEC)
     guard descriptor >= 0 else {
         throw CoterieError(errno == ENOENT ? .notFound : .failed, "cannot read \(path): \(errnoText())")
@@ -55,7 +56,7 @@ public func readFile(_ path: String, limit: Int) throws(CoterieError) -> [UInt8]
 /// Replaces a file safely: writes a new file beside it, syncs it, renames it over the old one, and syncs the directory.
 public func writeFileDurably(_ path: String, _ bytes: [UInt8], mode: mode_t) throws(CoterieError) {
     let temporary = path + ".new"
-    // A file or link that an earlier write left there may have another mode or lead elsewhere.
+    // Remove any leftover of an earlier write. It may have other permissions, or be a symbolic link to another file.
     unlink(temporary)
     let descriptor = open(temporary, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, mode)
     guard descriptor >= 0 else { throw CoterieError(.failed, "cannot write \(temporary): \(errnoText())") }
@@ -95,10 +96,11 @@ private func syncParent(of path: String) throws(CoterieError) {
     guard fsync(directory) == 0 else { throw CoterieError(.failed, "cannot sync \(parent): \(errnoText())") }
 }
 
-/// Whether root has given a file or directory to a group of this process, as Kubernetes does with the volumes of a pod that
-/// has an `fsGroup`. Whoever else is in that group has the same access by root's decision.
+/// Whether root has given a file or directory to a group of this process, as Kubernetes does with the volumes of a pod
+/// that has an `fsGroup`. Access for that group is then acceptable even for a key, because root chose it deliberately.
 public func isSharedByRoot(_ info: stat) -> Bool {
-    // Root's own group is root's by birth, and says nothing.
+    // If this process is root, ignore group 0. Root's files have that group by default, so it does not indicate
+    // deliberate sharing.
     guard info.st_uid == 0, geteuid() != 0 || info.st_gid != 0 else { return false }
     var groups = [gid_t](repeating: 0, count: max(0, Int(getgroups(0, nil))))
     let count = getgroups(Int32(groups.count), &groups)

@@ -1,5 +1,5 @@
-// Sends and receives frames over a secure stream. When a client has been connected to a service, the same connection
-// continues as a raw stream.
+// Sends and receives frames over a secure stream. A client can also ask the node to connect it to a service, after
+// which the same connection carries raw bytes instead of frames.
 import EventLoop
 import Model
 import Wire
@@ -7,7 +7,7 @@ import Wire
 /// A connection that carries ``Wire/Frame``s. Owns its ``SecureStream``.
 public final class FrameLink {
     public let stream: SecureStream
-    /// Maximum number of bytes that may arrive while nobody receives frames.
+    /// Maximum number of bytes that may arrive while no `onFrame` handler is set.
     static let unheardBytes = 256 << 10
     private var decoder: FrameDecoder
     private var raw = false
@@ -27,7 +27,8 @@ public final class FrameLink {
     /// the memory before it has identified itself.
     public func raiseFrameLimit(to limit: Int) { decoder.limit = limit }
 
-    /// - Parameter avoidsCopies: for bulk data on a link that never becomes a raw stream.
+    /// - Parameter avoidsCopies: saves one copy of the received bytes on an unencrypted link. Use it for bulk data, and
+    ///   only on a link that never becomes a raw stream.
     public func start(avoidsCopies: Bool = false) {
         stream.onEstablished = { [weak self] in self?.onEstablished?() }
         stream.onBytes = { [weak self] bytes in bytes.withUnsafeBytes { self?.received($0) } }
@@ -64,8 +65,8 @@ public final class FrameLink {
         } catch {
             finish(CoterieError(.badInput, "malformed frame: \(error)"))
         }
-        // The client has dialled a service and is waiting for it. Until the service answers, the client has no reason
-        // to send much.
+        // `onFrame` is nil while a client waits to be connected to a service, so its bytes pile up in the decoder. Such
+        // a client has no reason to send much, so limit the pile.
         if !raw, onFrame == nil, decoder.pendingBytes > FrameLink.unheardBytes {
             finish(CoterieError(.badInput, "more than \(FrameLink.unheardBytes) bytes before the service answered"))
         }

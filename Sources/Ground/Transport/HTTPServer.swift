@@ -1,5 +1,6 @@
-// An HTTP/1.1 server on the event loop, for the elector and standing services.
-// Answers the requests of a connection in order. An answer can be given at once or later, as a whole or as a stream.
+// An HTTP/1.1 server on the event loop, for the elector (the sidecar for leader election) and standing services
+// (scatter-gathers that keep running and answer requests). Answers the requests of a connection in order. An answer can
+// be given at once or later, as a whole or as a stream.
 import EventLoop
 import Model
 import Wire
@@ -42,8 +43,8 @@ public final class HTTPServer {
 
     public var hasConnections: Bool { !connections.isEmpty }
 
-    /// Ends each connection after its next answer, which tells the client so, or after a second without a request.
-    /// Closing them at once would lose the requests that are on their way.
+    /// Closes each connection after its next response, which carries `Connection: close`, or after a second without a
+    /// request. Closing them at once would lose the requests that are on their way.
     public func drain() {
         isDraining = true
         for connection in connections.values { connection.drain() }
@@ -67,7 +68,7 @@ public final class HTTPServer {
     }
 }
 
-/// A request and the way to answer it. If the client has gone, the answer is dropped.
+/// A request, with the methods that answer it. If the client has gone, the answer is dropped.
 public final class HTTPExchange {
     public let request: HTTPRequest
     /// Called once when a stream ends before ``endStream()``: the client has gone, is too far behind, or wants no body.
@@ -174,7 +175,7 @@ private final class HTTPConnection {
     }
 
     private func received(_ bytes: ArraySlice<UInt8>) {
-        // Ignore data from the client of a stream.
+        // While a streamed answer is being sent, ignore further data from the client.
         if current?.isStreaming == true { return }
         do throws(HTTPError) { try parser.feed(bytes) } catch { return refuse(error) }
         if isDraining { drain() }
@@ -227,8 +228,8 @@ private final class HTTPConnection {
         let response = HTTPResponse.text(error.message + "\n", status: error.status)
         stream.write(response.head(length: response.body.count, keepAlive: false) + response.body)
         guard !hasEnded else { return finish() }
-        // Many clients send their whole body before they read. Closing with unread data would reset the connection, and
-        // they would not see the reason.
+        // Keep reading and discarding input for a while. Many clients send their whole body before they read. Closing
+        // with unread data would reset the connection, and such a client would never see the error response.
         isFinishing = true
         stream.onBytes = { _ in }
         stream.onEnd = { [weak self] in self?.close() }

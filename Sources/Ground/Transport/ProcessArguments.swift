@@ -1,8 +1,8 @@
 // The arguments of this process.
 import Model
 
-/// With the program's name first. Swift's runtime finds the arguments by way of `environ`, and so finds none if a preloaded
-/// library has added a variable.
+/// Returns the arguments, with the program's name first. Falls back on /proc, because Swift's runtime finds the
+/// arguments by way of `environ`, and so finds none if a preloaded library has added a variable.
 public func processArguments() -> [String] {
     let found: [String] = CommandLine.arguments
     guard found.isEmpty, let bytes = try? readFile("/proc/self/cmdline", limit: 64 << 20) else { return found }

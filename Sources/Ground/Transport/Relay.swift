@@ -6,22 +6,30 @@ import Model
 /// Copies bytes between two streams, until both directions have ended or one stream fails. Keeps itself
 /// alive until then.
 public final class Relay {
+    /// A reset waits for the data before it, unless the receiver takes none of that for this long.
+    private static let resetTimeout: TimeSpan = .seconds(5)
+
     private let a: SecureStream
     private let b: SecureStream
     /// Number of streams that have completely ended, with all written data sent.
     private var through = 0
     private var done: (() -> Void)?
     private var keepAlive: Relay?
+    private let passesResets: Bool
+    private var resetTimer: LoopTimer?
 
     /// Starts the relay between two streams that have been started. `pendingA` contains bytes that were already read
-    /// from `a`, `pendingB` those from `b`. Both streams are closed when `done` is called. `sharesTurns`: the loop has other work, which
-    /// must not wait for much data (see ``EventLoop/ReadingTurns``).
+    /// from `a`, `pendingB` those from `b`. Both streams are closed when `done` is called. `sharesTurns` limits how
+    /// much the streams read in one iteration of the event loop, so that they do not starve other work (see
+    /// ``EventLoop/ReadingTurns``). With `passesResets`, the failure of one stream resets the other, which is otherwise
+    /// just closed.
     public init(
         _ a: SecureStream, pendingA: [UInt8] = [], _ b: SecureStream, pendingB: [UInt8] = [], sharesTurns: Bool = true,
-        done: (() -> Void)? = nil
+        passesResets: Bool = false, done: (() -> Void)? = nil
     ) {
         self.a = a
         self.b = b
+        self.passesResets = passesResets
         self.done = done
         keepAlive = self
         a.stream.sharesTurns = sharesTurns
@@ -45,12 +53,39 @@ public final class Relay {
             if let to, to.isCongested { from?.pauseReading() }
         }
         to.onDrain = { [weak from] in from?.resumeReading() }
-        from.onEnd = { [weak to] in to?.shutdown() }
-        from.onClose = { [weak self] error in
+        from.onEnd = { [weak from, weak to, passesResets] in
+            if passesResets, let from, from.wasReset { return from.cut(CoterieError(.unavailable, "connection reset")) }
+            to?.shutdown()
+        }
+        from.onClose = { [weak self, weak to] error in
             guard let self else { return }
+            // A stream that was already given the orderly end keeps it. Its next write is reset by the kernel.
+            if error != nil, passesResets, through == 0, let to, !to.saidAll { return resetWhenDelivered(to) }
             through += 1
-            // The other stream may still have much data to send.
+            // After an orderly close, wait for the other stream too, because it may still have much data to send.
             if error != nil || through == 2 { finish() }
+        }
+    }
+
+    /// Resets a stream once its peer has the bytes that arrived before the reset, as it would have them without a relay.
+    private func resetWhenDelivered(_ stream: SecureStream) {
+        stream.onEnd = nil
+        stream.onDrain = nil
+        stream.onClose = { [weak self] _ in self?.finish() }
+        stream.pauseReading()
+        let loop = stream.loop
+        let timer = LoopTimer(loop: loop)
+        resetTimer = timer
+        var least = Int.max
+        var deadline = MonotonicTime.distantFuture
+        timer.start(every: .milliseconds(10)) { [weak self] in
+            stream.flush()
+            let left = stream.stream.unacknowledgedBytes
+            if left < least {
+                least = left
+                deadline = loop.now + Relay.resetTimeout
+            }
+            if left == 0 || loop.now >= deadline { self?.finish() }
         }
     }
 
@@ -63,6 +98,12 @@ public final class Relay {
     /// Closes both streams at once. `done` is not called any more.
     public func close() {
         done = nil
+        if let timer = resetTimer.take() {
+            // One stream has failed, so the other must not end in an orderly way.
+            timer.close()
+            a.reset()
+            b.reset()
+        }
         a.close()
         b.close()
         keepAlive = nil

@@ -12,7 +12,8 @@ public final class EndNotice {
     deinit { end() }
 }
 
-/// A connection between two loops. Sendable because the first loop has let go of it, and only one loop continues it.
+/// A connection that is being moved from one event loop to another. Sendable because the first loop has let go of it,
+/// and only one loop continues it.
 public struct DetachedStream: @unchecked Sendable {
     fileprivate let descriptor: Int32
     fileprivate let tls: TLSSession?
@@ -23,8 +24,9 @@ public struct DetachedStream: @unchecked Sendable {
 public final class SecureStream {
     /// Larger data is encrypted in pieces of this size, which stay in the processor's cache.
     private static let pieceBytes = 256 << 10
+    private static let watchInterval: TimeSpan = .seconds(5)
 
-    private let loop: EventLoop
+    let loop: EventLoop
     public let stream: ByteStream
     private let tls: TLSSession?
     private var outgoing: [UInt8] = []
@@ -34,16 +36,22 @@ public final class SecureStream {
     private var ended = false
     /// Whether ``shutdown()`` was called. During the handshake, the shutdown is postponed until the handshake
     /// is complete.
-    private var saidAll = false
-    /// Whether the peer has sent anything yet.
-    public private(set) var hasReceived = false
+    private(set) var saidAll = false
+    private var peerWatch: LoopTimer?
+    /// Whether the peer has sent nothing yet, or nothing since this side last wrote.
+    public private(set) var awaitsAnswer: Bool = true
+    /// Set this on a Unix socket to a ``Relay``. Such a socket has no reset, so the relay closes both directions at
+    /// once instead.
+    public var takesHangUpForReset: Bool = false
 
     /// The handshake is complete. No data is delivered before. On a plain stream, this is called at once.
     public var onEstablished: (() -> Void)?
     public var onBytes: ((ArraySlice<UInt8>) -> Void)?
-    /// Gets the bytes of a stream without encryption in place of ``onBytes``, without a copy. They are valid only during the call.
+    /// On an unencrypted stream, this callback, if set, receives the bytes instead of ``onBytes``, which saves a copy.
+    /// The bytes are valid only during the call.
     public var onPlainBytes: ((UnsafeRawBufferPointer) -> Void)?
-    /// Sees the first bytes of the peer before TLS does. If the result is true, the receiver has taken the connection.
+    /// Receives the peer's first bytes before TLS does. If the callback returns true, it has taken over the connection,
+    /// and the bytes are not passed to TLS.
     public var onFirstBytes: ((UnsafeRawBufferPointer) -> Bool)?
     /// The peer will send nothing more.
     public var onEnd: (() -> Void)?
@@ -94,16 +102,17 @@ public final class SecureStream {
         scheduleFlush()
     }
 
-    /// Slightly slower version for other collections.
+    /// Queues the bytes of any collection. Slightly slower than the version for arrays.
     public func write(_ bytes: some Collection<UInt8>) {
         guard !closed, !saidAll else { return }
         outgoing.append(contentsOf: bytes)
         scheduleFlush()
     }
 
-    /// Sends bytes without a copy, if nothing is encrypted and nothing waits.
+    /// Sends bytes without a copy, if the stream is not encrypted and no data is queued.
     func pass(_ bytes: UnsafeRawBufferPointer) {
         guard tls == nil, outgoing.isEmpty else { return write(bytes) }
+        awaitsAnswer = true
         if !closed, !saidAll { stream.write(bytes) }
     }
 
@@ -137,6 +146,7 @@ public final class SecureStream {
 
     private func send(_ plain: [UInt8]) {
         guard !closed else { return }
+        awaitsAnswer = true
         guard let tls else { return stream.write(plain) }
         do {
             for start in stride(from: 0, to: plain.count, by: SecureStream.pieceBytes) {
@@ -191,7 +201,53 @@ public final class SecureStream {
         stream.close()
     }
 
-    /// Gives up the connection so that another loop can continue it. Nil, and closed, if data is still on its way out.
+    /// Closes the stream with a reset. Data that the peer has not acknowledged is lost.
+    func reset() {
+        guard !closed else { return }
+        closed = true
+        clear()
+        stream.resetOnClose()
+        stream.close()
+    }
+
+    /// Whether the peer has reset the connection instead of ending it. Ask this in ``onEnd``.
+    public var wasReset: Bool {
+        guard tls == nil else { return false }
+        return stream.endedWithReset(afterShutdown: saidAll) || takesHangUpForReset && !saidAll && stream.isHungUp
+    }
+
+    /// Cuts the stream when the peer's host has been silent for a minute, or once `isGivenUp` returns true. The first
+    /// check comes after some seconds, so a short connection costs no system call.
+    public func watchPeer(isGivenUp: (() -> Bool)? = nil) {
+        guard !closed else { return }
+        peerWatch?.close()
+        let timer = LoopTimer(loop: loop)
+        peerWatch = timer
+        var isProbing = false
+        timer.start(every: SecureStream.watchInterval) { [weak self, weak timer] in
+            // After the peer's end, the other side of a relay may take as long as it likes to read the last bytes.
+            guard let self, !ended else {
+                timer?.close()
+                return
+            }
+            if !isProbing {
+                if isGivenUp == nil, stream.peerAddress?.isLoopback ?? true {
+                    timer?.close()
+                    return
+                }
+                stream.probeSilence()
+                isProbing = true
+            }
+            if isGivenUp?() == true {
+                cut(CoterieError(.unavailable, "connection lost: the pod's node is down"))
+            } else if stream.isUnanswered {
+                cut(CoterieError(.unavailable, "connection lost: the peer's host does not answer"))
+            }
+        }
+    }
+
+    /// Gives up the connection so that another loop can continue it. If unsent data remains, this closes the connection
+    /// and returns nil.
     public func detach() -> DetachedStream? {
         flush()
         let isQuiet = !closed && established && queuedBytes == 0
@@ -213,7 +269,7 @@ public final class SecureStream {
     public func cut(_ error: CoterieError) { fail(error) }
 
     private func received(_ bytes: UnsafeRawBufferPointer) {
-        hasReceived = true
+        awaitsAnswer = false
         guard let tls else {
             if let onPlainBytes { onPlainBytes(bytes) } else { onBytes?(Array(bytes)[...]) }
             return
@@ -263,11 +319,12 @@ public final class SecureStream {
         guard !closed, !ended else { return }
         ended = true
         if !established {
-            // A peer with a wrong key would have received an alert, so the cause may be a process that has just died.
+            // Report the peer as unavailable, and not as having another key. A key mismatch is announced by a TLS
+            // alert, so a silent close more likely means that the peer's process has just died.
             fail(CoterieError(.unavailable, "the peer closed the connection during the handshake"))
         } else if let tls, !tls.isClosed {
-            // TLS has not announced the end. An attacker who cuts a connection must not be able to pass off a part of
-            // the data as the whole.
+            // The TCP stream ended without TLS's `close_notify`. Treat that as an error, so that an attacker who cuts a
+            // connection cannot pass off truncated data as complete.
             fail(CoterieError(.unavailable, "the connection was cut: the peer has not said that it was at its end"))
         } else {
             onEnd?()
@@ -277,14 +334,16 @@ public final class SecureStream {
     private func fail(_ error: CoterieError?) {
         guard !closed else { return }
         closed = true
-        let (report, kept) = (onClose, whileOpen)
+        let report = onClose
+        let kept = whileOpen
         clear()
         stream.close()
-        // The object that was kept while the stream was open learns of the end.
+        // Release `whileOpen` only after `onClose` has run, because that object may be the callback's receiver.
         withExtendedLifetime(kept) { report?(error) }
     }
 
     private func clear() {
+        peerWatch.take()?.close()
         onEstablished = nil
         onBytes = nil
         onPlainBytes = nil

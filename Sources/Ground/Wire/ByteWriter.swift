@@ -12,7 +12,7 @@ public struct ByteWriter: Sendable {
 
     public var count: Int { bytes.count }
 
-    /// Returns the bytes written so far and starts again with an empty buffer of the same capacity.
+    /// Returns the bytes written so far and starts again with an empty buffer that has room for as many bytes.
     public mutating func take() -> [UInt8] {
         let taken = bytes
         bytes = []

@@ -1,4 +1,4 @@
-// Causes and findings as bytes, and in documents.
+// Binary and JSON encodings of the causes of failures and waits, and of the problems that a node finds in a pod.
 import Model
 
 extension ByteWriter {
@@ -18,7 +18,7 @@ extension Cause {
 }
 
 extension [WaitReason] {
-    /// Reads the document of a scatter job.
+    /// Reads the reasons why a scatter job waits from the job's JSON document.
     public init(inGather document: JSONValue) {
         self = WaitReason.list(
             (document["waiting"]?.arrayValue ?? []).compactMap(\.stringValue),
@@ -26,12 +26,11 @@ extension [WaitReason] {
     }
 
     /// The members of a scatter job's document that say why it waits.
-    public var gatherMembers: [JSONValue.Member] {
+    public var gatherMembers: JSONMembers {
         guard !isEmpty else { return [] }
-        return [
-            .init("waiting", .array(map { .string($0.text) })),
-            .init("waitingCauses", .array(map { .string($0.cause.name) })),
-        ]
+        return .pairs([
+            "waiting": .array(map { .string($0.text) }), "waitingCauses": .array(map { .string($0.cause.name) }),
+        ])
     }
 }
 

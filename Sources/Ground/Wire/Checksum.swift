@@ -8,7 +8,7 @@ public enum CRC32C {
             ?? Array(bytes).withUnsafeBytes { coterie_crc32c(crc, $0.baseAddress, $0.count) }
     }
 
-    /// Faster for large data. The result depends on the processor, so it must not be stored or sent.
+    /// A checksum that is faster for large data. The result depends on the processor, so it must not be stored or sent.
     public static func transient(_ bytes: [UInt8]) -> UInt32 { coterie_crc32c_thirds(bytes, bytes.count) }
 
     public static func checksum(_ bytes: UnsafeRawBufferPointer, continuing crc: UInt32 = 0) -> UInt32 {

@@ -13,9 +13,9 @@ extension ConfigReference {
 }
 
 extension ConfigObject {
-    /// The maximum number of values. A volume can not have more files.
+    /// The maximum number of values. A volume cannot have more files.
     public static let keyLimit = PodLimits.files
-    /// The maximum size of one value. A sealed value is longer than it was before.
+    /// The maximum size of one value. It allows for the bytes that encryption adds to a Secret's value.
     private static let valueBytes = byteLimit + 1_024
 
     public func encode(into writer: inout ByteWriter) {
@@ -27,33 +27,33 @@ extension ConfigObject {
         self.init(try ConfigReference(decoding: &reader), try reader.files(bytes: ConfigObject.valueBytes))
     }
 
-    /// The object as a manifest, with further members for `metadata` and the object. In place of the values of a Secret there is
-    /// null, which `apply` refuses: so nobody empties a Secret by applying what `get` has printed.
-    public func document(metadata: [JSONValue.Member] = [], with others: [JSONValue.Member] = []) -> JSONValue {
-        var texts: [JSONValue.Member] = []
-        var binaries: [JSONValue.Member] = []
+    /// The object as a manifest, with the members in `metadata` added to its metadata, and `others` added at the top
+    /// level. The values of a Secret are printed as null. `apply` refuses null, so nobody can empty a Secret by
+    /// applying what `get` has printed.
+    public func document(metadata: JSONMembers = [], with others: JSONMembers = []) -> JSONValue {
+        var texts: JSONMembers = []
+        var binaries: JSONMembers = []
         for (key, bytes) in data.sorted(by: { $0.key < $1.key }) {
             if reference.kind == .secret {
-                texts.append(.init(key, .null))
+                texts.value(key, .null)
             } else if !bytes.contains(0), let text = String(validating: bytes, as: UTF8.self) {
-                texts.append(.init(key, .string(text)))
+                texts.text(key, text)
             } else {
-                binaries.append(.init(key, .string(Base64.encode(bytes))))
+                binaries.text(key, Base64.encode(bytes))
             }
         }
-        var members: [JSONValue.Member] = [
-            .init("apiVersion", "v1"), .init("kind", .string(reference.kind.rawValue)),
-            .init("metadata", .object([JSONValue.Member("name", .string(reference.name))] + metadata)),
-        ]
-        for (field, values) in [("data", texts), ("binaryData", binaries)] where !values.isEmpty {
-            members.append(.init(field, .object(values)))
-        }
+        var members: JSONMembers = .pairs([
+            "apiVersion": "v1", "kind": .string(reference.kind.rawValue),
+            "metadata": .object(JSONMembers.pairs(["name": .string(reference.name)]) + metadata),
+        ])
+        members.object("data", texts)
+        members.object("binaryData", binaries)
         return .object(members + others)
     }
 }
 
 extension ByteWriter {
-    /// Writes contents by path or key, in order.
+    /// Writes a map from paths or keys to contents, sorted by path or key.
     mutating func files(_ files: [String: [UInt8]]) {
         count(files.count)
         for (path, content) in files.sorted(by: { $0.key < $1.key }) {

@@ -43,7 +43,7 @@ public struct Frame: Hashable, Sendable {
 public struct FrameDecoder: Sendable {
     private var buffer: [UInt8] = []
     private var start = 0
-    /// A large frame whose payload is still arriving, which then goes to its final place at once.
+    /// A large frame whose payload is still arriving. Its bytes go straight into the payload, bypassing `buffer`.
     private var large: Frame?
     private var missing = 0
     /// Maximum size of a received frame without its header. The limit may be raised later.
@@ -69,7 +69,8 @@ public struct FrameDecoder: Sendable {
 
     public mutating func feed(raw: UnsafeRawBufferPointer) {
         forgetConsumed()
-        let (bytes, taken) = (raw.assumingMemoryBound(to: UInt8.self), min(missing, raw.count))
+        let bytes = raw.assumingMemoryBound(to: UInt8.self)
+        let taken = min(missing, raw.count)
         if taken > 0 { large?.payload.append(contentsOf: UnsafeBufferPointer(rebasing: bytes[..<taken])) }
         buffer.append(contentsOf: UnsafeBufferPointer(rebasing: bytes[taken...]))
         missing -= taken

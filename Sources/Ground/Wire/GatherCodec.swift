@@ -48,7 +48,7 @@ extension GatherProgress {
             "failures": .array(failures.map(\.document)),
         ]
         guard let reused else { return members }
-        return .object((members.objectValue ?? []) + [.init("reused", JSONValue(reused))])
+        return members.adding("reused", JSONValue(reused))
     }
 }
 
@@ -59,18 +59,17 @@ extension GatherFailure {
     private static let noShard = GatherProgress.shardLimit
 
     fileprivate var document: JSONValue {
-        var members: [JSONValue.Member] = [
-            .init("shard", shard.map { JSONValue($0) } ?? .null), .init("node", .string(node)),
-            .init("attempts", JSONValue(attempts)), .init("error", .string(error)),
-            .init("stderr", .string(standardError)),
-        ]
-        if let recordedCause { members.append(.init("cause", .string(recordedCause.name))) }
+        var members: JSONMembers = .pairs([
+            "shard": shard.map { JSONValue($0) } ?? .null, "node": .string(node), "attempts": JSONValue(attempts),
+            "error": .string(error), "stderr": .string(standardError),
+        ])
+        if let recordedCause { members.text("cause", recordedCause.name) }
         return .object(members)
     }
 
-    /// Earlier versions of this format had no standard error. It therefore follows the error in the same text, after a
-    /// line feed. Nodes of earlier and later versions can then read each other's log entries. A node that could not
-    /// read an entry would lack it in its state.
+    /// The first releases with this format had no field for standard error. So standard error is appended to the error
+    /// text, after a line feed, instead of getting a new field. That keeps Raft log entries readable for older nodes,
+    /// which would otherwise miss an entry in their state.
     fileprivate func encode(into writer: inout ByteWriter) {
         writer.natural(shard ?? GatherFailure.noShard)
         writer.text(node, max: Limits.nameBytes)

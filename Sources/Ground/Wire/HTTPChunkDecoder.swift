@@ -15,7 +15,8 @@ struct HTTPChunkDecoder: Sendable {
     private let needsCarriageReturn: Bool
     private var state = State.size
 
-    /// - Parameter needsCarriageReturn: a server must not see a line's end where a proxy before it sees none.
+    /// - Parameter needsCarriageReturn: refuses lines that end with a bare line feed. Servers set it, because
+    ///   disagreeing with a proxy about where a line ends allows request smuggling.
     init(needsCarriageReturn: Bool) { self.needsCarriageReturn = needsCarriageReturn }
 
     /// Removes what it can decode from `buffer`, and passes the data to `take`. Extensions and trailers are dropped.

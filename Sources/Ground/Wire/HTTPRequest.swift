@@ -1,10 +1,11 @@
-// Parses HTTP/1.1 requests (RFC 9112) for the elector and standing services. Works incrementally and with bounded
-// memory. Refuses folded headers, conflicting lengths and transfer codings other than chunked, because attackers use them.
+// Parses HTTP/1.1 requests (RFC 9112) for Coterie's small built-in servers, such as the leader election sidecar. Works
+// incrementally and with bounded memory. Refuses folded headers, conflicting lengths and transfer codings other than
+// chunked, because they are used for request smuggling.
 
 /// A parsed request.
 public struct HTTPRequest: Hashable, Sendable {
     public var method: String
-    /// Empty unless the parser keeps bodies.
+    /// The request's body. Empty unless the parser keeps bodies.
     public var body: [UInt8] = []
     /// The path without the query.
     public var path: String
@@ -16,7 +17,11 @@ public struct HTTPRequest: Hashable, Sendable {
 
     public init(method: String, path: String, query: String?, headers: [(name: String, value: String)], keepAlive: Bool)
     {
-        (self.method, self.path, self.query, self.headers, self.keepAlive) = (method, path, query, headers, keepAlive)
+        self.method = method
+        self.path = path
+        self.query = query
+        self.headers = headers
+        self.keepAlive = keepAlive
     }
 
     public func header(_ name: String) -> String? { headers.first { $0.name == name }?.value }
@@ -60,8 +65,8 @@ public struct HTTPRequestParser: Sendable {
     /// The incomplete request has `Expect: 100-continue`, so its client waits for that status before it sends the body.
     public private(set) var expectsContinue = false
 
-    /// - Parameter keepsBodies: otherwise a request is returned without waiting for a body of known length, and
-    ///   bodies are dropped.
+    /// - Parameter keepsBodies: if false, bodies are dropped, and a request with `Content-Length` is returned as soon
+    ///   as its head has arrived.
     public init(headLimit: Int = 16_384, bodyLimit: Int = 65_536, keepsBodies: Bool = false) {
         self.headLimit = headLimit
         self.bodyLimit = bodyLimit
@@ -133,7 +138,9 @@ public struct HTTPRequestParser: Sendable {
     private mutating func nextChunked() throws(HTTPError) -> HTTPRequest? {
         guard var (request, decoder, size) = chunked else { return nil }
         chunked = nil
-        let (limit, keeps, refusal) = (bodyLimit, keepsBodies, tooLarge)
+        let limit = bodyLimit
+        let keeps = keepsBodies
+        let refusal = tooLarge
         let hasEnded: Bool = try decoder.decode(&buffer) { data throws(HTTPError) in
             size += data.count
             guard size <= limit else { throw refusal }

@@ -1,5 +1,5 @@
-// HTTP/1.1 responses. The console and the elector write them, and the log sidecar parses those of the servers to which
-// it sends logs.
+// HTTP/1.1 responses. The console and the elector (the sidecar for leader election) write them, and the log sidecar
+// parses those of the servers to which it sends logs.
 import Model
 
 /// A response to one request. For a stream, only its beginning.
@@ -79,7 +79,8 @@ public struct HTTPResponseParser {
     /// The headers of the last response, with names in lower case.
     public private(set) var headers: [(name: String, value: String)] = []
 
-    /// Without a limit, bodies are read and dropped. A longer body than the limit allows is an error, unless `truncates`.
+    /// With a `bodyLimit` of 0, bodies are read and dropped. A body over the limit is an error, unless `truncates` is
+    /// set.
     public init(bodyLimit: Int = 0, truncates: Bool = false) {
         self.bodyLimit = bodyLimit
         self.truncates = truncates
@@ -149,8 +150,8 @@ public struct HTTPResponseParser {
         }
     }
 
-    /// Called when the peer has closed the connection. Returns the status if that ends the response, as it does without
-    /// a length.
+    /// Called when the peer has closed the connection. A response without a declared length ends that way, and its
+    /// status is then returned. Otherwise returns nil.
     public mutating func end() -> Int? {
         if case .untilEnd = state { return finish() }
         return nil

@@ -1,7 +1,8 @@
 import Model
 
 extension Histogram {
-    /// `{"bounds":[seconds],"counts":[…],"sum":seconds}`. There is one count more than bounds: that of all longer times.
+    /// The histogram as JSON: `{"bounds":[seconds],"counts":[…],"sum":seconds}`. The last count has no bound: it counts
+    /// all longer durations.
     public var document: JSONValue {
         [
             "bounds": .array(bounds.map { .double($0.seconds) }), "counts": .array(counts.map { JSONValue($0) }),

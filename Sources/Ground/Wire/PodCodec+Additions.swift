@@ -1,4 +1,5 @@
-// The parts of a pod's specification that came with versions 4 to 6 of its format. They stand behind all others:
+// The parts of a pod's specification that came with versions 4 to 6 of its format. They are encoded after all other
+// fields:
 //
 //     for each container: postStart? | preStop? | for each port: hostPort u16, 0 for none
 //     hostAliases | affinity

@@ -1,4 +1,4 @@
-// The parts of a pod's specification that came with version 7 of its format. They stand behind all others:
+// The parts of a pod's specification that came with version 7 of its format. They are encoded after all other fields:
 //
 //     for each container: gpus | vendor u8, 0 for any
 //     here? (path | identity? (inode | changed) | account | owner)

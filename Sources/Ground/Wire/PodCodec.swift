@@ -4,17 +4,19 @@
 //     PodSpec    version u8 = 1 to 7 | name | labels | annotations | initContainers | containers | volumes |
 //                restartPolicy u8 | grace i64 ns | hostNetwork u8 | hostname? | nodeName? |
 //                nodeSelector | activeDeadline? i64 ns
-//                (variants that came later have tags of their own: environment 2 and 3, volumes 3 to 6, probes 3 and 4)
-//                (version 2 has the requests of each container behind its limits, and version 3 its rights behind them. They are written
-//                only for pods that have such. Versions 4 to 7 have at their end what came later: see `encodeAdditions`)
 //     PodStatus  version u8 = 2 | phase u8 | reason | message | sandbox | startedAt? | containers
-//                (version 1 had no times and no last exits)
+//
+// A pod is written in the oldest version that can hold it. In version 2, each container has its resource requests after
+// its limits. Version 3 adds its `securityContext` after the requests. Versions 4 to 7 append their fields at the end:
+// see `encodeAdditions`. Newer kinds of variable sources (tags 2 and 3), volumes (3 to 6) and probes (3 and 4) are
+// distinguished by their tags. Version 1 of a status had no times and no `lastExit`.
 import Model
 
 /// Limits of a pod specification.
 public enum PodLimits {
     public static let version: UInt8 = 7
-    /// Version 3 adds the findings, and version 4 the counts of updates. Each is written only for a status that needs it.
+    /// The newest version of the status format. Version 3 adds `recordedFindings`, and version 4 adds each container's
+    /// `updateCount`. Each version is written only for a status that needs it.
     public static let statusVersion: UInt8 = 4
     static let statusVersionWithoutUpdates: UInt8 = 3
     static let statusVersionWithoutFindings: UInt8 = 2
@@ -43,7 +45,7 @@ extension PodSpec {
         }
     }
 
-    /// Whether releases before the first feature level can not read the pod.
+    /// Whether the pod uses anything that releases before feature level 1 cannot read.
     public var needsFeatureLevel: Bool { formatVersion > 1 || !volumeClaims.isEmpty }
 
     /// The oldest version of the format that can hold the pod.
@@ -390,7 +392,8 @@ extension Probe.Action {
         case 1: self = .tcp(port: try reader.u16())
         case 2: self = .http(path: try reader.string(max: 4_096), port: try reader.u16())
         case 3:
-            let (path, port) = (try reader.string(max: 4_096), try reader.u16())
+            let path = try reader.string(max: 4_096)
+            let port = try reader.u16()
             var headers: [Probe.Header] = []
             for _ in 0..<(try reader.count(max: PodLimits.labels, itemBytes: 2)) {
                 headers.append(
@@ -450,7 +453,7 @@ extension Volume.Source {
         }
     }
 
-    /// `isPart`: the source is one of a projected volume, and so has no parts itself.
+    /// `isPart` restricts the source to the kinds that a projected volume may contain.
     fileprivate init(decoding reader: inout ByteReader, isPart: Bool) throws(WireError) {
         let at = reader.position
         switch try reader.u8() {

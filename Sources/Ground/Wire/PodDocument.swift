@@ -14,23 +14,10 @@ private struct PodDocumentWriter {
     let pod: String
     let withDefaults: Bool
 
-    /// The members of an object, in order. Leaves out empty values.
-    private struct Members {
-        var list: [JSONValue.Member] = []
-        var object: JSONValue { .object(list) }
-
-        mutating func value(_ key: String, _ value: JSONValue?) { if let value { list.append(.init(key, value)) } }
-        mutating func text(_ key: String, _ text: String?) { if let text { value(key, .string(text)) } }
-        mutating func flag(_ key: String, _ holds: Bool) { if holds { value(key, .bool(true)) } }
-        mutating func map(_ key: String, _ map: [String: String]) { if !map.isEmpty { value(key, JSONValue(map)) } }
-        mutating func items(_ key: String, _ items: [JSONValue]) { if !items.isEmpty { value(key, .array(items)) } }
-        mutating func texts(_ key: String, _ texts: [String]) { items(key, texts.map { .string($0) }) }
-    }
-
     func specification(_ spec: PodSpec) -> JSONValue {
-        var members = Members()
+        var members = JSONMembers()
         members.text("nodeName", spec.nodeName)
-        members.map("nodeSelector", spec.nodeSelector)
+        members.dictionary("nodeSelector", spec.nodeSelector)
         if withDefaults || spec.restartPolicy != .always { members.text("restartPolicy", spec.restartPolicy.rawValue) }
         members.value(
             "terminationGracePeriodSeconds", seconds(spec.terminationGracePeriod, unless: PodSpec.defaultGracePeriod))
@@ -38,25 +25,25 @@ private struct PodDocumentWriter {
         members.flag("hostNetwork", spec.hostNetwork)
         members.text("dnsPolicy", spec.annotations[PodSpec.dnsPolicyAnnotation])
         members.text("hostname", spec.hostname)
-        var groups = Members()
+        var groups = JSONMembers()
         groups.value("fsGroup", spec.groups.ofVolumes.map { JSONValue($0) })
         groups.items("supplementalGroups", spec.groups.supplemental.map { JSONValue($0) })
-        if !groups.list.isEmpty { members.value("securityContext", groups.object) }
+        members.object("securityContext", groups)
         members.value("affinity", affinity(spec.affinity))
         members.items(
             "hostAliases",
-            spec.hostAliases.map { ["ip": .string($0.address), "hostnames": .array($0.names.map { .string($0) })] })
+            spec.hostAliases.map { ["ip": .string($0.address), "hostnames": .strings($0.names)] })
         members.items("imagePullSecrets", spec.pullSecrets.map { ["name": .string($0)] })
         members.items("initContainers", spec.initContainers.map(container))
         members.items("containers", spec.containers.map(container))
         members.items("volumes", spec.volumes.map(volume))
-        return members.object
+        return .object(members)
     }
 
     // MARK: - Containers
 
     private func container(_ container: ContainerSpec) -> JSONValue {
-        var members = Members()
+        var members = JSONMembers()
         members.text("name", container.name)
         members.text("image", container.image)
         if container.pullPolicy != .ifNotPresent { members.text("imagePullPolicy", container.pullPolicy.rawValue) }
@@ -67,14 +54,14 @@ private struct PodDocumentWriter {
         members.items(
             "ports",
             container.ports.map { port in
-                var members = Members()
+                var members = JSONMembers()
                 members.text("name", port.name)
                 members.value("containerPort", JSONValue(port.port))
                 members.value("hostPort", port.hostPort.map { JSONValue($0) })
-                return members.object
+                return .object(members)
             })
         members.items("env", container.environment.map(variable))
-        var limits = Members()
+        var limits = JSONMembers()
         limits.text("cpu", container.resources.cpuMilli.map { "\($0)m" })
         limits.text("memory", container.resources.memoryBytes.map { String($0) })
         limits.text("ephemeral-storage", container.resources.storageBytes.map { String($0) })
@@ -82,23 +69,23 @@ private struct PodDocumentWriter {
             limits.value(
                 container.resources.gpuVendor?.resource ?? GPUVendor.anyResource, JSONValue(container.resources.gpus))
         }
-        var requests = Members()
+        var requests = JSONMembers()
         requests.text("cpu", container.resources.requestedCPUMilli.map { "\($0)m" })
         requests.text("memory", container.resources.requestedMemoryBytes.map { String($0) })
-        var resources = Members()
-        if !limits.list.isEmpty { resources.value("limits", limits.object) }
-        if !requests.list.isEmpty { resources.value("requests", requests.object) }
-        if !resources.list.isEmpty { members.value("resources", resources.object) }
+        var resources = JSONMembers()
+        resources.object("limits", limits)
+        resources.object("requests", requests)
+        members.object("resources", resources)
         members.value("securityContext", securityContext(container.rights))
         members.items("volumeMounts", container.mounts.map(mount))
         members.value("startupProbe", container.startupProbe.map(probe))
         members.value("livenessProbe", container.livenessProbe.map(probe))
         members.value("readinessProbe", container.readinessProbe.map(probe))
-        var lifecycle = Members()
+        var lifecycle = JSONMembers()
         lifecycle.value("postStart", container.postStart.map(hook))
         lifecycle.value("preStop", container.preStop.map(hook))
-        if !lifecycle.list.isEmpty { members.value("lifecycle", lifecycle.object) }
-        return members.object
+        members.object("lifecycle", lifecycle)
+        return .object(members)
     }
 
     private func affinity(_ affinity: Affinity) -> JSONValue? {
@@ -106,11 +93,11 @@ private struct PodDocumentWriter {
         let key = "requiredDuringSchedulingIgnoredDuringExecution"
         func requirements(_ list: [LabelRequirement]) -> JSONValue {
             let items = list.map { requirement -> JSONValue in
-                var members = Members()
+                var members = JSONMembers()
                 members.text("key", requirement.key)
                 members.text("operator", requirement.relation.rawValue)
                 members.texts("values", requirement.values)
-                return members.object
+                return .object(members)
             }
             return ["matchExpressions": .array(items)]
         }
@@ -119,31 +106,31 @@ private struct PodDocumentWriter {
             let items = list.map { pods -> JSONValue in
                 ["labelSelector": requirements(pods.labels), "topologyKey": .string(pods.place)]
             }
-            return .object([.init(key, .array(items))])
+            return [key: .array(items)]
         }
-        var members = Members()
+        var members = JSONMembers()
         if !affinity.nodes.isEmpty {
             let terms = JSONValue.array(affinity.nodes.map(requirements))
-            members.value("nodeAffinity", .object([.init(key, ["nodeSelectorTerms": terms])]))
+            members.value("nodeAffinity", [key: ["nodeSelectorTerms": terms]])
         }
         members.value("podAffinity", pods(affinity.together))
         members.value("podAntiAffinity", pods(affinity.apart))
-        return members.object
+        return .object(members)
     }
 
     private func securityContext(_ rights: ContainerRights) -> JSONValue? {
         guard rights != ContainerRights() else { return nil }
-        var members = Members()
+        var members = JSONMembers()
         members.value("runAsUser", rights.user.map { JSONValue($0) })
         members.value("runAsGroup", rights.group.map { JSONValue($0) })
         members.flag("runAsNonRoot", rights.mustNotBeRoot)
         members.flag("readOnlyRootFilesystem", rights.hasReadOnlyRoot)
         if rights.neverGainsRights { members.value("allowPrivilegeEscalation", .bool(false)) }
-        var capabilities = Members()
+        var capabilities = JSONMembers()
         capabilities.texts("drop", rights.dropped)
         capabilities.texts("add", rights.added)
-        if !capabilities.list.isEmpty { members.value("capabilities", capabilities.object) }
-        return members.object
+        members.object("capabilities", capabilities)
+        return .object(members)
     }
 
     private func variable(_ variable: EnvironmentVariable) -> JSONValue {
@@ -162,28 +149,27 @@ private struct PodDocumentWriter {
                 object.kind == .secret ? "secretKeyRef" : "configMapKeyRef",
                 ["name": .string(object.name), "key": .string(key)])
         case .resource(let name, let container, let divisor):
-            var members = Members()
+            var members = JSONMembers()
             members.text("containerName", container)
             members.text("resource", name)
-            // Kubernetes takes 1Mi as a divisor, but not the same number in digits.
+            // Write binary divisors with their suffix, because Kubernetes accepts `1Mi` as a divisor but not `1048576`.
             let binary = zip(["Ki", "Mi", "Gi", "Ti"], [10, 20, 30, 40]).first { divisor == 1 << $0.1 }
             members.text("divisor", name.hasSuffix("cpu") ? "\(divisor)m" : binary.map { "1" + $0.0 } ?? "\(divisor)")
-            return .init("resourceFieldRef", members.object)
+            return .init("resourceFieldRef", .object(members))
         }
     }
 
     private func mount(_ mount: VolumeMount) -> JSONValue {
-        var members = Members()
+        var members = JSONMembers()
         members.text("name", mount.name)
         members.text("mountPath", mount.mountPath)
         members.flag("readOnly", mount.readOnly)
         members.text("subPath", mount.subPath)
-        return members.object
+        return .object(members)
     }
 
     private func probe(_ probe: Probe) -> JSONValue {
-        var members = Members()
-        members.list = action(probe.action)
+        var members = action(probe.action)
         let usual = Probe(action: probe.action)
         members.value("initialDelaySeconds", seconds(probe.initialDelay, unless: usual.initialDelay))
         members.value("periodSeconds", seconds(probe.period, unless: usual.period))
@@ -194,23 +180,23 @@ private struct PodDocumentWriter {
         if withDefaults || probe.failureThreshold != usual.failureThreshold {
             members.value("failureThreshold", JSONValue(probe.failureThreshold))
         }
-        return members.object
+        return .object(members)
     }
 
-    private func action(_ action: Probe.Action) -> [JSONValue.Member] {
-        var members = Members()
+    private func action(_ action: Probe.Action) -> JSONMembers {
+        var members = JSONMembers()
         switch action {
-        case .exec(let command): return [.init("exec", ["command": .array(command.map { .string($0) })])]
-        case .tcp(let port): return [.init("tcpSocket", ["port": JSONValue(port)])]
+        case .exec(let command): return .pairs(["exec": ["command": .strings(command)]])
+        case .tcp(let port): return .pairs(["tcpSocket": ["port": JSONValue(port)]])
         case .http(let path, let port, let headers):
             members.text("path", path)
             members.value("port", JSONValue(port))
             members.items("httpHeaders", headers.map { ["name": .string($0.name), "value": .string($0.value)] })
-            return [.init("httpGet", members.object)]
+            return .pairs(["httpGet": .object(members)])
         case .grpc(let port, let service):
             members.value("port", JSONValue(port))
-            if !service.isEmpty { members.text("service", service) }
-            return [.init("grpc", members.object)]
+            members.text("service", unlessEmpty: service)
+            return .pairs(["grpc": .object(members)])
         }
     }
 
@@ -231,56 +217,58 @@ private struct PodDocumentWriter {
     // MARK: - Volumes
 
     private func volume(_ volume: Volume) -> JSONValue {
-        .object([.init("name", .string(volume.name))] + source(volume.source, of: volume, isPart: false).list)
+        .object(JSONMembers.pairs(["name": .string(volume.name)]) + source(volume.source, of: volume, isPart: false))
     }
 
-    /// `isPart`: the source is one of a projected volume.
-    private func source(_ source: Volume.Source, of volume: Volume, isPart: Bool) -> Members {
-        var members = Members()
-        let defaultMode =
-            isPart ? [] : volume.modes.standard.map { [JSONValue.Member("defaultMode", JSONValue($0))] } ?? []
-        func item(_ path: String, _ members: [JSONValue.Member]) -> JSONValue {
-            .object(members + (volume.modes.byPath[path].map { [JSONValue.Member("mode", JSONValue($0))] } ?? []))
+    /// `isPart` selects the form that a source has inside a projected volume.
+    private func source(_ source: Volume.Source, of volume: Volume, isPart: Bool) -> JSONMembers {
+        var members = JSONMembers()
+        var defaultMode = JSONMembers()
+        if !isPart { defaultMode.value("defaultMode", volume.modes.standard.map { JSONValue($0) }) }
+        func item(_ path: String, _ members: JSONMembers) -> JSONValue {
+            var members = members
+            members.value("mode", volume.modes.byPath[path].map { JSONValue($0) })
+            return .object(members)
         }
         switch source {
         case .emptyDir(let inMemory, let sizeLimit):
-            var fields = Members()
+            var fields = JSONMembers()
             if inMemory { fields.text("medium", "Memory") }
             fields.text("sizeLimit", sizeLimit.map { String($0) })
-            members.value("emptyDir", fields.object)
+            members.value("emptyDir", .object(fields))
         case .hostPath(let path, let type):
-            var fields = Members()
+            var fields = JSONMembers()
             fields.text("path", path)
             fields.text("type", type)
-            members.value("hostPath", fields.object)
+            members.value("hostPath", .object(fields))
         case .files(let files, let origin):
             let name = pod + "." + volume.name
             let paths = Dictionary(uniqueKeysWithValues: files.keys.map { ($0, $0) })
             let origin = origin ?? FileOrigin(ConfigReference(.configMap, name), items: paths)
-            var fields = Members()
+            var fields = JSONMembers()
             let isSecret = origin.object.kind == .secret
             fields.text(isSecret && !isPart ? "secretName" : "name", origin.object.name)
             fields.items(
                 "items",
                 origin.items.sorted { $0.key < $1.key }.map { path, key in
-                    item(path, [.init("key", .string(key)), .init("path", .string(path))])
+                    item(path, .pairs(["key": .string(key), "path": .string(path)]))
                 })
             fields.flag("optional", origin.isOptional)
-            fields.list += defaultMode
-            members.value(isSecret ? "secret" : "configMap", fields.object)
+            fields += defaultMode
+            members.value(isSecret ? "secret" : "configMap", .object(fields))
         case .claim(let use):
-            var fields = Members()
+            var fields = JSONMembers()
             fields.text("claimName", use.claim(ofPod: pod))
             fields.flag("readOnly", use.isReadOnly)
-            members.value("persistentVolumeClaim", fields.object)
+            members.value("persistentVolumeClaim", .object(fields))
         case .fields(let fields):
             let items = fields.sorted { $0.key < $1.key }.map {
                 item($0.key, [.init("path", .string($0.key)), reference($0.value)])
             }
-            members.value("downwardAPI", .object([.init("items", .array(items))] + defaultMode))
+            members.value("downwardAPI", .object(JSONMembers.pairs(["items": .array(items)]) + defaultMode))
         case .projected(let parts):
-            let sources = parts.map { self.source($0, of: volume, isPart: true).object }
-            members.value("projected", .object([.init("sources", .array(sources))] + defaultMode))
+            let sources = parts.map { JSONValue.object(self.source($0, of: volume, isPart: true)) }
+            members.value("projected", .object(JSONMembers.pairs(["sources": .array(sources)]) + defaultMode))
         }
         return members
     }

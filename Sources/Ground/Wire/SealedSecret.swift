@@ -1,5 +1,6 @@
-// The two forms of a sealed value of a Secret: as the content of a file, and as the value of a variable, which must be text. The
-// agent that takes a Secret from a client seals its values; a mark tells them from plain ones.
+// The two encodings of a Secret's sealed (encrypted) value: binary for the content of a file, and Base64 text for an
+// environment variable. The agent that receives a Secret from a client seals its values. In both encodings, a prefix
+// distinguishes sealed values from plain ones.
 
 public enum SealedSecret {
     private static let textMark = "coterie-sealed:"
@@ -18,7 +19,8 @@ public enum SealedSecret {
         content.starts(with: fileMark) ? Array(content.dropFirst(fileMark.count)) : nil
     }
 
-    /// The value of a variable with this content; nil if the content is neither sealed nor text.
+    /// Converts a file's content to the value of an environment variable. Nil if the content is neither sealed nor
+    /// text.
     public static func variable(_ content: [UInt8]) -> String? {
         if let ciphertext = ciphertext(ofFile: content) { return text(ciphertext) }
         return content.contains(0) ? nil : String(validating: content, as: UTF8.self)

@@ -1,4 +1,4 @@
-// The archives of `tar`, for `coterie cp`: POSIX's form, with long names as both GNU and POSIX write them.
+// The `tar` format, for `coterie cp`: POSIX archives, with long names in either the GNU or the POSIX (pax) form.
 //
 //     header (512 bytes) | content, filled up to whole blocks of 512 bytes | header … | two blocks of zeros
 
@@ -11,7 +11,7 @@ public struct TarEntry: Hashable, Sendable {
         case link(to: String)
         /// Another name for a file that came earlier in the archive.
         case hardLink(to: String)
-        /// A device, or a pipe with a name.
+        /// A device or a named pipe.
         case special
         /// An entry whose name is not UTF-8. The content is left out.
         case misnamed
@@ -40,10 +40,11 @@ public struct TarEntry: Hashable, Sendable {
         max(-9_000_000_000, min(seconds, 9_000_000_000)) * 1_000_000_000 + nanoseconds
     }
 
-    /// The number of zeros between so much content and the next header.
+    /// The number of zero bytes between content of this size and the next header.
     public static func padding(after bytes: UInt64) -> Int { (block - Int(bytes % UInt64(block))) % block }
 
-    /// The header of a file, a directory or a link. Names that are too long for it come before, as GNU's tar writes them.
+    /// The header of a file, a directory or a link. A name that is too long for the header precedes it in an extra
+    /// entry, as in GNU tar.
     public var header: [UInt8] {
         switch kind {
         case .file(let bytes): TarEntry.header("0", path, mode, bytes: bytes, modified: modified)
@@ -58,12 +59,13 @@ public struct TarEntry: Hashable, Sendable {
         _ kind: Character, _ path: String, _ mode: UInt32, bytes: UInt64 = 0, link: String = "", modified: Int64? = nil
     ) -> [UInt8] {
         var out: [UInt8] = []
-        // The header has room for whole seconds from 1970 to 2242, and 0 there means no time.
+        // The header's time field holds only whole seconds from 1970 to 2242, and 0 means "no time". Any other time
+        // also goes into a pax header before the entry.
         let seconds: Int64 = max(0, min((modified ?? 0) / 1_000_000_000, 1 << 33 - 1))
         if let modified, modified == 0 || modified != seconds * 1_000_000_000 {
             let fraction: Substring = String(modified.magnitude % 1_000_000_000 + 1_000_000_000).dropFirst()
             let field = " mtime=\(modified < 0 ? "-" : "")\(modified.magnitude / 1_000_000_000).\(fraction)\n"
-            // The length includes its own two digits.
+            // A pax field begins with its total length, which includes the two digits of the length itself.
             let content = Array("\(field.utf8.count + 2)\(field)".utf8)
             out += header("x", "././@PaxHeader", 0, bytes: UInt64(content.count)) + content
             out += [UInt8](repeating: 0, count: padding(after: UInt64(content.count)))

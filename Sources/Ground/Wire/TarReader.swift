@@ -1,5 +1,5 @@
-// Reads an archive of `tar` as its bytes come. The archive may be hostile: this reader bounds the memory and checks the form, and
-// whoever uses the entries must judge their paths.
+// Reads an archive of `tar` as its bytes come. The archive may be hostile: this reader bounds the memory and checks the
+// form, and the caller must validate the entries' paths.
 
 /// Cuts a stream of bytes into the entries of an archive and their content.
 public struct TarReader: Sendable {
@@ -14,12 +14,13 @@ public struct TarReader: Sendable {
 
     private var buffer: [UInt8] = []
     private var start = 0
-    /// The number of bytes that have been used. After an entry, its content begins here.
+    /// The number of archive bytes consumed so far. Directly after an `entry` event, this is the offset of that entry's
+    /// content.
     public private(set) var position = 0
     /// Content of the current file that is still to come, and the zeros after it.
     private var left: UInt64 = 0
     private var padding = 0
-    /// Fields of the next entry that came in an entry of their own before it.
+    /// Values for the next entry that a preceding extension header (GNU long name or pax) has supplied.
     private var path: String?
     private var link: String?
     private var size: UInt64?
@@ -95,7 +96,7 @@ public struct TarReader: Sendable {
         let size = if let size { size } else { try field.size() }
         var kind: TarEntry.Kind
         switch field.kind {
-        // Old archives mark directories only by their names.
+        // Old archives store a directory as a regular file whose name ends with a slash.
         case 0, UInt8(ascii: "0"), UInt8(ascii: "7"): kind = path.hasSuffix("/") ? .directory : .file(bytes: size)
         case UInt8(ascii: "1"): kind = .hardLink(to: link)
         case UInt8(ascii: "2"): kind = .link(to: link)
@@ -111,15 +112,19 @@ public struct TarReader: Sendable {
         }
         if isMisnamed { kind = .misnamed }
         let modified: Int64? = modified ?? field.modified
-        (self.path, self.link, self.size, self.modified, isMisnamed) = (nil, nil, nil, nil, false)
+        self.path = nil
+        self.link = nil
+        self.size = nil
+        self.modified = nil
+        isMisnamed = false
         _ = take(TarEntry.block)
         return TarEntry(path: path, kind: kind, mode: mode, modified: modified)
     }
 
-    /// The content of such an entry is not that of its file.
+    /// The error for a sparse entry, whose stored content differs from the file's content.
     private var sparse: WireError { .invalid(at: position, what: "entry (sparse files of tar -S are not supported)") }
 
-    /// The text of a name. What is not UTF-8 is replaced in it, and then the entry is of no use but for a message.
+    /// Decodes a name. Invalid UTF-8 is replaced and marks the entry as misnamed, so its name serves only for messages.
     private mutating func text(_ bytes: some Collection<UInt8>) -> String {
         if let text = String(validating: bytes, as: UTF8.self) { return text }
         isMisnamed = true
@@ -132,7 +137,7 @@ public struct TarReader: Sendable {
         case longPath = 0x4C  // L
         case longLink = 0x4B  // K
         case fields = 0x78  // x
-        /// Fields for all entries, which none of the programs that containers have writes for names.
+        /// A global pax header. It is ignored, because the tar programs found in containers do not put names in it.
         case globalFields = 0x67  // g
     }
 
@@ -142,7 +147,7 @@ public struct TarReader: Sendable {
         case .longLink: link = text(content.prefix { $0 != 0 })
         case .globalFields: break
         case .fields:
-            // Each is "LENGTH KEY=VALUE\n", and the length counts all of that.
+            // Each pax field is "LENGTH KEY=VALUE\n", and the length counts all of that.
             var rest = content
             while !rest.isEmpty {
                 let digits = rest.prefix { $0 != 32 }
@@ -194,7 +199,7 @@ private struct Fields {
         }
     }
 
-    /// Up to 8 GiB in octal digits, beyond that in binary.
+    /// The size of the content. The header has it in octal digits up to 8 GiB, and in binary beyond that.
     func size() throws(WireError) -> UInt64 {
         let field = bytes(124, 12)
         guard field.first == 0x80 else { return try number(124, 12) }
@@ -204,7 +209,8 @@ private struct Fields {
         return field.suffix(8).reduce(0) { $0 << 8 | UInt64($1) }
     }
 
-    /// Whole seconds in octal digits, or in binary with a sign. Archives without times have 0.
+    /// The modification time. The header has whole seconds in octal digits, or in binary with a sign. Archives without
+    /// times have 0.
     var modified: Int64? {
         let field = bytes(136, 12)
         let seconds: Int64 =
@@ -224,7 +230,7 @@ private struct Fields {
 
     func text(_ place: Int, _ length: Int) -> ArraySlice<UInt8> { bytes(place, length).prefix { $0 != 0 } }
 
-    /// POSIX has room for the beginning of a path at the end of the header. GNU has other fields there.
+    /// The entry's path. A POSIX header has a field for the path's prefix; a GNU header has other fields in that place.
     var path: [UInt8] {
         let name = Array(text(0, 100))
         guard bytes(257, 6).elementsEqual("ustar\0".utf8) else { return name }

@@ -23,13 +23,13 @@ extension VolumeClaimSpec {
             name: try reader.string(max: Limits.nameBytes), terms: try VolumeClaimTerms(decoding: &reader))
     }
 
-    /// The claim as a manifest, with further members for `metadata` and the object.
-    public func document(metadata: [JSONValue.Member] = [], with others: [JSONValue.Member] = []) -> JSONValue {
-        let members: [JSONValue.Member] = [
-            .init("apiVersion", "v1"), .init("kind", "PersistentVolumeClaim"),
-            .init("metadata", .object([JSONValue.Member("name", .string(name))] + metadata)),
-            .init("spec", terms.document),
-        ]
+    /// The claim as a manifest, with the members in `metadata` added to its metadata, and `others` added at the top
+    /// level.
+    public func document(metadata: JSONMembers = [], with others: JSONMembers = []) -> JSONValue {
+        let members: JSONMembers = .pairs([
+            "apiVersion": "v1", "kind": "PersistentVolumeClaim",
+            "metadata": .object(JSONMembers.pairs(["name": .string(name)]) + metadata), "spec": terms.document,
+        ])
         return .object(members + others)
     }
 }
@@ -61,7 +61,7 @@ extension VolumeClaimTerms {
         return ["storage": .string("\(number)\(unit)")]
     }
 
-    /// The `spec` of a claim. One with these terms can stand among the `volumeClaimTemplates` of a StatefulSet.
+    /// The `spec` of a claim, which is also valid in the `volumeClaimTemplates` of a StatefulSet.
     fileprivate var document: JSONValue {
         [
             "accessModes": [.string(access.rawValue)], "resources": ["requests": capacity],

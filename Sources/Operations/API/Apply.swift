@@ -8,7 +8,7 @@ import Wire
 /// Manifests that have passed all checks that need no cluster.
 public struct ApplyRequest: Sendable {
     let files: [ManifestFile]
-    /// What the files hold without the cluster's ConfigMaps and Secrets, and notes about fields that have no effect.
+    /// The files as parsed without the cluster's ConfigMaps and Secrets, with notes about fields that have no effect.
     public let draft: ManifestSet
 
     public init(files: [ManifestFile]) throws(ManifestFailure) {
@@ -16,7 +16,7 @@ public struct ApplyRequest: Sendable {
         draft = try files.parse(mayLackObjects: true)
     }
 
-    /// What applying would touch. Needs no cluster.
+    /// Lists the objects that applying would create or change. Needs no cluster.
     public func dryRun() throws(ManifestFailure) -> ApplyResponse {
         var response = ApplyResponse()
         for object in draft.objects.inApplyOrder {
@@ -37,14 +37,14 @@ public struct ApplyResponse: Hashable, Sendable {
         public var outcome: Outcome
     }
 
-    /// In the order in which they were applied.
+    /// The objects, in the order in which they were applied.
     public var items: [Item] = []
 }
 
 extension ClusterAPI {
     /// Resolves all ConfigMaps and Secrets before it changes anything, and then applies the objects one by one. If one is refused,
     /// those before it stay applied; applying them again is harmless.
-    /// - Parameter onWarning: gets what an applied object cannot do in this cluster.
+    /// - Parameter onWarning: receives warnings about features of the objects that this cluster cannot provide.
     public func apply(_ request: ApplyRequest, onWarning: (String) -> Void) async throws
         -> ApplyResponse
     {
@@ -63,7 +63,8 @@ extension ClusterAPI {
         return response
     }
 
-    /// The objects of the files, whose pods can also use the ConfigMaps and Secrets of the cluster.
+    /// Returns the objects of the request's files. If their pods refer to ConfigMaps or Secrets that the files lack,
+    /// these are fetched from the cluster and the files are parsed again.
     private func resolve(_ request: ApplyRequest) async throws -> [ManifestObject] {
         guard !request.draft.absent.isEmpty else { return request.draft.objects }
         var stored: [ConfigObject] = []
@@ -73,7 +74,7 @@ extension ClusterAPI {
         return try request.files.parse(cluster: stored).objects
     }
 
-    /// The values of a Secret are sealed. Nil if the cluster has no object of this name.
+    /// Fetches a ConfigMap or Secret; nil if the cluster has none of this name. A Secret's values stay encrypted.
     func config(_ reference: ConfigReference) async throws(CoterieError)
         -> ConfigObject?
     {
@@ -95,7 +96,7 @@ extension ClusterAPI {
     private func apply(_ object: ManifestObject, _ onWarning: (String) -> Void) async throws
         -> ApplyResponse.Outcome
     {
-        // Expanding also checks a workload's pods, which the cluster then makes itself.
+        // Expanding a workload only validates its pods here. The cluster creates the pods itself.
         let pods: [PodSpec] = try Expansion.pods(of: [object]).map(\.spec)
         let command: SchedulingCommand
         var hasSetQueues: Bool = false
@@ -111,7 +112,8 @@ extension ClusterAPI {
         case .volumeClaim(let spec): command = .applyClaim(spec, seconds: unixSeconds())
         case .service(let spec): command = .applyService(spec, seconds: unixSeconds())
         case .workload(let kind, let name, let workload):
-            command = .workload(.apply(try await seed(of: workload, WorkloadID(kind: kind, name: name), onWarning)))
+            command = .workload(
+                .apply(try await definition(of: workload, WorkloadID(kind: kind, name: name), onWarning)))
             hasSetQueues = try await prepareQueues(of: workload, "\(kind) \(name)")
         }
         switch try await client.schedule(command, key: key) {
@@ -143,28 +145,29 @@ extension ClusterAPI {
         return hasChanged
     }
 
-    /// The workload as the cluster keeps it.
-    private func seed(of workload: Workload, _ id: WorkloadID, _ onWarning: (String) -> Void)
-        async throws(CoterieError) -> WorkloadSeed
+    /// Converts a manifest's workload to the definition that the cluster stores.
+    private func definition(of workload: Workload, _ id: WorkloadID, _ onWarning: (String) -> Void)
+        async throws(CoterieError) -> WorkloadDefinition
     {
-        var seed = WorkloadSeed(
+        var definition = WorkloadDefinition(
             id: id, replicas: workload.replicas,
             template: try await fitted(workload.template, id.owner.text, onWarning), seconds: unixSeconds())
-        seed.setsReplicas = workload.hasNumber
-        seed.rules = workload.rules
-        seed.maxSurge = RollLimit(text: workload.maxSurge) ?? seed.maxSurge
-        seed.maxUnavailable = RollLimit(text: workload.maxUnavailable) ?? seed.maxUnavailable
-        seed.scaling = workload.scaling
-        // `envFrom` and optional keys travel with the workload, if the cluster can follow them.
-        guard let sources = workload.variableSources else { return seed }
+        definition.setsReplicas = workload.hasNumber
+        definition.rules = workload.rules
+        definition.maxSurge = RollLimit(text: workload.maxSurge) ?? definition.maxSurge
+        definition.maxUnavailable = RollLimit(text: workload.maxUnavailable) ?? definition.maxUnavailable
+        definition.scaling = workload.scaling
+        // Store the sources of `envFrom` and optional keys with the workload, so that its pods get keys that are added
+        // later. That needs feature level 2.
+        guard let sources = workload.variableSources else { return definition }
         if try await client.query(.version)["usableFeatureLevel"]?.intValue ?? 0 >= 2 {
-            seed.template.variableSources = sources
+            definition.template.variableSources = sources
         } else {
             onWarning(
                 "\(id.owner.text) will not get keys that are added to its ConfigMaps and Secrets later "
                     + "(apply it again when the upgrade of the cluster is finished)")
         }
-        return seed
+        return definition
     }
 }
 
@@ -174,7 +177,7 @@ extension ManifestObject {
         return ((try? Expansion.pods(of: [self])) ?? []).contains { !$0.spec.volumeClaims.isEmpty }
     }
 
-    /// The objects that a response lists for this one.
+    /// The names under which the response lists this object. A ScatterGather is listed as its pods.
     fileprivate var reportedNames: [ObjectName] {
         get throws(ManifestFailure) {
             guard case .scatterGather(let spec, _) = self else { return [ObjectName(kind: kind, name: name)] }
@@ -184,8 +187,10 @@ extension ManifestObject {
 }
 
 extension [ManifestObject] {
-    /// ConfigMaps and Secrets come last. The pods of the files have their values already; if the cluster got the values first, it
-    /// would replace the pods of a workload once for them, and a second time for its changed template.
+    /// The objects in the order in which to apply them: ConfigMaps and Secrets come last. A workload's template already
+    /// contains the new values of its ConfigMaps and Secrets, so applying the workload replaces its pods once. If the
+    /// ConfigMaps and Secrets came first, the pods would be replaced twice: for the changed values, and again for the
+    /// changed template.
     fileprivate var inApplyOrder: [ManifestObject] {
         func isConfig(_ object: ManifestObject) -> Bool { if case .config = object { true } else { false } }
         return filter { !isConfig($0) } + filter(isConfig)

@@ -1,4 +1,6 @@
-// Turns a tar archive into the shards of a job as it arrives: its files, its folders, or the rows of the sample sheet at its start.
+// Turns a tar archive into the shards of a job while the archive arrives. A shard is one file, one folder, or one row
+// of a sample sheet (a CSV or TSV table whose cells may name files). The sheet is the archive's first entry. A shard of
+// several files is stored as a bundle, which is itself a tar archive.
 import JobFiles
 import Model
 import ScatterClient
@@ -12,25 +14,28 @@ struct ArchiveShards {
     private let takesFolders: Bool
     private let hasAttributes: Bool
 
-    /// What the open shard needs at its end; nil if none is open.
+    /// The bytes to write at the end of the current shard; nil if no shard is open.
     private var ending: [UInt8]?
-    /// The zeros that follow the content of the last entry of a bundle.
+    /// The number of zero bytes still to write after the latest entry of the open bundle, to fill its tar block.
     private var padding: Int = 0
-    /// The folder that is arriving, and the paths that it has so far. One that comes again belongs to the next file or folder.
+    /// The folder that is arriving, and the paths seen in it so far. A repeated path starts the next shard.
     private var folder: (prefix: [UInt8], paths: Set<[UInt8]>)?
 
-    /// The sheet while it arrives, and then its rows that have not begun, and the paths that the open row still needs.
+    /// The sample sheet's bytes while it arrives. Once it is parsed, `rows` has the rows that have not begun, and
+    /// `awaited` the paths that the current row still needs.
     private var sheet: [UInt8]?
     private var rows: SampleSheet.Rows?
     private var awaited: ArraySlice<SampleSheet.NamedPath> = []
     private var line: Int = 0
 
     /// - Parameters:
-    ///   - takesFolders: a directory is one shard with all that follows below it, instead of being passed over.
+    ///   - takesFolders: makes each directory, with the entries below it, one shard. Otherwise directory entries are
+    ///     skipped.
     ///   - hasAttributes: single files keep their modes and times.
     init(_ feeder: JobFeeder, for spec: ScatterGatherSpec, takesFolders: Bool, hasAttributes: Bool) {
         (self.feeder, self.spec, combinations) = (feeder, spec, spec.shardsPerInput)
-        (self.takesFolders, self.hasAttributes) = (takesFolders, hasAttributes)
+        self.takesFolders = takesFolders
+        self.hasAttributes = hasAttributes
     }
 
     mutating func take(_ event: TarReader.Event) async throws(CoterieError) {
@@ -103,7 +108,8 @@ struct ArchiveShards {
         guard let ending else { return }
         if !ending.isEmpty { try await feeder.write([UInt8](repeating: 0, count: padding) + ending) }
         try await feeder.cut(times: combinations)
-        (self.ending, padding) = (nil, 0)
+        self.ending = nil
+        padding = 0
     }
 
     // MARK: - Rows
@@ -125,7 +131,7 @@ struct ArchiveShards {
         try await add(entry)
     }
 
-    /// Begins rows until one needs a file, or none is left.
+    /// Starts a shard for each of the next rows of the sample sheet, and stops at the first row that needs a file.
     private mutating func advanceToRowWithPaths() async throws(CoterieError) {
         if let bytes = sheet.take() {
             let parsed = try SampleSheet(bytes, for: spec)

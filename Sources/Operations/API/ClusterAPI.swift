@@ -17,11 +17,11 @@ public struct ClusterAPI {
     let loop: EventLoop
     let caller: String
     let unixSeconds: () -> UInt64
-    /// Makes one operation take effect once, however many clients carry it out with this key.
+    /// An idempotency key: the operation takes effect only once, however many clients run it with this key.
     package var key: CommandKey?
 
     /// - Parameters:
-    ///   - caller: who asks, as shown with the jobs that it starts.
+    ///   - caller: the client's name, which is shown with the jobs that it starts.
     ///   - unixSeconds: the clock for the creation times of objects.
     public init(client: ClusterClient, loop: EventLoop, caller: String, unixSeconds: @escaping () -> UInt64) {
         self.client = client
@@ -30,10 +30,11 @@ public struct ClusterAPI {
         self.unixSeconds = unixSeconds
     }
 
-    /// For undoing a part of the operation.
+    /// The same API without the idempotency key, for commands that undo a part of the operation.
     var withoutKey: ClusterAPI { ClusterAPI(client: client, loop: loop, caller: caller, unixSeconds: unixSeconds) }
 
-    /// The same API for one object of an operation, which has two commands at most.
+    /// The same API with the idempotency key for one object of a multi-object operation. `number` is the object's
+    /// position in the operation. Each object gets two consecutive keys, because it needs at most two commands.
     func forObject(_ number: Int) -> ClusterAPI {
         var api = self
         api.key = key?.advanced(by: 2 * number)
@@ -43,7 +44,7 @@ public struct ClusterAPI {
 
 /// An object of a cluster or a manifest.
 public struct ObjectName: Hashable, Sendable, CustomStringConvertible {
-    /// As in a manifest, such as `ConfigMap`.
+    /// The object's kind, as in a manifest, such as `ConfigMap`.
     public var kind: String
     public var name: String
 

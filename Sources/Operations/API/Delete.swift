@@ -8,7 +8,7 @@ import Wire
 
 public struct DeleteRequest: Hashable, Sendable {
     public var objects: [ObjectName]
-    /// How long to wait for the pods that use a volume claim and are already ending.
+    /// How long the deletion of a PersistentVolumeClaim waits for terminating pods that still use the claim.
     public var claimTimeout: TimeSpan
 
     public init(objects: [ObjectName], claimTimeout: TimeSpan) {
@@ -24,17 +24,17 @@ public struct DeleteRequest: Hashable, Sendable {
 }
 
 public struct DeleteResponse: Hashable, Sendable {
-    /// In the order in which they were deleted.
+    /// The objects, in the order in which they were deleted.
     public var deleted: [ObjectName]
-    /// For each deleted job whose results stay, the jobs that have yet to read them.
+    /// For each deleted job whose results are kept, the ids of the other jobs that still need to read those results.
     public var keptFor: [ObjectName: [String]] = [:]
 
-    /// One item for each object.
+    /// One JSON document for each deleted object.
     package var documents: [JSONValue] {
         deleted.map { object in
-            let keepers: [JSONValue.Member] =
-                keptFor[object].map { [.init("keptFor", .array($0.map { .string($0) }))] } ?? []
-            return .object([.init("kind", .string(object.kind)), .init("name", .string(object.name))] + keepers)
+            var members: JSONMembers = .pairs(["kind": .string(object.kind), "name": .string(object.name)])
+            members.value("keptFor", keptFor[object].map { JSONValue.strings($0) })
+            return .object(members)
         }
     }
 }
@@ -66,21 +66,23 @@ private enum Deletion {
 
 extension ClusterAPI {
     /// Checks all kinds before it deletes anything, and stops at the first object that cannot be deleted.
-    /// - Parameter onDeleted: gets each object at once, so that a caller knows what is gone if a later one fails.
+    /// - Parameter onDeleted: is called after each deletion, so the caller knows what is gone if a later deletion
+    ///   fails.
     public func delete(_ request: DeleteRequest, onDeleted: (ObjectName) -> Void)
         async throws(CoterieError) -> DeleteResponse
     {
         try await delete(request, onDeletedWithKeepers: { object, _ in onDeleted(object) })
     }
 
-    /// - Parameter onDeleted: also gets the jobs for which the results of a deleted job are kept.
+    /// - Parameter onDeleted: is called after each deletion. For a scatter job, the second argument has the ids of the
+    ///   other jobs that still need to read its results.
     package func delete(_ request: DeleteRequest, onDeletedWithKeepers onDeleted: (ObjectName, [String]) -> Void)
         async throws(CoterieError) -> DeleteResponse
     {
         var keptFor: [ObjectName: [String]] = [:]
         var steps: [(object: ObjectName, deletion: Deletion)] = []
         for object in request.objects { steps.append((object, try Deletion(object))) }
-        // The pods end first, because they use the claims.
+        // Delete the claims last, because the pods of the other objects use them.
         steps = steps.filter { !$0.deletion.isClaim } + steps.filter(\.deletion.isClaim)
         for (number, (object, deletion)) in steps.enumerated() {
             let api = forObject(number)
@@ -119,7 +121,8 @@ extension ClusterAPI {
                 try await client.schedule(.deleteClaim(name))
                 return
             } catch {
-                // These commands have no key, because their number varies.
+                // The retries carry no idempotency key, because their number varies. So in a repeated operation the
+                // claim may be gone already, which counts as success.
                 if error.code == .notFound, key != nil { return }
                 guard error.code == .busy, loop.now < end else { throw error }
                 await loop.sleep(.milliseconds(100))

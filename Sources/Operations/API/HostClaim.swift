@@ -1,5 +1,6 @@
-// Says which host a file or directory in a shared home belongs to: PATH.host is a symbolic link to the host's name. Of hosts that
-// make one at the same time, only one succeeds, also on NFS.
+// Records which host owns a file or directory in a home directory that several hosts share. The record, called a claim,
+// is a symbolic link PATH.host whose target is the host's name. If several hosts create the link at the same time, only
+// one succeeds, also on NFS.
 import Client
 import Glibc
 import Model
@@ -12,7 +13,8 @@ public enum HostClaim {
         return count > 0 ? String(decoding: bytes[..<count], as: UTF8.self) : nil
     }
 
-    /// Claims the path for this host, unless it is claimed. Where no link can be made, nothing is known.
+    /// Claims the path for this host, unless it is claimed already. If no link can be created, the path stays
+    /// unclaimed.
     public static func make(on path: String) throws(CoterieError) {
         try makeDirectory("/" + path.pathComponents().dropLast().joined(separator: "/"), mode: 0o755)
         _ = symlink(hostName(), path + ".host")

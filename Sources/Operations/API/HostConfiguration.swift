@@ -1,4 +1,4 @@
-// Reads from the configuration file of this host's agent how programs on the host reach it.
+// Reads the configuration file of this host's agent, to find out how programs on the host can reach that agent.
 import Client
 import Glibc
 import Manifests
@@ -11,7 +11,7 @@ public struct HostConfiguration: Sendable {
 
     public let path: String
     public let data: String
-    /// Nil unless the file names an IP address.
+    /// The agent's bind address; nil unless the file names an IP address.
     public let bind: SocketAddress?
     /// The interface whose address the agent follows.
     public let interface: String?
@@ -31,19 +31,24 @@ public struct HostConfiguration: Sendable {
         (environmentVariable("XDG_CONFIG_HOME") ?? DefaultPaths.home + "/.config") + "/coterie/agent\(suffix).yaml"
     }
 
-    /// In a shared home, the first host has the plain names, and the others add their own to them.
+    /// The suffix of this host's configuration and data paths. In a home directory that hosts share, the first host
+    /// uses no suffix, and each other host appends its host name.
     private static var hostSuffix: String {
         let own: String = "-" + hostName()
         return access(userPath(suffix: own), F_OK) == 0 || otherHost(of: userPath(suffix: "")) != nil ? own : ""
     }
 
-    /// The host that an ordinary user's file belongs to, unless that is this one. A host that was renamed is known by its address.
+    /// The name of the host that owns the configuration file at `path`, in a home directory that hosts share. Nil if
+    /// this host or no host owns the file. A file whose bind address belongs to this host counts as this host's,
+    /// because the host may have been renamed.
     public static func otherHost(of path: String) -> String? {
         guard let holder = HostClaim.holder(of: path), holder != hostName() else { return nil }
         return HostConfiguration(path: path)?.bindsOwnAddress == true ? nil : holder
     }
 
-    /// The name of the node, if the file is from a release without claims and probably another host's.
+    /// The node name in a configuration file that probably belongs to another host, judging by its bind address and
+    /// name. This applies only to a file without a recorded owner (``HostClaim``), as older releases wrote it. Nil for
+    /// any other file.
     public static func unclaimedForeignNode(in path: String) -> String? {
         guard HostClaim.holder(of: path) == nil, let file = HostConfiguration(path: path), let bind = file.bind,
             !bind.isLoopback, !bind.isUnspecified, !file.bindsOwnAddress, file.name != hostName()
@@ -56,12 +61,13 @@ public struct HostConfiguration: Sendable {
         return HostClaim.hasAddress(bind)
     }
 
-    /// This user's configuration, or else the service's. Nil on a host that has neither.
+    /// This user's configuration, or else that of the systemd service. Nil on a host that has neither.
     public static func find() -> HostConfiguration? {
         [usualPath, systemPath].lazy.compactMap { HostConfiguration(path: $0) }.first
     }
 
-    /// A file with errors still marks the host as a member. The agent reports the errors.
+    /// Reads the file; nil if there is none. A file with errors still marks the host as a cluster member, and the agent
+    /// reports the errors.
     private init?(path: String) {
         guard access(path, F_OK) == 0 else { return nil }
         let known: [String: ValueKind] = [
@@ -69,7 +75,7 @@ public struct HostConfiguration: Sendable {
         ]
         let values: [String: ConfigValue]? = try? ConfigurationFile.parse(
             file: path, text: readFile(path, limit: 1 << 20), known: known, skipsUnknown: true)
-        // COTERIE_CONFIG may name a file for `coterie up`.
+        // COTERIE_CONFIG may name a file for `coterie up`, which has `nodes` and does not describe an agent.
         guard values?["nodes"] == nil else { return nil }
         func text(_ key: String) -> String? { if case .string(let text)? = values?[key] { text } else { nil } }
         self.path = path
@@ -83,7 +89,8 @@ public struct HostConfiguration: Sendable {
     /// Whether this user may enter the data directory, and so use the agent's socket.
     public var isAccessible: Bool { access(data, X_OK) == 0 || errno != EACCES }
 
-    /// The agent's socket. A program that cannot use it, but has a key, goes to the agent's port.
+    /// The address at which to reach the agent. That is normally its Unix socket. If the socket is missing or
+    /// inaccessible and the program has a key (`hasKey`), it is the agent's TCP port.
     public func place(hasKey: Bool) -> ClusterPlace {
         let socket: String = data + "/agent.sock"
         guard hasKey, access(socket, F_OK) != 0 else {

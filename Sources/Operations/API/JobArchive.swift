@@ -1,4 +1,5 @@
-// Gives a job its files as a tar archive that the caller has made, or as the same archive of an earlier job.
+// Gives a scatter job the files for its leaves' working directories, as a tar archive. The caller either uploads the
+// archive, or names by its digest an archive that an earlier job already has.
 import Client
 import EventLoop
 import Model
@@ -11,8 +12,10 @@ import Wire
 extension ClusterAPI {
     private static let blobsInFlight = 8
 
-    /// Checks and stores the archive. `next` returns its pieces, and nothing at the end.
-    /// - Parameter isBase: see ``ScatterJob/baseFiles``.
+    /// Checks and stores the archive, and adds it to the job. `next` returns the archive's next bytes, and an empty
+    /// array at the end.
+    /// - Parameter isBase: stores the archive as the job's second archive, for files that many jobs have in common
+    ///   (``ScatterJob/baseFiles``).
     package func storeArchive(
         in handle: JobHandle, expecting expected: ContentDigest?, isBase: Bool,
         next: () async throws(CoterieError) -> [UInt8]
@@ -21,7 +24,8 @@ extension ClusterAPI {
         return (digest, try await commit(blobs, digest, isBase: isBase, to: handle))
     }
 
-    /// The same, but the job's record does not name the archive yet. Nodes remove it unless that happens soon.
+    /// Like `storeArchive`, but does not add the archive to the job's record. Nodes remove the uploaded blobs unless
+    /// the caller adds them soon.
     package func uploadArchive(
         to handle: JobHandle, expecting expected: ContentDigest? = nil, next: () async throws(CoterieError) -> [UInt8]
     ) async throws -> (digest: ContentDigest, blobs: [Blob]) {
@@ -40,7 +44,8 @@ extension ClusterAPI {
         return (digest, try await upload.finish())
     }
 
-    /// Returns the size of the archive. Throws `notFound` if none of the caller's jobs has it.
+    /// Gives the job an archive that one of the caller's jobs already has, and returns its size. Throws `notFound` if
+    /// none has it.
     package func reuseArchive(_ digest: ContentDigest, isBase: Bool, in handle: JobHandle) async throws(CoterieError)
         -> Int
     {
@@ -77,7 +82,8 @@ extension ClusterAPI {
         return blobs.reduce(0) { $0 + $1.size }
     }
 
-    /// Finds the usual mistakes early. The leaves do not rely on it.
+    /// Returns the archive's next event, and rejects paths that leave the working directory. This only reports common
+    /// mistakes early: the leaves do not rely on the check.
     static func nextEvent(of reader: inout TarReader) throws(CoterieError) -> TarReader.Event? {
         let event: TarReader.Event?
         do { event = try reader.next() } catch { throw invalidArchive("\(error)") }

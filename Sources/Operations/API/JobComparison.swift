@@ -9,8 +9,8 @@ import ScatterJobs
 import Wire
 
 extension ClusterAPI {
-    /// Throws if the job differs. Nil if there is no such job, or it cannot be compared: nodes below feature level 3 may not
-    /// tell its template.
+    /// Returns the state of the existing job with the request's name, and throws if that job differs from the request.
+    /// Nil if there is no such job, or it cannot be compared: nodes below feature level 3 may not report its template.
     func stateOfEqualJob(_ request: SubmitRequest) async throws(CoterieError) -> GatherState? {
         let id: String = request.spec.name
         guard try await scatterSupport().level >= 3, let document = try? await jobDocument(id),
@@ -32,7 +32,7 @@ extension ClusterAPI {
         let template: String? = Expansion.jobPods(spec, template: request.template).leaf.templateChecksum
         if handle.job.spec != spec.stored { return "other commands or options" }
         if document["templateChecksum"]?.stringValue != template { return "another template" }
-        // Another apply of the same file may still be storing it.
+        // Another apply of the same file may still be uploading the job's input, so wait for it.
         let deadline: MonotonicTime = loop.now + .seconds(20)
         if !handle.job.isSubmitted { handle.follow() }
         while !handle.job.isSubmitted, !handle.job.state.isTerminal, loop.now < deadline {
@@ -41,10 +41,11 @@ extension ClusterAPI {
         }
         if !handle.job.isSubmitted { return "incomplete input" }
         if try await !handle.has(files: request.allFiles) { return "other files" }
+        if !spec.eachJobs.isEmpty { return nil }
         if spec.fromJob != nil {
             return handle.job.chain.format == SourceFormat(of: spec) ? nil : "other options for its input"
         }
-        // The job takes no more input, so this only compares.
+        // The job accepts no more input, so replaying the input only compares it with what is stored.
         let feeder = JobFeeder(handle, format: RecordFormat(of: spec), isReplay: true)
         do {
             try await feeder.write(whole: spec.input ?? [], for: spec)

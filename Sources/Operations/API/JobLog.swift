@@ -1,5 +1,6 @@
-// The log of a job, for every client: the standard error of finished shards, the standard output of failed ones, and the ends of both
-// for those that run. What was shown of a running shard is not repeated when it finishes.
+// Reads the log of a scatter job, for all kinds of client. The log has the standard error of finished shards, the
+// standard output of failed shards, and the tails of both streams of running shards. Output that was shown while a
+// shard ran is not repeated when the shard finishes.
 import EventLoop
 import Model
 import ScatterClient
@@ -13,12 +14,13 @@ package struct LogChunk: Sendable {
         case failure
     }
 
-    /// Nil for the merge, and for the job as a whole.
+    /// The shard's number; nil for the merge, and for the job as a whole.
     package var shard: Int?
     package var attempt: Int
     package var node: String
     package var stream: Stream
-    /// Where the bytes begin in the attempt's stream. If more than 1 MiB was written, it may count from a later point.
+    /// The offset of `bytes` in the attempt's output stream. Only the last 1 MiB of a stream is stored, so for a longer
+    /// stream the offset may count from the start of that stored tail.
     package var offset: Int
     package var bytes: [UInt8]
     /// The attempt has ended, so no more of this stream follows.
@@ -29,10 +31,11 @@ package final class JobLog {
     package typealias Emit = (LogChunk) async throws(CoterieError) -> Void
 
     private static let interval: TimeSpan = .milliseconds(500)
-    /// So much of what was seen is remembered, to find the place in a stream of which only the end is stored.
+    /// How many of the bytes last shown of a running stream are remembered. When the shard finishes, only the tail of
+    /// the stream is stored, so offsets no longer match. Searching that tail for these bytes finds where to continue.
     private static let anchorBytes: Int = 256
 
-    /// Called after each look at the job, with whether its root has answered.
+    /// Called after each poll of the job. The argument says whether the job's root has answered.
     package var onRound: ((Bool) -> Void)?
 
     private let handle: JobHandle
@@ -40,15 +43,17 @@ package final class JobLog {
     private let reader: ResultReader
     private let shard: Int?
     private let onlyRunning: Bool
-    /// The attempts of unsettled shards that have been shown, with the last of their bytes.
+    /// For each unfinished shard, the attempts that have been shown, with the last bytes of their streams.
     private var seen: [Int: [ShardActivity]] = [:]
 
-    /// - Parameter onlyRunning: leave out what is stored.
+    /// - Parameter onlyRunning: leave out the stored logs of finished shards.
     package init(_ api: ClusterAPI, _ handle: JobHandle, shard: Int?, onlyRunning: Bool = false) throws(CoterieError) {
         if let shard, shard < 0 || handle.job.inputEnded && shard >= handle.job.shardCount {
             throw CoterieError(.notFound, "gather \(handle.id) has no shard \(shard)")
         }
-        (self.handle, self.shard, self.onlyRunning) = (handle, shard, onlyRunning)
+        self.handle = handle
+        self.shard = shard
+        self.onlyRunning = onlyRunning
         (root, reader) = (RootConnection(api, handle), ResultReader(handle, follows: false, onlyNotes: true))
     }
 
@@ -60,16 +65,18 @@ package final class JobLog {
             try await showStored(emit)
             if isOver { return onlyRunning || shard != nil ? () : try await showEnd(emit) }
             let running: [ShardActivity]? =
-                follows ? try await root.tryRunning(question) : try await root.running(question)
+                follows ? try await root.tryRunning(request) : try await root.running(request)
             for activity in running ?? [] where !handle.job.isSettled(activity.shard) { try await show(activity, emit) }
             if let running {
-                // The record never settles a direct shard.
+                // A direct shard (one that a client sends straight to the root) is never marked as finished in the
+                // job's record, so forget it once it no longer runs.
                 let numbers: Set<Int> = Set(running.map(\.shard))
                 seen = seen.filter { !DirectShards.numbers.contains($0.key) || numbers.contains($0.key) }
             }
             onRound?(running != nil)
             if !follows {
-                // A shard that has just finished is not running, and was not stored before.
+                // Read the stored logs again. A shard that finished after the first read and before the request to the
+                // root would otherwise be missed by both.
                 try await handle.refresh()
                 return try await showStored(emit)
             }
@@ -80,16 +87,17 @@ package final class JobLog {
 
     // MARK: - Running shards
 
-    private var question: Inspection.Question {
-        var question = Inspection.Question()
-        (question.shard, question.tailBytes) = (shard, Inspection.Question.tailLimit)
-        question.seen = seen.values.joined().map { known in
+    private var request: Inspection.Request {
+        var request = Inspection.Request()
+        request.shard = shard
+        request.tailBytes = Inspection.Request.tailLimit
+        request.seen = seen.values.joined().map { known in
             var position = ShardActivity(shard: known.shard, attempt: known.attempt, node: known.node)
             position.output = StreamEnd(total: known.output.total)
             position.standardError = StreamEnd(total: known.standardError.total)
             return position
         }
-        return question
+        return request
     }
 
     private func show(_ activity: ShardActivity, _ emit: Emit) async throws(CoterieError) {
@@ -102,7 +110,8 @@ package final class JobLog {
             (.stdout, \.output), (.stderr, \.standardError),
         ]
         for (stream, part) in streams where !activity[keyPath: part].bytes.isEmpty {
-            let (old, new): (StreamEnd, StreamEnd) = (known[keyPath: part], activity[keyPath: part])
+            let old: StreamEnd = known[keyPath: part]
+            let new: StreamEnd = activity[keyPath: part]
             let joined: [UInt8] = (new.offset == old.total ? old.bytes : []) + new.bytes
             known[keyPath: part] = StreamEnd(total: new.total, bytes: Array(joined.suffix(JobLog.anchorBytes)))
             try await emit(
@@ -119,7 +128,8 @@ package final class JobLog {
     private func showStored(_ emit: Emit) async throws(CoterieError) {
         if onlyRunning { return seen = seen.filter { !handle.job.isSettled($0.key) } }
         while shard == nil, let result = try await reader.next() { try await show(result, emit) }
-        // The reader passes over shards that have left nothing but their output.
+        // The reader skips shards that have only standard output. So fetch two kinds of shard by number: the shard that
+        // the caller chose, or else the shards whose output was shown while they ran.
         for number in shard.map({ [$0] }) ?? seen.keys.sorted() where handle.job.isSettled(number) {
             do throws(CoterieError) {
                 if let result = try await reader.result(of: number) { try await show(result, emit) }
@@ -147,7 +157,7 @@ package final class JobLog {
             try await pass(.stdout, JobLog.rest(of: failed.outputEnding(AttemptFacts.errorLimit), after: known?.output))
         } else if let shown = known?.output.total, shown > 0, head.state == .done {
             let size: Int = result.size(of: .output)
-            let rest: [UInt8] = try await result.outputEnding(min(max(0, size - shown), Inspection.Question.tailLimit))
+            let rest: [UInt8] = try await result.outputEnding(min(max(0, size - shown), Inspection.Request.tailLimit))
             try await pass(.stdout, StreamEnd(total: size, bytes: rest))
         }
         try await pass(.stderr, JobLog.rest(of: result.standardError(), after: known?.standardError))
@@ -156,7 +166,7 @@ package final class JobLog {
         try await emit(LogChunk(failure))
     }
 
-    /// What a stored stream has beyond the part that was shown while it ran.
+    /// Returns the part of a finished shard's stored stream that follows what was already shown while the shard ran.
     private static func rest(of stored: [UInt8], after shown: StreamEnd?) -> StreamEnd {
         guard let shown, shown.total > 0 else { return StreamEnd(bytes: stored) }
         func isEnd(_ position: Int) -> Bool { stored[..<position].suffix(shown.bytes.count) == shown.bytes[...] }

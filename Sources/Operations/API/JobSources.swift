@@ -1,4 +1,5 @@
-// Finds the jobs from which a new one takes data. From then on only their keys count.
+// Resolves the source jobs from which a new scatter job takes its input or files. A job's id can be reused after the
+// job is deleted, so each source is recorded by its key, a unique random number.
 import Client
 import Model
 import Protocol
@@ -6,20 +7,30 @@ import ScatterClient
 import ScatterJobs
 import Wire
 
+extension ScatterSupport {
+    /// What collects the rows of a new job for later jobs with `each`; nil if the job needs none, or cannot have any.
+    func rowList(for spec: ScatterGatherSpec) -> RowList? {
+        level >= JobChain.referenceLevel && !isPool && spec.shardsAreFiles ? RowList() : nil
+    }
+}
+
 extension ClusterAPI {
     func chain(of request: SubmitRequest) async throws(CoterieError) -> JobChain {
         let spec: ScatterGatherSpec = request.spec
-        var chain: JobChain = JobChain()
-        guard spec.fromJob != nil || !spec.fileFrom.isEmpty else { return chain }
+        var chain = JobChain()
+        guard spec.hasSources else { return chain }
         let support: ScatterSupport = try await scatterSupport(for: request)
         guard !support.isPool else {
             throw CoterieError(
                 .badInput, "a pool may forget its jobs, so none can take data from another", hint: "use a cluster")
         }
-        guard support.level >= JobChain.featureLevel else {
+        let isNewer: Bool = !spec.eachJobs.isEmpty || !spec.afterJobs.isEmpty
+        let what: String = isNewer ? "--each or --after" : "taking data from another job"
+        let level: Int = isNewer ? JobChain.referenceLevel : JobChain.featureLevel
+        guard support.level >= level else {
             throw CoterieError(
                 .conflict,
-                "taking data from another job needs feature level \(JobChain.featureLevel), and the cluster runs \(support.level)",
+                "\(what) needs feature level \(level), and the cluster runs \(support.level)",
                 hint: "run the newest release on every node, and end a hold with: coterie upgrade finish")
         }
         if let id = spec.fromJob {
@@ -27,13 +38,25 @@ extension ClusterAPI {
             chain.format = SourceFormat(of: spec)
             if request.leavesSharderOpen { chain.format.slots = max(support.slots, 1) }
         }
-        for id in spec.fileFrom where !chain.files.contains(where: { $0.id == id }) {
-            chain.files.append(try await source(id))
+        if case let each = try await sources(spec.eachJobs), let first = each.first {
+            chain.isEach = true
+            chain.input = first
+            chain.joined = Array(each.dropFirst())
         }
+        chain.files = try await sources(spec.fileFrom)
+        chain.after = try await sources(spec.afterJobs, purpose: "to wait for")
         return chain
     }
 
-    private func source(_ id: String) async throws(CoterieError) -> JobSource {
+    private func sources(_ ids: [String], purpose: String? = nil) async throws(CoterieError) -> [JobSource] {
+        var found: [JobSource] = []
+        for id in ids where !found.contains(where: { $0.id == id }) {
+            found.append(try await source(id, purpose: purpose))
+        }
+        return found
+    }
+
+    private func source(_ id: String, purpose: String? = nil) async throws(CoterieError) -> JobSource {
         if let why = ScatterPods.violation(id: id) {
             throw CoterieError(.badInput, "\(id.debugDescription) cannot be a source: \(why)")
         }
@@ -42,11 +65,13 @@ extension ClusterAPI {
         do { return JobSource(id: id, key: try await handle.outline().key) } catch {
             guard error.code == .notFound else { throw error }
             throw CoterieError(
-                .notFound, "there is no gather \(id) to take data from", hint: "see: coterie gather list")
+                .notFound, "there is no gather \(id) \(purpose ?? "to take data from")",
+                hint: "see: coterie gather list")
         }
     }
 
-    /// Deletes a job that has ended. Returns the jobs that keep its results, because they have yet to read them.
+    /// Deletes a job that has ended. Returns the ids of other jobs that still need to read its results. The cluster
+    /// keeps the results for those jobs.
     package func forget(_ id: String) async throws(CoterieError) -> [String] {
         let document: JSONValue? = try? await jobDocument(id)
         try await client.schedule(.forgetGather(id: id), key: key)

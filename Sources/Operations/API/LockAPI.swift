@@ -1,4 +1,5 @@
-// The operations on locks and elections, which are the same thing, for the command line, the HTTP API and the Swift client.
+// The operations on locks, for the command line, the HTTP API and the Swift client. An election is a lock whose holder
+// is the leader, so these operations serve elections too.
 import Client
 import EventLoop
 import Leases
@@ -10,7 +11,8 @@ import Wire
 public struct LockAPI {
     public enum Acquisition: Sendable {
         case granted(token: UInt64, expiresInMilliseconds: UInt64)
-        /// The name is nil while the holder is ending.
+        /// Another holder has the lock. The name is nil if that holder's lease was revoked and the holder has not
+        /// stopped yet.
         case held(by: String?)
     }
 
@@ -22,7 +24,7 @@ public struct LockAPI {
 
     public init(_ name: String, _ client: ClusterClient) { (self.name, self.client) = (name, client) }
 
-    /// Renews the lock if this holder has it already.
+    /// Acquires the lock, or renews it if this holder has it already.
     nonisolated(nonsending) public func acquire(
         holder: String, info: [String: String], ttlMilliseconds: UInt64, wait: TimeSpan?
     ) async throws(CoterieError) -> Acquisition {
@@ -56,10 +58,11 @@ public struct LockAPI {
         }
     }
 
-    /// Takes the lock from its holder, and waits up to `wait` until the holder has stopped. Returns whether it has.
+    /// Takes the lock from its holder, and waits up to `wait` for the holder to stop. Returns whether it stopped in
+    /// time.
     /// - Parameters:
-    ///   - given: fail if the holder has another token.
-    ///   - force: pass the lock on at once.
+    ///   - given: if set, the call fails unless the holder has this fencing token.
+    ///   - force: frees the lock at once, without waiting for the holder to stop.
     nonisolated(nonsending) public func resign(token given: UInt64?, force: Bool, wait: TimeSpan, onWait: () -> Void)
         async throws(CoterieError) -> Bool
     {

@@ -1,11 +1,11 @@
-// Manifests as callers hand them in.
+// Manifest files that a caller passes to the API, and their parsing.
 import Manifests
 import Model
 
 public struct ManifestFile: Hashable, Sendable {
-    /// For error messages.
+    /// The file's name, for error messages.
     public var name: String
-    /// YAML or JSON.
+    /// The manifest, in YAML or JSON.
     public var text: [UInt8]
     /// Leave out, with a note, the kinds and fields that Coterie lacks.
     public var skipsUnsupported: Bool

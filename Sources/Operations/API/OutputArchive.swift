@@ -5,8 +5,9 @@ import ScatterClient
 import Wire
 
 extension ClusterAPI {
-    /// Passes on the archive of an ended job in pieces. Of two shards that have written one name, the first keeps it.
-    /// - Returns: a `conflict` in that case.
+    /// Passes the output archive of an ended job to `write`, in chunks. If two shards have written a file with the same
+    /// name, the first shard's file is kept.
+    /// - Returns: a `conflict` error that names such files, or nil if there are none.
     package func readOutputArchive(of handle: JobHandle, _ write: ([UInt8]) async throws(CoterieError) -> Void)
         async throws(CoterieError) -> CoterieError?
     {

@@ -1,9 +1,10 @@
-// Fits a pod to a cluster in the middle of an upgrade.
+// Adapts a pod to the feature level of a cluster that is being upgraded.
 import Model
 import Wire
 
 extension ClusterAPI {
-    /// Earlier releases accepted file modes and pull secrets without effect, so a cluster that still has such nodes gets the pod without them.
+    /// Returns the pod without the fields that the cluster's feature level does not support, and warns about them.
+    /// Earlier releases accepted file modes and pull secrets without effect, so these are dropped instead of refused.
     func fitted(_ pod: PodSpec, _ owner: String, _ onWarning: (String) -> Void) async throws(CoterieError) -> PodSpec {
         guard pod.needsLevel2 || pod.reachesServicesFromHost else { return pod }
         let level: Int64 = try await client.query(.version)["usableFeatureLevel"]?.intValue ?? 0
@@ -14,7 +15,8 @@ extension ClusterAPI {
             onWarning("\(owner): dnsPolicy has no effect yet \(remedy)")
         }
         guard level < 2, pod.needsLevel2 else {
-            // On older nodes, a container of localhost/host could not read such files.
+            // On older nodes, a container with the image localhost/host (the host's file system) could not read files
+            // with custom modes. So drop the modes of the volumes that such containers mount.
             let mounted: [String] = pod.allContainers.filter { ImageReference.isHost($0.image) }.flatMap(\.mounts).map(
                 \.name)
             for i in plain.volumes.indices where mounted.contains(plain.volumes[i].name) {

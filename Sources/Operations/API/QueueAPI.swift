@@ -6,14 +6,15 @@ import Protocol
 import Queues
 import Wire
 
-/// Confined to its client's event loop. A command that the cluster refuses throws the reason.
+/// The queue operations of one client. Confined to its client's event loop. A command that the cluster refuses throws
+/// the reason.
 public struct QueueAPI {
     /// What to do with one job.
     public enum Action: Sendable {
-        /// A job that is not reserved needs no lease.
+        /// Deletes the job. `lease` is the token of the job's reservation; it can be nil if the job is not reserved.
         case delete(lease: UInt64?)
         case complete(lease: UInt64, result: [UInt8])
-        /// Without a priority, the job keeps its own.
+        /// Returns the job to its queue. Without a priority, the job keeps its own.
         case release(lease: UInt64, priority: UInt32?, delayMilliseconds: UInt64)
         case bury(lease: UInt64, priority: UInt32?)
         /// Buries the job with a reason.
@@ -25,7 +26,7 @@ public struct QueueAPI {
 
     public enum Outcome: Sendable {
         case done
-        /// The job was tried as often as its queue allows.
+        /// The job was buried, because it has used up the attempts that its queue allows.
         case buried
         case notFound
         case leaseExpired
@@ -34,7 +35,8 @@ public struct QueueAPI {
     private let client: ClusterClient
     private let key: CommandKey?
 
-    /// - Parameter key: makes an operation of one command take effect once, however often it is repeated.
+    /// - Parameter key: an idempotency key. An operation that consists of a single command then takes effect only once,
+    ///   however often it is repeated.
     public init(_ client: ClusterClient, key: CommandKey? = nil) { (self.client, self.key) = (client, key) }
 
     // MARK: - Producers
@@ -47,7 +49,7 @@ public struct QueueAPI {
         return inserted
     }
 
-    /// - Parameter keepsOutcome: for ``outcome(of:wait:)``, until an hour after the job's end.
+    /// - Parameter keepsOutcome: keeps the job's outcome for ``outcome(of:wait:)``, until an hour after the job's end.
     nonisolated(nonsending) public func put(_ job: NewJob, keepsOutcome: Bool) async throws(CoterieError) -> InsertedJob
     {
         guard case .inserted(let jobs) = try await send(keepsOutcome ? .putAwaited(job) : .put([job])),
@@ -56,8 +58,8 @@ public struct QueueAPI {
         return inserted
     }
 
-    /// The job's outcome once it is done, cancelled or buried, or its state after `wait`. Polls, ever less often, so a
-    /// wait costs the cluster no memory and survives the loss of any node.
+    /// The job's outcome once it is done, cancelled or buried, or its state after `wait`. Polls at growing intervals,
+    /// so a wait costs the cluster no memory and survives the loss of any node.
     nonisolated(nonsending) public func outcome(of id: UInt64, wait: TimeSpan) async throws(CoterieError) -> JSONValue {
         let loop: EventLoop = client.loop
         let start: MonotonicTime = loop.now
@@ -73,7 +75,7 @@ public struct QueueAPI {
             } catch
                 where [.noLeader, .noCluster, .unavailable, .deadline].contains(error.code) && loop.now - start < wait
             {
-                // The job outlasts an outage, so the wait does too.
+                // The job survives an outage of the cluster, so keep waiting.
             }
             await loop.sleep(min(max((loop.now - start) / 8, .milliseconds(2)), .milliseconds(250)))
         }
@@ -81,7 +83,8 @@ public struct QueueAPI {
 
     // MARK: - Workers
 
-    /// The most urgent jobs of these queues; none if none is ready within `wait`.
+    /// Reserves up to `count` of the most urgent jobs of these queues. The result is empty if no job is ready within
+    /// `wait`.
     nonisolated(nonsending) public func reserve(from queues: [String], count: Int = 1, wait: TimeSpan? = nil)
         async throws(CoterieError) -> [ReservedJob]
     {
@@ -100,7 +103,7 @@ public struct QueueAPI {
         }
     }
 
-    /// Throws if the action had no effect, so the outcome is `done` or `buried`.
+    /// Performs the action, and throws if it had no effect. So the outcome is `done` or `buried`.
     @discardableResult
     nonisolated(nonsending) public func perform(_ action: Action, on id: UInt64) async throws(CoterieError) -> Outcome {
         let outcome: Outcome = try await attempt(action, on: id)
@@ -115,7 +118,7 @@ public struct QueueAPI {
         }
     }
 
-    /// Releases all jobs that a killed worker had reserved under this number.
+    /// Releases all jobs that are reserved under `holder`, the id of a worker, after that worker was killed.
     nonisolated(nonsending) public func giveBack(holder: UInt64) async throws(CoterieError) {
         guard case .done = try await send(.releaseHolder(holder)) else { throw .unexpectedAnswer(key) }
     }
@@ -141,7 +144,7 @@ public struct QueueAPI {
         }
     }
 
-    /// Zero ends a pause. Throws for an unknown queue, unless it `creates` one.
+    /// Pauses a queue; zero milliseconds end a pause. An unknown queue is an error, unless `creates` is set.
     nonisolated(nonsending) public func pause(_ queue: String, milliseconds: UInt64, creates: Bool)
         async throws(CoterieError)
     {
@@ -159,7 +162,7 @@ public struct QueueAPI {
         }
     }
 
-    /// An empty value restores the default.
+    /// Changes a queue's settings. An empty value restores the default.
     nonisolated(nonsending) public func set(_ settings: [String: String], of queue: String) async throws(CoterieError) {
         guard case .done = try await send(.setTube(name: queue, settings: settings)) else {
             throw .unexpectedAnswer(key)
@@ -188,7 +191,8 @@ public struct QueueAPI {
         }
     }
 
-    /// Reads the job's statistics, because a worker may lack the permission to peek.
+    /// Returns the given priority, or else the job's current priority. The current priority is read from the job's
+    /// statistics instead of by a peek, because a worker may lack the permission to peek.
     nonisolated(nonsending) private func priority(_ given: UInt32?, _ id: UInt64) async throws(CoterieError) -> UInt32 {
         if let given { return given }
         guard let own = try await client.query(.jobStatistics(id))["pri"]?.intValue else {
@@ -209,7 +213,8 @@ public struct QueueAPI {
 }
 
 extension CoterieError {
-    /// With a key, the cluster repeats the answer to the first command that had it.
+    /// The error for an answer of the wrong kind. With an idempotency key, the likely cause is that the key was reused:
+    /// the cluster repeats its answer to the first command with that key.
     static func unexpectedAnswer(_ key: CommandKey?) -> CoterieError {
         guard key != nil else {
             return CoterieError(.failed, "the node's answer could not be read", hint: "use the same version of coterie")

@@ -1,4 +1,4 @@
-// Asks the root of a running job which shards run, and has it cancel single shards.
+// Asks the root of a running scatter job which shards are running, and tells it to cancel individual shards.
 import Client
 import EventLoop
 import Model
@@ -7,12 +7,12 @@ import ScatterCore
 import ScatterJobs
 import Wire
 
-/// Use it from one task at a time, and close it.
+/// A connection to a job's root. Use it from one task at a time, and close it afterwards.
 package final class RootConnection {
-    /// How long a root may be missing: a successor needs some seconds to start.
-    private static let patience: TimeSpan = .seconds(30)
+    /// How long to wait for a job that has no root. A replacement for a lost root needs some seconds to start.
+    private static let timeout: TimeSpan = .seconds(30)
     private static let answerTimeout: TimeSpan = .seconds(5)
-    /// Keeps a request below the size of a message.
+    /// The maximum number of shard ranges in a request, which keeps the request below the size limit of a message.
     private static let rangeLimit: Int = 10_000
 
     private let client: ClusterClient
@@ -20,7 +20,7 @@ package final class RootConnection {
     private let changed = LoopCondition()
     private var stream: RawStream?
     private var answers: [Inspection.Answer] = []
-    /// Connections in a row that the same root has closed without an answer.
+    /// How many connections in a row the root has closed without an answer. `epoch` identifies that root.
     private var refusals: (epoch: Int, count: Int) = (0, 0)
 
     package init(_ api: ClusterAPI, _ handle: JobHandle) { (client, self.handle) = (api.client, handle) }
@@ -32,33 +32,36 @@ package final class RootConnection {
     }
 
     /// The running attempts, by shard. Waits for a root that is being replaced.
-    package func running(_ question: Inspection.Question = .absent) async throws(CoterieError) -> [ShardActivity] {
+    package func running(_ request: Inspection.Request = .absent) async throws(CoterieError) -> [ShardActivity] {
         let began: MonotonicTime = handle.loop.now
         while true {
-            if let running = try await tryRunning(question) { return running }
+            if let running = try await tryRunning(request) { return running }
             try await pause(since: began)
         }
     }
 
-    /// Nil if the root does not answer at present.
-    func tryRunning(_ question: Inspection.Question) async throws(CoterieError) -> [ShardActivity]? {
-        // Before the first root nothing can run.
+    /// The running attempts; nil if the root does not answer at present.
+    func tryRunning(_ request: Inspection.Request) async throws(CoterieError) -> [ShardActivity]? {
+        // No shard runs after the job has ended, or before its first root has started. `run` counts the job's retries,
+        // and `epoch` rises with each retry and each new root, so the two are equal until a root has started.
         guard !handle.job.state.isTerminal, handle.job.epoch > handle.job.run else { return [] }
-        return try await ask(.question(question))?.flatMap(\.running)
+        return try await ask(.request(request))?.flatMap(\.running)
             .sorted { ($0.shard, $0.attempt) < ($1.shard, $1.attempt) }
     }
 
-    /// Gives up these shards, and returns those of them that the job's record then has as cancelled.
-    /// - Parameter onlyWaiting: spare the shards that a leaf has.
+    /// Cancels these shards, and returns those that the job's record then shows as cancelled.
+    /// - Parameter onlyWaiting: do not cancel shards that are already assigned to a leaf.
     package func cancel(_ shards: [Int], onlyWaiting: Bool = false) async throws(CoterieError) -> [Int] {
         if let unknown = shards.first(where: { !(0..<handle.job.shardCount).contains($0) }) {
             throw CoterieError(
                 .notFound, "gather \(handle.id) has no shard \(unknown)",
                 hint: "it has \(handle.job.shardCount), numbered from 0")
         }
-        let (all, began): ([Int], MonotonicTime) = (Set(shards).sorted(), handle.loop.now)
+        let all: [Int] = Set(shards).sorted()
+        let began: MonotonicTime = handle.loop.now
         var open: [Int] = all.filter { !handle.job.isSettled($0) }
-        // Only the record counts: a root that ends before its commit is asked again.
+        // Repeat the request until the job's record shows the shards as finished, because a root may end before it has
+        // committed the cancellation.
         while !open.isEmpty, !handle.job.state.isTerminal {
             var request = ShardSet()
             for range in ShardSet(open).ranges.prefix(RootConnection.rangeLimit) { request.insert(range) }
@@ -75,18 +78,18 @@ package final class RootConnection {
     }
 
     private func pause(since began: MonotonicTime) async throws(CoterieError) {
-        guard handle.loop.now - began < RootConnection.patience else {
-            let obstacle: String = handle.job.status.waiting
+        guard handle.loop.now - began < RootConnection.timeout else {
+            let blocker: String = handle.job.status.waiting
             throw CoterieError(
                 .unavailable,
-                "the root of gather \(handle.id) " + (obstacle.isEmpty ? "does not answer" : "waits: \(obstacle)"),
+                "the root of gather \(handle.id) " + (blocker.isEmpty ? "does not answer" : "waits: \(blocker)"),
                 hint: "see: coterie gather show \(handle.id)")
         }
         await handle.loop.sleep(.milliseconds(100))
         try await handle.refresh()
     }
 
-    /// Nil if there is no root, or no whole answer.
+    /// Sends a request to the root. Nil if there is no root, or its answer is incomplete.
     private func ask(_ request: Inspection) async throws(CoterieError) -> [Inspection.Answer]? {
         try handle.checkOpen()
         if stream == nil { try await connect() }
@@ -108,7 +111,8 @@ package final class RootConnection {
         return nil
     }
 
-    /// A root of an earlier release closes the connection at the first question.
+    /// Counts a connection that closed without an answer, and throws after four in a row: a root of an earlier release
+    /// closes the connection at the first request.
     private func noteRefusal() throws(CoterieError) {
         refusals = (handle.job.epoch, refusals.epoch == handle.job.epoch ? refusals.count + 1 : 1)
         guard refusals.count >= 4 else { return }

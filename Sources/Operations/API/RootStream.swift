@@ -7,9 +7,10 @@ import ScatterJobs
 import Wire
 
 extension ClusterClient {
-    /// Nil if the job has no root at present. Throws only if the credential may not reach it.
+    /// Connects to the job's root. Nil if the job has no root at present. Throws only if the credential is not allowed
+    /// to reach the root.
     package func dialRoot(of job: String, timeout: TimeSpan) async throws(CoterieError) -> RawStream? {
-        let dialled: LoopCondition = LoopCondition()
+        let dialled = LoopCondition()
         var outcome: Result<RawStream, CoterieError>?
         dial(ScatterPods.rootName(job) + "/leaf", timeout: timeout) {
             outcome = $0
@@ -22,11 +23,11 @@ extension ClusterClient {
 }
 
 extension RawStream {
-    /// - Parameter onEnd: also called at a frame that is no message.
+    /// - Parameter onEnd: called when the stream ends, and at a frame that cannot be decoded.
     package func readGatherMessages(
         limit: Int, onMessage: @escaping (GatherMessage) -> Void, onEnd: @escaping () -> Void
     ) {
-        var decoder: FrameDecoder = FrameDecoder(limit: limit)
+        var decoder = FrameDecoder(limit: limit)
         start(
             onBytes: { bytes in
                 decoder.feed(bytes)

@@ -10,7 +10,7 @@ import Scheduling
 import Wire
 
 extension ClusterAPI {
-    /// - Parameter pods: the expansion of `spec`.
+    /// - Parameter pods: the root and leaf pods that `spec` expands to.
     func applyScatterGather(
         _ spec: ScatterGatherSpec, template: LeafTemplate?, pods: [PodSpec], _ onWarning: (String) -> Void
     )
@@ -21,7 +21,7 @@ extension ClusterAPI {
         guard try await scatterSupport().isDurable else {
             return try await applyLegacyJob(spec, hasTemplate: template != nil, pods: pods)
         }
-        if spec.input == nil, spec.fromJob == nil, Sharder.readsInput(spec.sharder) {
+        if spec.input == nil, !spec.takesInputFromJob, Sharder.readsInput(spec.sharder) {
             onWarning(
                 "ScatterGather \(spec.name) has no input, so it has nothing to do (add spec.input, or use coterie scatter)"
             )
@@ -39,22 +39,23 @@ extension ClusterAPI {
             return .unchanged
         }
         defer { job.handle.close() }
-        var obstacle: CoterieError?
-        job.handle.onObstacle = {
-            obstacle = job.handle.obstacle
-            if let obstacle { job.handle.close(obstacle) }
+        var blocker: CoterieError?
+        job.handle.onBlocker = {
+            blocker = job.handle.blocker
+            if let blocker { job.handle.close(blocker) }
         }
         do {
             for warning in try await job.upload.value() { warn("\(warning)") }
         } catch {
-            // A manifest is applied as a whole or not at all.
-            if obstacle != nil { _ = try? await withoutKey.deleteScatterGather(spec.name) }
+            // If the upload was blocked, delete the job again: a manifest is applied as a whole or not at all.
+            if blocker != nil { _ = try? await withoutKey.deleteScatterGather(spec.name) }
             throw error
         }
         return .created
     }
 
-    /// The template of a file, with the values of the cluster's ConfigMaps and Secrets.
+    /// Parses a file with the pod template for a job's leaves. The ConfigMaps and Secrets that the template refers to
+    /// are fetched from the cluster.
     func leafTemplate(_ file: ManifestFile, onWarning: (String) -> Void) async throws -> LeafTemplate {
         var stored: [ConfigObject] = []
         for reference in try LeafTemplateFile(name: file.name, text: file.text, cluster: nil).absent {
@@ -65,7 +66,8 @@ extension ClusterAPI {
         return parsed.template
     }
 
-    /// The ready root pods of a standing service; nil if there is no such service.
+    /// The ready root pods of a standing service (a ScatterGather whose shards keep running and answer requests). Nil
+    /// if there is no such service.
     package func standingRoots(_ name: String) async throws(CoterieError) -> [String]? {
         let service: JSONValue
         do { service = try await client.query(.service(name)) } catch {
@@ -77,7 +79,8 @@ extension ClusterAPI {
         return (service["status"]?["endpoints"]?.arrayValue ?? []).compactMap { $0["pod"]?.stringValue }
     }
 
-    /// Cancels the job and then deletes its record, so that the name is free again. Returns the jobs that keep its results.
+    /// Cancels the job and then deletes its record, so that the name is free again. Returns the ids of other jobs that
+    /// still need to read its results.
     func deleteScatterGather(_ name: String) async throws(CoterieError) -> [String] {
         try await client.schedule(.cancelGather(id: name), key: key)
         var next: ClusterAPI = self
@@ -87,7 +90,7 @@ extension ClusterAPI {
 }
 
 extension ScatterGatherSpec {
-    /// The objects that the response to an apply lists for the job.
+    /// The names of the job's pods, which the response to an apply lists in place of the ScatterGather.
     var reportedNames: [ObjectName] {
         get throws(ManifestFailure) {
             try Expansion.pods(of: [.scatterGather(self)]).map { ObjectName(kind: "Pod", name: $0.spec.name) }

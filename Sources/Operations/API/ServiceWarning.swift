@@ -1,10 +1,10 @@
-// Tells those who apply Services about nodes whose pods cannot use them.
+// Warns a user who applies Services if pods on some nodes cannot use them.
 import Client
 import Manifests
 import Wire
 
 extension ClusterAPI {
-    /// Nil if there is no Service among the objects, or every live node has nftables.
+    /// The text of the warning. Nil if there is no Service among the objects, or every live node has nftables.
     func serviceWarning(for objects: [ManifestObject]) async -> String? {
         guard objects.contains(where: { $0.kind == "Service" }), let members = try? await client.query(.members)
         else { return nil }

@@ -1,14 +1,16 @@
-// Adds shards that the caller has cut to a job whose input is open. Shards are numbered, so any number of clients can add the
-// same ones, at the same time or later, and the job gets each once.
+// Appends shards that the client has already cut to a scatter job whose input is still open. Each append names the
+// numbers of its shards. So several clients can send the same shards, at the same time or later, and the job gets each
+// shard only once.
 import Model
 import ScatterClient
 import ScatterCore
 import ScatterJobs
 
-/// Confined to its handle's loop.
+/// Appends shards to one job. Confined to the event loop of the job's handle.
 package final class ShardAppender {
     package let handle: JobHandle
-    /// The number of input segments, and the last one. An append needs no read while nobody else appends.
+    /// The number of the job's input segments, and the last segment. A segment is one stored blob of input. Both values
+    /// are cached, so an append need not read the job's record unless another client has appended.
     private var tail: (position: Int, last: InputSegment)
 
     package init(_ handle: JobHandle) {
@@ -16,7 +18,7 @@ package final class ShardAppender {
         tail = (handle.job.input.count, handle.job.input.last ?? InputSegment())
     }
 
-    /// Returns the job's number of shards when these are committed.
+    /// Appends the shards, and returns the job's number of shards once they are committed.
     /// - Parameter first: the number of the first of these shards.
     package func append(_ shards: [ArraySlice<UInt8>], first: Int, isLast: Bool) async throws(CoterieError) -> Int {
         let end = first + shards.count
@@ -44,7 +46,7 @@ package final class ShardAppender {
                     return tail.last.endShard
                 }
             } catch {
-                // The position is refused if somebody else has appended meanwhile.
+                // The cluster refuses `position` with `badInput` if another client has appended meanwhile.
                 guard error.code == .badInput else { throw error }
             }
             try await refresh(comparing: shards, first: first)
@@ -54,7 +56,7 @@ package final class ShardAppender {
         }
     }
 
-    /// Throws if the job has other shards under these numbers.
+    /// Reads the job's record again. Throws if the job already has different shards under these numbers.
     private func refresh(comparing shards: [ArraySlice<UInt8>], first: Int) async throws(CoterieError) {
         try await handle.refresh()
         tail = (handle.job.input.count, handle.job.input.last ?? InputSegment())
@@ -69,7 +71,7 @@ package final class ShardAppender {
                 }
                 guard range.count == 0, rest.isEmpty else { throw conflict("its shard \(number) has other bytes") }
             } catch {
-                // The input of a finished shard may have been released.
+                // The input of a finished shard may have been deleted to free storage, and then cannot be compared.
                 guard error.code == .notFound, handle.job.done.contains(number) else { throw error }
             }
         }
@@ -79,7 +81,7 @@ package final class ShardAppender {
         CoterieError(.conflict, "gather \(handle.id) cannot take these shards: \(why)")
     }
 
-    /// A large shard spans several segments.
+    /// Stores the shards as blobs, and returns one input segment for each blob. A large shard spans several segments.
     private func store(_ shards: ArraySlice<ArraySlice<UInt8>>, after start: InputSegment) async throws(CoterieError)
         -> [InputSegment]
     {
@@ -91,7 +93,8 @@ package final class ShardAppender {
             (last.endByte, last.endShard) = (last.endByte + bytes.count, last.endShard + ranges.count)
             last.cutByte = ranges.last.map { Int($0.end) } ?? last.cutByte
             segments.append(last)
-            (bytes, ranges) = ([], [])
+            bytes = []
+            ranges = []
         }
         for var rest in shards {
             let begin = last.endByte + bytes.count

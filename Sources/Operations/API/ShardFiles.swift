@@ -1,4 +1,5 @@
-// The files, folders and rows that become the shards of a job: local ones, or those of a request's body.
+// Prepares and uploads the input of a scatter job whose shards are files, folders, or the rows of a sample sheet (a CSV
+// or TSV table whose cells may name files). The files are either local, or arrive in the body of a request.
 import EventLoop
 import JobFiles
 import Model
@@ -7,12 +8,14 @@ import ScatterCore
 import Wire
 
 extension ClusterAPI {
-    /// Refuses what is wrong with such shards before the job exists. Below feature level 3, a leaf may be too old to take a file's mode
-    /// and time.
+    /// Validates shards that are files, folders or rows before the job is created. Below feature level 3, the files'
+    /// modes and times are left out, because a leaf may be too old to accept them.
     func preparingShardFiles(of request: SubmitRequest) async throws(CoterieError) -> SubmitRequest {
         let spec: ScatterGatherSpec = request.spec
         guard spec.shardsAreFiles || spec.cache else { return request }
         let support: ScatterSupport = try await scatterSupport(for: request)
+        var request: SubmitRequest = request
+        request.support = support
         guard !spec.cache || !support.isPool else {
             throw CoterieError(
                 .badInput, "a pool has no result cache, because it cannot tell what its leaves run in",
@@ -29,7 +32,6 @@ extension ClusterAPI {
                 .tooLarge, "the files and the grid make more than \(ScatterGatherSpec.shardLimit) shards",
                 hint: "split them into several jobs")
         }
-        var request: SubmitRequest = request
         request.input = .files(
             try await loop.blocking { [shipped = request.files] in
                 Result { () throws(CoterieError) in
@@ -39,14 +41,17 @@ extension ClusterAPI {
         return request
     }
 
-    /// Feeds a job whose shards are files or rows with a tar archive, or with a sample sheet if it has no file columns.
+    /// Uploads the input of a job whose shards are files or rows. The input is a tar archive. If the shards are rows
+    /// and no column names files, the input is just the sample sheet.
     /// - Parameters:
     ///   - takesFolders: the archive's outermost directories are shards.
-    ///   - next: returns the pieces of the body, and nothing at the end.
+    ///   - next: returns the next bytes of the input, and an empty array at the end.
     package func feed(
         _ feeder: JobFeeder, for spec: ScatterGatherSpec, takesFolders: Bool,
         with next: () async throws(CoterieError) -> [UInt8]
     ) async throws(CoterieError) {
+        let support: ScatterSupport = try await scatterSupport()
+        feeder.rows = support.rowList(for: spec)
         if spec.shardsAreRows, spec.fileColumns.isEmpty {
             var sheet: [UInt8] = []
             while sheet.count <= SampleSheet.byteLimit, case let piece = try await next(), !piece.isEmpty {
@@ -54,7 +59,6 @@ extension ClusterAPI {
             }
             return try await feeder.write(whole: sheet, for: spec)
         }
-        let support: ScatterSupport = try await scatterSupport()
         if takesFolders { try support.requireLevel3(for: "a folder as a shard") }
         var shards = ArchiveShards(feeder, for: spec, takesFolders: takesFolders, hasAttributes: support.level >= 3)
         var reader = TarReader()

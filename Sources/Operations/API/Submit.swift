@@ -13,7 +13,7 @@ import Wire
 
 package struct SubmitRequest {
     package enum Input {
-        /// What the specification contains, if anything.
+        /// The input in the job's specification, if there is any.
         case inline
         case stream(JobInput)
         /// Local files, folders, or rows with their files.
@@ -22,25 +22,28 @@ package struct SubmitRequest {
         case later
     }
 
-    /// Its name is the job's id.
+    /// The job's specification, whose name is the job's id.
     package var spec: ScatterGatherSpec
     package var input: Input
-    /// For the working directories, beside the files that the specification contains.
+    /// Files for the leaves' working directories, in addition to those in the specification.
     package var files: [TreeFile] = []
-    /// The pod of the leaves.
+    /// The pod template for the job's leaves.
     package var template: LeafTemplate?
     /// Shards that need not run, because the caller has their results.
     package var skipped = ShardSet()
-    /// Of the directory `here`, as the submitter sees it.
+    /// The identity of the job's shared directory (`here`), as the submitter sees it.
     package var directoryIdentity: DirectoryIdentity?
-    /// The root chooses the size of the shards, once it knows that of its source's output.
+    /// The submitter's umask, for a job with `here`.
+    package var umask: UInt16?
+    /// Whether the root chooses the size of the shards, once it knows the size of the source job's output.
     package var leavesSharderOpen: Bool = false
-    /// The input may be read before the nodes have admitted the job, which saves a round trip.
+    /// Whether to start reading the input before the nodes have confirmed that they have storage for the job. This
+    /// saves a round trip.
     package var readsAhead: Bool = false
-    /// The stream for the job's data is dialled while the job is created. Needs ``ScatterSupport/holdsEarlyStreams``, and an id that
-    /// no job has had.
+    /// Whether to open the stream for the job's data while the job is still being created. This requires
+    /// ``ScatterSupport/holdsEarlyStreams``, and a job id that has never been used.
     package var dialsAhead: Bool = false
-    /// What the cluster has said when this request was made, which saves asking again.
+    /// The cluster's capabilities, if they are known already, which saves a query.
     var support: ScatterSupport?
 
     package init(_ spec: ScatterGatherSpec, input: Input) { (self.spec, self.input) = (spec, input) }
@@ -51,39 +54,45 @@ package struct SubmitRequest {
 }
 
 package struct SubmittedJob {
-    /// Close it when it is no longer needed.
+    /// The handle of the new job. The caller must close it.
     package var handle: JobHandle
-    /// Ends when the job has all its input, and no longer needs its client.
+    /// Completes when the job has all its input, and no longer needs its client.
     package var upload: LoopFuture<[InputWarning]>
 }
 
 package struct RetryRequest {
     package var leaf: String?
     package var merge: String?
-    /// Replaces the job's files, unless it is empty.
+    /// Files that replace the job's files. If empty, the job keeps its files.
     package var files: [TreeFile]
     /// Instead of `files`: an archive that has been stored for this job.
     package var archive: [Blob] = []
     package var changes: RetryChanges
-    /// About `files`: see ``ProjectTree/doubts``.
+    /// Warnings about files that were left out of `files`, but that the user may have meant to ship. In a strict job
+    /// they are errors. See ``ProjectTree/doubts``.
     package var doubts: [String] = []
 
     package init(leaf: String?, merge: String?, files: [TreeFile], changes: RetryChanges = RetryChanges()) {
-        (self.leaf, self.merge, self.files, self.changes) = (leaf, merge, files, changes)
+        self.leaf = leaf
+        self.merge = merge
+        self.files = files
+        self.changes = changes
     }
 }
 
-/// What a cluster offers to scatter jobs.
+/// What a cluster offers to scatter jobs. The "cluster" may also be a pool: a root and leaves that stay up on
+/// Kubernetes and run any job.
 package struct ScatterSupport {
     /// The feature level that can be used.
     package var level: Int
     package var isPool: Bool
     /// How many shards the cluster can run at a time; 0 if its release does not say.
     package var slots: Int
-    /// Whether limits of CPU and of memory are only reserved.
+    /// `cpu` is true if no node can enforce CPU limits, and `memory` likewise. Such limits only count as reservations.
     var unenforced: (cpu: Bool, memory: Bool)
 
-    /// A strict job needs no warning, because the nodes refuse it.
+    /// The warning for limits that no node can enforce, if any. A strict job gets no warning, because the nodes refuse
+    /// such a job instead.
     func limitWarning(cpuMilli: UInt64, memoryBytes: UInt64, isStrict: Bool) -> String? {
         let flags: [String] =
             (unenforced.cpu && cpuMilli > 0 ? ["--cpus"] : [])
@@ -92,16 +101,16 @@ package struct ScatterSupport {
         return "no node can enforce \(flags.joined(separator: " and ")), so shards reserve that much, and may use more"
     }
 
-    /// Whether a stream to the data of a job may arrive before that job.
+    /// Whether nodes accept a stream for a job's data before the job itself exists.
     package var holdsEarlyStreams: Bool { level >= 4 }
 
-    /// False below feature level 2, as during an upgrade.
+    /// Whether the cluster stores jobs' input and results durably. False below feature level 2, as during an upgrade.
     package var isDurable: Bool { level >= 2 }
 }
 
 extension ClusterAPI {
     /// How long a client of a job waits for a cluster that does not answer.
-    private static let patience = TimeSpan.seconds(120)
+    private static let timeout = TimeSpan.seconds(120)
 
     func scatterSupport(for request: SubmitRequest) async throws(CoterieError) -> ScatterSupport {
         if let known = request.support { known } else { try await scatterSupport() }
@@ -116,16 +125,17 @@ extension ClusterAPI {
     }
 
     func handle(_ id: String, dialsAtOnce: Bool = false) -> JobHandle {
-        let backend: ClusterBackend = ClusterBackend(loop: loop, client: client, id: id)
+        let backend = ClusterBackend(loop: loop, client: client, id: id)
         if dialsAtOnce { backend.dial() }
-        return JobHandle(loop: loop, id: id, backend: backend, patience: ClusterAPI.patience)
+        return JobHandle(loop: loop, id: id, backend: backend, timeout: ClusterAPI.timeout)
     }
 
     func jobDocument(_ id: String) async throws(CoterieError) -> JSONValue {
         try await client.query(.gather(id))
     }
 
-    /// Fits a job to its template and to the cluster. The request has inline input.
+    /// Builds the request for a job, adapted to the leaves' pod template and to what the cluster supports. The request
+    /// has inline input.
     package func request(
         for spec: ScatterGatherSpec, template file: ManifestFile?, in support: ScatterSupport,
         seesSubmittersFiles: Bool = true, onWarning: (String) -> Void
@@ -151,7 +161,8 @@ extension ClusterAPI {
             if spec.image != ImageReference.host || spec.resources.memoryBytes > 0 {
                 onWarning("--image and --memory do not change the leaves of a pool, which run already")
             }
-            // The leaves of a pool are not on its node.
+            // A pool (a root and leaves that stay up on Kubernetes) looks like one node to its clients, but its leaves
+            // run elsewhere. So the job must not be sized by the number of that node's cores.
             request.spec.sharesSlots = false
         }
         if let file { request.template = try await leafTemplate(file, onWarning: onWarning) }
@@ -163,7 +174,7 @@ extension ClusterAPI {
         return request
     }
 
-    /// Nil for a job that is not replicated.
+    /// A handle for an existing job. Nil for a legacy job, whose input and results are not replicated.
     package func job(_ id: String) async throws(CoterieError) -> JobHandle? {
         guard try await jobDocument(id)["durable"] != nil else { return nil }
         let handle = handle(id)
@@ -174,23 +185,25 @@ extension ClusterAPI {
         return handle
     }
 
-    /// Returns when the job exists. Its pods start while its input is stored. If that fails, the job is cancelled.
+    /// Creates the job, and returns once it exists. Its pods start while its input is uploaded. If the upload fails,
+    /// the job is cancelled.
     package func submit(_ request: SubmitRequest) async throws(CoterieError) -> SubmittedJob {
         let request: SubmitRequest = try await preparingShardFiles(of: request)
         let id = request.spec.name
-        var seed = ScatterJob(id: id, spec: request.spec)
-        if let why = ScatterPods.violation(id: id) ?? seed.spec.violation { throw CoterieError(.badInput, why) }
-        (seed.rootPod, seed.leafPod) = Expansion.jobPods(
-            request.spec, template: request.template, directory: request.directoryIdentity)
-        (seed.client, seed.skipped) = (caller, request.skipped)
-        seed.chain = try await chain(of: request)
+        var definition = ScatterJob(id: id, spec: request.spec)
+        if let why = ScatterPods.violation(id: id) ?? definition.spec.violation { throw CoterieError(.badInput, why) }
+        (definition.rootPod, definition.leafPod) = Expansion.jobPods(
+            request.spec, template: request.template, directory: request.directoryIdentity, umask: request.umask)
+        definition.client = caller
+        definition.skipped = request.skipped
+        definition.chain = try await chain(of: request)
         let handle = handle(id, dialsAtOnce: request.dialsAhead)
         do throws(CoterieError) {
             if let key {
-                try await client.schedule(.scatter(ScatterJobCommand(id, key: 0, .create(seed))), key: key)
+                try await client.schedule(.scatter(ScatterJobCommand(id, key: 0, .create(definition))), key: key)
                 try await handle.refresh()
             } else {
-                try await handle.create(seed)
+                try await handle.create(definition)
             }
         } catch {
             handle.close()
@@ -216,7 +229,8 @@ extension ClusterAPI {
         return SubmittedJob(handle: handle, upload: upload)
     }
 
-    /// A new job is refused if the nodes cannot make room for it. A lack of nodes only makes it wait.
+    /// Deletes the new job and throws if the nodes cannot free enough storage for it. Other errors, such as too few
+    /// nodes for the job's copies, are ignored here: the job then waits.
     private func requireRoom(_ handle: JobHandle) async throws(CoterieError) {
         let until = loop.now + JobHandle.quietWait
         while true {
@@ -245,6 +259,7 @@ extension ClusterAPI {
         let format = RecordFormat(of: request.spec)
         // Inline input is always cut at the same positions, so that a later `apply` can compare it.
         let feeder = JobFeeder(handle, format: format, files: files, isReplay: isReplay || request.spec.input != nil)
+        feeder.rows = request.support?.rowList(for: request.spec)
         if request.spec.cache {
             let warning: String? = await handle.loop.blocking { [spec = request.spec, shipped = request.allFiles] in
                 TreeFile.cacheWarning(about: shipped, for: spec)
@@ -252,7 +267,7 @@ extension ClusterAPI {
             if let warning { feeder.notes.append(.cache(warning)) }
         }
         switch request.input {
-        case _ where request.spec.fromJob != nil: break
+        case _ where request.spec.takesInputFromJob: break
         case .later: break
         case .inline:
             if let input = request.spec.input, !input.isEmpty { try format.check(beginning: input) }
@@ -270,7 +285,8 @@ extension ClusterAPI {
         return feeder.warnings
     }
 
-    /// Runs the shards of an ended job that have no result, and then its merge. Returns false if nothing was missing.
+    /// Runs again those shards of an ended job that have no result, and then the job's merge. Returns false if there
+    /// was nothing to run.
     package func retry(_ handle: JobHandle, _ request: RetryRequest, onWarning: (String) -> Void = { _ in })
         async throws(CoterieError) -> Bool
     {
@@ -289,12 +305,13 @@ extension ClusterAPI {
             try await handle.checkRetry(replacesFiles: !request.files.isEmpty || !request.archive.isEmpty)
         }
         var retry = ScatterJobCommand.Retry()
-        (retry.run, retry.leaf, retry.merge) = (handle.job.run, request.leaf, request.merge)
+        retry.run = handle.job.run
+        retry.leaf = request.leaf
+        retry.merge = request.merge
         retry.changes = request.changes
         try await handle.checkStored { _ in request.archive }
         retry.files = request.archive.isEmpty ? try await handle.store(files: request.files) : request.archive
-        let hasNewFiles: Bool = !retry.files.isEmpty && retry.files.map(\.digest) != handle.job.files.map(\.digest)
-        let (kept, earlier): (Int, ScatterGatherSpec) = (handle.job.done.count, handle.job.spec)
+        let earlier: ScatterJob = handle.job
         if let key {
             try await client.schedule(
                 .scatter(ScatterJobCommand(handle.id, key: handle.job.key, .retry(retry))), key: key)
@@ -303,20 +320,12 @@ extension ClusterAPI {
         }
         try await handle.refresh()
         let isRetried: Bool = handle.job.run > retry.run
-        let spec: ScatterGatherSpec = handle.job.spec
-        let changed: [String] = [
-            hasNewFiles ? "files" : nil, spec.leaf != earlier.leaf ? "leaf" : nil,
-            spec.setup != earlier.setup ? "setup" : nil, spec.environment != earlier.environment ? "variables" : nil,
-        ].compactMap { $0 }
-        if isRetried, !changed.isEmpty, kept > 0 {
-            onWarning(
-                "\(kept) of \(handle.job.shardCount) shards keep the results that they made with the earlier \(changed.joined(separator: " and ")) "
-                    + "(submit a new job to run all with these)")
-        }
+        if isRetried { handle.job.mixedResultsWarning(since: earlier).map(onWarning) }
         return isRetried
     }
 
-    /// A node of an older release could not even read the command, so the client refuses it.
+    /// Refuses changes that need a higher feature level. The client checks this, because a node of an older release
+    /// could not even decode the command.
     private func requireLevel(for changes: RetryChanges) async throws(CoterieError) {
         guard changes != .absent, case let level = try await scatterSupport().level, level < changes.neededLevel else {
             return

@@ -8,13 +8,13 @@ public struct ApplyResult: Hashable, Sendable {
     public enum Outcome: String, Hashable, Sendable { case created, configured, unchanged }
 
     public struct Object: Hashable, Sendable {
-        /// As in a manifest, such as `Deployment`.
+        /// The object's kind, as in a manifest, such as `Deployment`.
         public var kind: String
         public var name: String
         public var outcome: Outcome
     }
 
-    /// In the order in which they were applied.
+    /// The objects, in the order in which they were applied.
     public var objects: [Object]
     /// Fields that have no effect, and objects that were skipped.
     public var warnings: [String]
@@ -35,7 +35,7 @@ extension Cluster {
         _ manifest: String, named name: String = "manifest", skippingUnsupported: Bool = false
     ) async throws -> ApplyResult {
         let file = ManifestFile(name: name, text: Array(manifest.utf8), skipsUnsupported: skippingUnsupported)
-        // Parsing must not delay the loop, which renews leases.
+        // Parse on the caller's thread, so as not to delay the event loop, which renews leases.
         let parsed = Result { try ApplyRequest(files: [file]) }
         return try await operations.run { api in
             let request = try parsed.get()

@@ -24,8 +24,8 @@ extension Cluster {
         return try await submit(given, input: input, options: options)
     }
 
-    /// Submits a job with a shard for each combination of axes such as `lr=0.1,0.01` and `seed=1..5`. The leaf finds the values in `$lr`
-    /// and `$seed`.
+    /// Submits a parameter sweep, with one shard for each combination of the axes' values. An axis looks like
+    /// `lr=0.1,0.01` or `seed=1..5`, and the leaf then finds its values in `$lr` and `$seed`.
     public nonisolated func scatter(
         _ leaf: String, grid axes: [String], options: ScatterOptions = ScatterOptions()
     ) async throws -> Gather {
@@ -35,7 +35,8 @@ extension Cluster {
         return try await submit(given, input: nil, options: options)
     }
 
-    /// Submits a job with a shard for each local file or folder and each combination of the axes.
+    /// Submits a job with one shard for each pair of a local file or folder and a combination of the axes' values. An
+    /// axis looks like `seed=1..5`.
     public nonisolated func scatter(
         _ leaf: String, files paths: [String], grid axes: [String], options: ScatterOptions = ScatterOptions()
     ) async throws -> Gather {
@@ -46,7 +47,7 @@ extension Cluster {
 
     /// Submits a job with a shard for each row of a local CSV or TSV file. The leaf finds the cells in variables that are named after
     /// the columns. See ``ScatterOptions/fileColumns`` for cells that name files.
-    /// - Parameter axes: if given, each row has a shard for each of their combinations.
+    /// - Parameter axes: if given, each row gets one shard for each combination of the axes' values.
     public nonisolated func scatter(
         _ leaf: String, rows sheet: String, grid axes: [String] = [], options: ScatterOptions = ScatterOptions()
     ) async throws -> Gather {
@@ -55,7 +56,8 @@ extension Cluster {
         return try await submit(given, input: .files([sheet]), options: options)
     }
 
-    /// Submits a job whose input is the output of another. It waits in the cluster until that one has succeeded.
+    /// Submits a job whose input is the output of another. The new job waits in the cluster until the source job has
+    /// succeeded.
     /// - Parameter source: the id of that job.
     public nonisolated func scatter(
         _ leaf: String, from source: String, _ split: ScatterInput.Split, format: ScatterInput.Format = .lines,
@@ -67,8 +69,9 @@ extension Cluster {
         return try await submit(given, input: nil, options: options)
     }
 
-    /// Submits a job with a shard for each file that another job returns and that matches a pattern, or for each folder if the pattern
-    /// ends with a slash. It waits in the cluster until that job has succeeded.
+    /// Submits a job whose shards are the output files of the job `source` that match one of the patterns. A pattern
+    /// that ends with a slash selects folders instead. The new job waits in the cluster until the source job has
+    /// succeeded.
     public nonisolated func scatter(
         _ leaf: String, from source: String, files patterns: [String], grid axes: [String] = [],
         options: ScatterOptions = ScatterOptions()
@@ -81,13 +84,27 @@ extension Cluster {
         return try await submit(given, input: nil, options: options)
     }
 
+    /// Submits a job with one shard for each shard of the first of these jobs. The shard gets that shard's variables,
+    /// argument and output, and the files that it and its counterparts in the other jobs have returned. The new job
+    /// waits in the cluster until all have succeeded.
+    public nonisolated func scatter(_ leaf: String, each sources: [String], options: ScatterOptions = ScatterOptions())
+        async throws -> Gather
+    {
+        guard !sources.isEmpty else { throw CoterieError(.badInput, "each needs the id of a job") }
+        var given: JobOptions = options.jobOptions
+        given.leaf = leaf
+        given.each = sources
+        return try await submit(given, input: nil, options: options)
+    }
+
     private nonisolated func submit(_ given: JobOptions, input: ScatterInput?, options: ScatterOptions) async throws
         -> Gather
     {
         let aboutOptions: [String] = try given.check()
         let spec: ScatterGatherSpec = try given.spec(id: String(hexadecimal(UInt64.random(in: 0 ... .max)).prefix(10)))
         let template: ManifestFile? = options.template.map { ManifestFile(name: "template", text: Array($0.utf8)) }
-        let (scope, operations) = (JobScope(), operations)
+        let scope = JobScope()
+        let operations = operations
         let warnings: [String] = try await operations.run(in: scope) { api in
             defer { scope.close() }
             var warnings: [String] = []
@@ -109,9 +126,10 @@ extension Cluster {
                 operations.limitWaiting(of: job.handle)
                 return warnings + (try await job.upload.value()).map { "\($0)" }
             } catch {
-                // A job that has ended by itself takes no more input, and its results say why.
+                // A conflict means that the job has already ended and accepts no more input. That is not an error here,
+                // because the job's results say why it ended.
                 if (error as? CoterieError)?.code == .conflict { return warnings }
-                // In a task of its own, because this one may be cancelled.
+                // Cancel the job from a separate task, because the current task may itself be cancelled.
                 try? await LoopFuture(on: operations.loop) { () throws(CoterieError) in
                     _ = try await operations.client.schedule(.cancelGather(id: spec.name))
                 }.value()
@@ -154,17 +172,17 @@ extension Operations {
         }.get()
     }
 
-    /// Closes the handle if the cluster has had no room for its data for as long as the timeout.
+    /// Closes the handle if the cluster has had no storage for the job's data for the whole of `timeout`.
     func limitWaiting(of handle: JobHandle) {
         var changes = 0
         var isWaiting = false
-        handle.onObstacle = { [loop, timeout] in
-            guard isWaiting != (handle.obstacle != nil) else { return }
+        handle.onBlocker = { [loop, timeout] in
+            guard isWaiting != (handle.blocker != nil) else { return }
             isWaiting.toggle()
             changes += 1
             loop.spawn { [began = changes] in
                 await loop.sleep(timeout)
-                if changes == began, let obstacle = handle.obstacle { handle.close(obstacle) }
+                if changes == began, let blocker = handle.blocker { handle.close(blocker) }
             }
         }
     }
@@ -178,14 +196,17 @@ extension Operations {
             if let number = words.firstIndex(where: { $0.utf8.contains(0) }) {
                 throw CoterieError(.badInput, "argument \(number) contains a zero byte")
             }
-            (request.spec.recordStart, request.spec.recordLines, request.spec.nulTerminated) = (nil, nil, true)
+            request.spec.recordStart = nil
+            request.spec.recordLines = nil
+            request.spec.nulTerminated = true
             source = InputSource(bytes: words.flatMap { Array($0.utf8) + [0] })
         case .data(let bytes, _, _):
             let isImplied: Bool = RecordFormat(of: spec).impliesDecompression(with: spec.sharder)
             source = InputSource(bytes: bytes, decompress: spec.decompress ?? isImplied)
         case .file(let path, _, _):
             source = try InputSource(path: path, decompress: spec.decompress ?? true)
-            // Programs written for release 0.2.0 unpack other formats in their one leaf.
+            // A program written for release 0.2.0 may send a compressed file as a single shard and decompress it in the
+            // leaf, unless the format is gzip or zstd. To keep such programs working, decompress only those two here.
             if spec.decompress == nil, spec.sharder == .shards(1) { source.formats = [.gzip, .zstd] }
         }
         request.input = .stream(try JobInput(source, loop: loop, copyIn: nil))

@@ -7,7 +7,7 @@ import EventLoop
 import Glibc
 import Leases
 import Model
-// Programs catch this error, so they get the type with the same import.
+// Re-export the error type, so that programs can catch it without importing another module.
 @_exported import struct Model.CoterieError
 import Protocol
 import Queues
@@ -32,7 +32,8 @@ public actor Cluster {
     private let executor: LoopSerialExecutor
     private let client: ClusterClient
     nonisolated let operations: Operations
-    /// The terms in which this program leads, by numbers that are used once.
+    /// The leases that this program holds, for elections and job reservations. A "term" is the time for which one lease
+    /// is held. The keys are ids that are never reused.
     private var terms: [Int: LeaseTerm] = [:]
     private var lastTerm = 0
 
@@ -42,11 +43,13 @@ public actor Cluster {
     /// Finds the cluster as the command `coterie` does, and checks that a node answers.
     ///
     /// - Parameters:
-    ///   - addresses: `HOST:PORT` or `unix:PATH`, several with commas. By default those of `COTERIE_ADDRESS`, else of the
-    ///     cluster that `coterie login`, `use` or `up` chose last, the pod in which the program runs, or this machine's agent.
-    ///   - keyFile: the cluster's key, for addresses that are no Unix socket. By default the file that `COTERIE_KEY_FILE`
-    ///     names, else the key of the login.
-    ///   - timeout: how long a request may take. A wait for a job or an election is added to that.
+    ///   - addresses: `HOST:PORT` or `unix:PATH`, or several of them separated by commas. The default is the first of
+    ///     these that exists: `COTERIE_ADDRESS`; the cluster that `coterie login`, `use` or `up` chose last; the socket
+    ///     of the pod in which the program runs; this machine's agent.
+    ///   - keyFile: the file with the cluster's key, which is needed unless the address is a Unix socket. The default
+    ///     is the file that `COTERIE_KEY_FILE` names, or else the key that `coterie login` saved.
+    ///   - timeout: how long a request may take. A request that waits for a job or an election gets its waiting time in
+    ///     addition.
     ///   - waitsForCluster: whether to try until the timeout if no node listens, instead of failing at once. For programs
     ///     that may start before their cluster.
     public static func connect(
@@ -88,8 +91,8 @@ public actor Cluster {
         loop.stop()
     }
 
-    /// Ends the connection. Requests under way fail. A cluster that nobody uses any more is closed by itself, but its
-    /// nodes remember this client for longer.
+    /// Ends the connection. Requests under way fail. A `Cluster` also closes when its last reference is dropped, but
+    /// the nodes then keep this client's session for longer.
     public func close() async {
         for id in terms.keys { await resign(id) }
         await client.endSession()
@@ -123,7 +126,7 @@ public actor Cluster {
 
     var queues: QueueAPI { QueueAPI(client) }
 
-    /// Runs operations on the loop, also for a task that was cancelled.
+    /// Runs operations on the event loop, even if the calling task was cancelled.
     func run<Value: Sendable>(_ body: @Sendable (isolated Cluster) async throws -> Value) async throws -> Value {
         do { return try await body(self) } catch let error as CoterieError { throw Cluster.thrown(error) }
     }
@@ -149,7 +152,8 @@ public actor Cluster {
             } catch { throw Cluster.thrown(error) }
             switch acquisition {
             case .granted(let token, _):
-                // A late grant may have expired already. Acquiring again renews it, or waits for the next turn.
+                // A late grant may have expired already. Acquiring again renews the lease, or waits until it is free
+                // again.
                 guard loop.now - sent < ttl / 2 else { continue }
                 let term = beginTerm(
                     ttl: ttl, sent: sent, renewal: .lease(.renew(key: key, token: token)),
@@ -163,7 +167,8 @@ public actor Cluster {
         }
     }
 
-    /// Renews a job's reservation, last confirmed by a request at `sent`, until the returned term is resigned.
+    /// Keeps renewing a job's reservation, and returns an id with which `resign` stops the renewal. `sent` is when the
+    /// last successful renewal was sent.
     func keepReserved(_ job: Job, sent: MonotonicTime) -> Int {
         _ = beginTerm(
             ttl: TimeSpan(job.timeToRun), sent: sent, renewal: .queue(.touch(id: job.id, lease: job.lease)),
@@ -197,7 +202,7 @@ public actor Cluster {
         guard let term = terms[id] else { return }
         let waiter = term.newWaiter()
         await withTaskCancellationHandler {
-            // A closure that does not mention the actor would leave the loop's thread.
+            // The closure must mention the actor (`self`), or it would not run on the loop's thread.
             await self.suspend(waiter, until: term)
         } onCancel: {
             Task { await self.stopWaiting(waiter, for: id) }
@@ -218,7 +223,7 @@ public actor Cluster {
     private func release(_ term: LeaseTerm) async {
         term.end()
         guard let lock = term.lock else { return }
-        // An answer that does not come changes nothing here: the lease ends by itself.
+        // A failed release is harmless, because the lease expires by itself.
         _ = try? await LockAPI(lock.name, client).release(token: lock.token, deadline: min(term.ttl, .seconds(2)))
     }
 }
@@ -246,7 +251,7 @@ extension EventLoop {
 }
 
 extension TimeSpan {
-    /// Durations of more than 292 years are cut to that.
+    /// Converts a duration. A duration of more than 292 years is clamped to that maximum.
     init(_ duration: Duration) {
         let (seconds, attoseconds) = duration.components
         self = .seconds(seconds) + TimeSpan(nanoseconds: attoseconds / 1_000_000_000)

@@ -11,9 +11,9 @@ public struct ClusterStatus: Hashable, Sendable {
     public var node: String
     /// The name of the leader, or nil while there is none. Queues and elections then wait.
     public var leader: String?
-    /// The nodes whose majority decides.
+    /// The nodes that vote in Raft. A decision needs a majority of them.
     public var voters: [String]
-    /// The nodes that hold a copy without deciding.
+    /// The nodes that hold a copy of the cluster's state, but do not vote.
     public var learners: [String]
     /// The version of the node that answered.
     public var version: String

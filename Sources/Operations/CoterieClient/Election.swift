@@ -12,9 +12,9 @@ public struct Election: Sendable {
 
     /// Waits until this program is the leader, does the work, and lets another program lead.
     ///
-    /// If the leadership ends before the work does, for example because no node can be reached, the task of the work is
-    /// cancelled. An eighth of `timeToLive` is then left until another program can become the leader. After that, the
-    /// function throws a ``Model/CoterieError`` with the code `conflict`.
+    /// If the leadership ends before the work does, for example because no node can be reached, the work's task is
+    /// cancelled. The work then has an eighth of `timeToLive` to stop before another program can become the leader.
+    /// Once the work has stopped, the function throws a ``Model/CoterieError`` with the code `conflict`.
     ///
     /// - Parameter timeToLive: how long the cluster waits for a leader that has failed: 100 ms to an hour.
     public func lead<Value: Sendable>(
@@ -33,7 +33,8 @@ public struct Election: Sendable {
         }
     }
 
-    /// Waits until this program is the leader, which lasts until the program resigns or drops the result.
+    /// Waits until this program is the leader. The leadership lasts until the program resigns, or drops the returned
+    /// object.
     public func campaign(timeToLive: Duration = .seconds(10)) async throws -> Leadership {
         try await cluster.campaign(name, ttl: TimeSpan(timeToLive))
     }
@@ -58,9 +59,9 @@ public struct Leader: Hashable, Sendable {
     public var token: UInt64
 }
 
-/// The time during which this program leads an election. Ends when the program resigns, when the lease could not be
-/// renewed in time, and when an operator takes the election away. In that case, call ``resign()`` once the work has
-/// stopped: the successor waits for that, or for the lease to expire.
+/// The time during which this program leads an election. It ends when the program resigns, when the lease could not be
+/// renewed in time, or when an operator revokes the lease. After a revocation, call ``resign()`` once the work has
+/// stopped: the next leader waits for that call, or for the lease to expire.
 public final class Leadership: Sendable {
     public let election: String
     /// The fencing token: larger than those of all earlier leaders. Pass it on with each write to another system, which
@@ -94,7 +95,8 @@ public final class Leadership: Sendable {
 }
 
 extension LeaseHolder {
-    /// Identifies one campaign of this program. The details are those that `coterie election show` prints.
+    /// A new holder id for one attempt of this program to become the leader. `info` has the details that
+    /// `coterie election show` prints.
     static func thisProgram() -> LeaseHolder {
         let identity = ProgramIdentity.current
         return LeaseHolder(

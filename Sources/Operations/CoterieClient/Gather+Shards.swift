@@ -1,14 +1,14 @@
-// Watches and mends the single shards of a scatter job.
+// Monitors and cancels individual shards of a scatter job, and fetches their logs and files.
 import API
 import Model
 import ScatterClient
 import ScatterCore
 import ScatterJobs
 
-/// An attempt whose command runs.
+/// An attempt at a shard whose command is running.
 public struct RunningAttempt: Hashable, Sendable {
     public var shard: Int
-    /// From 1.
+    /// The number of the attempt, starting at 1.
     public var attempt: Int
     public var node: String
     /// The shard's argument, file or parameters.
@@ -16,7 +16,7 @@ public struct RunningAttempt: Hashable, Sendable {
     public var duration: Duration
 }
 
-/// A piece of what a shard has written, which need not end with a line.
+/// A piece of a shard's output, which may end in the middle of a line.
 public struct ShardLog: Hashable, Sendable {
     public enum Stream: String, Hashable, Sendable {
         case stdout, stderr
@@ -24,14 +24,14 @@ public struct ShardLog: Hashable, Sendable {
         case failure
     }
 
-    /// Nil for the merge, and for the job as a whole.
+    /// The shard's number; nil for the merge, and for the job as a whole.
     public var shard: Int?
     public var attempt: Int
     public var node: String
     public var stream: Stream
     public var bytes: [UInt8]
 
-    /// Invalid UTF-8 is replaced.
+    /// The bytes as a string. Invalid UTF-8 is replaced.
     public var text: String { String(decoding: bytes, as: UTF8.self) }
 }
 
@@ -45,7 +45,8 @@ extension Gather {
         }
     }
 
-    /// Passes on the standard error of the shards, and the standard output of those that run or have failed. `receive` must not block.
+    /// Passes the shards' logs to `receive`, which must not block. The logs are the standard error of all shards, and
+    /// the standard output of the shards that are running or have failed.
     /// - Parameter follow: continue until the job, or the chosen shard, has ended.
     public func logs(shard: Int? = nil, follow: Bool = false, receive: @escaping @Sendable (ShardLog) -> Void)
         async throws
@@ -67,7 +68,8 @@ extension Gather {
     @discardableResult
     public func cancel(shards: [Int]) async throws -> [Int] { try await withRoot { try await $0.cancel(shards) } }
 
-    /// Writes what the last attempt of each failed shard has put into `$COTERIE_OUT` into `directory/failed-N`. Returns those shards.
+    /// Saves the output files of the failed shards, and returns the numbers of those shards. For shard N, the files
+    /// that its last attempt put into `$COTERIE_OUT` are written to `directory/failed-N`.
     @discardableResult
     public func saveFailedFiles(to directory: String) async throws -> [Int] {
         try await withHandle { handle, _ in

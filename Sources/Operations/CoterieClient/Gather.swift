@@ -11,7 +11,8 @@ import Scheduling
 /// task that waits for the job does not cancel the job.
 public struct Gather: Sendable, Identifiable {
     public let id: String
-    /// What was odd about the input, and files that were not shipped. Only the submitting program gets these.
+    /// Warnings about the input and options, and about files that were not uploaded. Only the submitting program gets
+    /// them.
     public let warnings: [String]
     let cluster: Cluster
 
@@ -20,7 +21,7 @@ public struct Gather: Sendable, Identifiable {
 
     public func status() async throws -> GatherStatus {
         try await withHandle { [id, operations = cluster.operations] handle, _ in
-            var status: GatherStatus = GatherStatus(handle)
+            var status = GatherStatus(handle)
             guard status.state == .running else { return status }
             status.waiting =
                 try await operations.client.query(.gather(id))["waiting"]?.arrayValue?.compactMap(\.stringValue) ?? []
@@ -51,14 +52,13 @@ public struct Gather: Sendable, Identifiable {
         try await withHandle { handle, _ in
             handle.follow()
             let reading = ResultReading(handle)
-            var (bytes, joined): ([UInt8], JoinedOutput?) = ([], nil)
+            var bytes: [UInt8] = []
             while handle.job.spec.merge == nil, let result = try await reading.next() {
-                if joined == nil { joined = try await JoinedOutput(handle) }
-                try await joined?.pass(result) { bytes += $0 }
+                try await reading.results.pass(result) { bytes += $0 }
             }
             let merged: StoredResult? = handle.job.spec.merge == nil ? nil : try await reading.merged()
             try await merged?.read(.output) { bytes += $0 }
-            try reading.warnings.add(aboutHeaders: joined?.warning, of: handle.job)
+            try reading.warnings.add(aboutHeaders: reading.results.headerWarning, of: handle.job)
             reading.warnings.add(endOf: handle.job)
             reading.warnings.all.forEach(onWarning)
             await reading.acknowledgeAll()
@@ -66,9 +66,10 @@ public struct Gather: Sendable, Identifiable {
         }
     }
 
-    /// Waits for the job's end, and writes what its shards and its merge have put into `$COTERIE_OUT` into a directory, as `--out`
-    /// does. If the job failed or was cancelled, it throws after writing the files of the finished shards, and likewise if two
-    /// shards wrote one name. Missing shards, and other files in the directory, cause a warning on standard error.
+    /// Waits for the job's end, and writes the files that its shards and its merge have put into `$COTERIE_OUT` to a
+    /// directory, as `--out` does. It throws if the job failed or was cancelled, or if two shards wrote a file with the
+    /// same name, but writes the files of the finished shards first. It warns on standard error if shards are missing,
+    /// or if the directory contains other files.
     public func saveFiles(to directory: String) async throws {
         try await withHandle { handle, _ in
             handle.follow()
@@ -84,8 +85,10 @@ public struct Gather: Sendable, Identifiable {
         }
     }
 
-    /// Runs the shards of an ended job that have no result, and then its merge. Returns at once; false if nothing was missing.
-    /// `workdir` and `files` replace all files of the job; finished shards keep their results, with a warning on standard error.
+    /// Runs again those shards of an ended job that have no result, and then the job's merge. Returns without waiting;
+    /// the result is false if there was nothing to run. If `workdir` or `files` is given, these files replace all files
+    /// of the job. Finished shards still keep the results that they made with the old files, which causes a warning on
+    /// standard error.
     @discardableResult
     public func retry(
         leaf: String? = nil, merge: String? = nil, workdir: String? = nil, files: [String] = [],
@@ -113,7 +116,8 @@ public struct Gather: Sendable, Identifiable {
     /// Stops the job and removes it with its data, so that its id is free again.
     public func delete() async throws { try await cluster.delete(kind: "Gather", name: id) }
 
-    /// What the cluster has stored, for the test that compares the clients.
+    /// The job's specification as the cluster has stored it. A test uses it to check that all clients submit the same
+    /// job.
     package func specification() async throws -> ScatterGatherSpec {
         try await withHandle { handle, _ in handle.job.spec }
     }
@@ -138,16 +142,19 @@ public struct GatherStatus: Hashable, Sendable {
     }
 
     public struct Failure: Hashable, Sendable {
-        /// Nil if the merge or the job as a whole failed.
+        /// The shard's number; nil if the merge or the job as a whole failed.
         public var shard: Int?
         public var node: String
         public var error: String
         /// The end of the command's standard error.
         public var standardError: String
+        /// The shard's row, file or argument. Known for the first ten failed shards; otherwise empty.
+        public var input: String = ""
     }
 
     public var state: State
-    /// Numbers of shards. `total` grows while input arrives, and `failed` includes timeouts.
+    /// `total`, `succeeded`, `failed` and `running` count shards. `total` grows while input arrives, and `failed`
+    /// includes shards that timed out.
     public var total: Int
     public var succeeded: Int
     public var failed: Int
@@ -158,14 +165,22 @@ public struct GatherStatus: Hashable, Sendable {
     public var failures: [Failure]
     /// What a running job waits for, such as cores that other jobs hold.
     public var waiting: [String] = []
+    /// When the job was submitted, in RFC 3339; nil if that was below feature level 5.
+    public var submittedAt: String?
+    /// The warnings of the earlier stages, and those from reading their results.
+    public var sourceWarnings: [String]
 
     init(_ handle: JobHandle) {
         let progress = handle.job.progress(now: handle.logTime)
         state = State(rawValue: handle.job.state.rawValue) ?? .failed
         (total, succeeded, running) = (progress.total, progress.successful, progress.running)
         (failed, reused) = (progress.failed + progress.timedOut, progress.reused ?? 0)
+        submittedAt = handle.job.submittedAt
+        sourceWarnings = handle.job.sourceWarnings()
         failures = progress.failures.map {
-            Failure(shard: $0.shard, node: $0.node, error: $0.error, standardError: $0.standardError)
+            Failure(
+                shard: $0.shard, node: $0.node, error: $0.error, standardError: $0.standardError,
+                input: $0.shard.map(handle.job.label(ofFailed:)) ?? "")
         }
     }
 }

@@ -9,14 +9,14 @@ import Scheduling
 
 /// What one shard produced.
 public struct ShardOutput: Hashable, Sendable {
-    /// From 0.
+    /// The number of the shard, starting at 0.
     public var shard: Int
     public var output: [UInt8]
-    /// The last MiB.
+    /// The last MiB of the command's standard error.
     public var standardError: String
     public var node: String
     public var attempts: Int
-    /// Nil if no process ended.
+    /// The command's exit code; nil if no process ended.
     public var exitCode: Int32?
     /// Why the shard failed; nil if it succeeded.
     public var error: String?
@@ -41,8 +41,9 @@ public struct ShardOutput: Hashable, Sendable {
     }
 }
 
-/// The results of the shards that succeed: by shard number, or as they finish if the job is unordered. If the job fails or is
-/// cancelled, the sequence throws after its last result. A partial job causes a warning on standard error. Every iteration starts at the first result.
+/// The results of the successful shards. They come in the order of the shard numbers, or as they finish if the job is
+/// unordered. If the job fails or is cancelled, the sequence throws after its last result. If the job ends as partial
+/// (some shards failed, but few enough), a warning goes to standard error. Every iteration starts at the first result.
 public struct GatherResults: AsyncSequence, Sendable {
     let gather: Gather
 
@@ -55,7 +56,7 @@ public struct GatherResults: AsyncSequence, Sendable {
     public func makeAsyncIterator() -> AsyncIterator { AsyncIterator(iteration: Iteration(gather)) }
 }
 
-/// Sendable, because its state is used on the loop only.
+/// One iteration over a job's results. Sendable, because its state is used on the loop only.
 private final class Iteration: @unchecked Sendable {
     private let gather: Gather
     private let scope = JobScope()
@@ -64,7 +65,7 @@ private final class Iteration: @unchecked Sendable {
 
     init(_ gather: Gather) { self.gather = gather }
 
-    /// A loop that ends early must not keep following the job.
+    /// Stops following the job if the caller leaves its `for` loop early.
     deinit { gather.cluster.operations.close(scope) }
 
     func next() async throws -> ShardOutput? {
@@ -80,7 +81,7 @@ private final class Iteration: @unchecked Sendable {
             guard let result = try await reading?.next() else {
                 for warning in handle.job.warnings { gather.warn(warning) }
                 OutputWarnings.missingShards(of: handle.job).map(gather.warn)
-                // The output of a merge has not been read.
+                // Let the cluster remove the results, unless the job has a merge, whose output has not been read.
                 if handle.job.spec.merge == nil { await reading?.acknowledgeAll() }
                 return nil
             }
@@ -91,32 +92,30 @@ private final class Iteration: @unchecked Sendable {
     }
 }
 
-/// Takes the successful results of a job, and tells the cluster which ones it may remove when it needs room.
+/// Reads the successful results of a job and acknowledges them. The cluster may remove acknowledged results when it
+/// needs the storage.
 final class ResultReading {
-    /// About the results that have been read.
+    /// Warnings about the results that have been read.
     var warnings = OutputWarnings()
+    let results: JobResults
     private let handle: JobHandle
-    private let reader: ResultReader
-    private let run: Int
-    private var acknowledgedAt: MonotonicTime
-    /// Output files have not been fetched, so their results must stay.
+    private var reader: ResultReader { results.reader }
+    /// Whether a result has output files. They have not been fetched, so the cluster must keep the results.
     private var hasFiles = false
 
     init(_ handle: JobHandle) {
-        (self.handle, reader) = (handle, ResultReader(handle, follows: true))
-        (run, acknowledgedAt) = (handle.job.run, handle.loop.now)
+        self.handle = handle
+        results = JobResults(handle, follows: true)
     }
 
-    /// Nil at the end of a job that succeeded.
+    /// The next successful result. Nil at the end of a job that succeeded.
     func next() async throws(CoterieError) -> StoredResult? {
         let taken: Int = reader.position
         let acknowledge: () async -> Void = { [self] in
-            guard handle.job.spec.merge == nil, !hasFiles, taken > handle.job.delivered else { return }
-            acknowledgedAt = handle.loop.now
-            _ = try? await handle.send(.deliver(position: taken, isWhole: false, run: run))
+            if !hasFiles { await results.acknowledge(upTo: taken) }
         }
-        // A job that waits for room gets it only from this reader.
-        let isDue: Bool = handle.loop.now - acknowledgedAt > .milliseconds(250)
+        // Acknowledge regularly: a job that waits for storage space gets it only when this reader acknowledges results.
+        let isDue: Bool = handle.loop.now - results.acknowledgedAt > .milliseconds(250)
         if isDue { await acknowledge() }
         var reminder: LoopTimer?
         defer { reminder?.close() }
@@ -153,15 +152,15 @@ final class ResultReading {
     /// Waits for the job's end, and installs the files of its shards and its merge.
     func installFiles(in folder: OutputFolder, onWarning: (String) -> Void) async throws(CoterieError) {
         let notes = ResultReader(handle, follows: true, onlyNotes: true)
-        let delivery: FileDelivery = FileDelivery(to: folder, on: handle.loop)
+        let delivery = FileDelivery(to: folder, on: handle.loop)
         while let result = try await notes.next(beforeWaiting: delivery.flush) { try await delivery.add(result) }
         try await delivery.flush()
         if notes.releasedCount > 0 { throw removed }
+        let job: ScatterJob = handle.job
         let failure: CoterieError? = await failure()
         if failure == nil { try await notes.merged()?.installFiles(in: folder, isMerge: true, on: handle.loop) }
-        let isStrict: Bool = handle.job.spec.strict && failure == nil
-        let doubt: CoterieError? = isStrict ? await handle.loop.blocking { folder.doubt() } : nil
-        if !isStrict { await handle.loop.blocking { folder.otherFilesWarning() }.map(onWarning) }
+        let (doubt, folderWarning) = await job.check(folder, on: handle.loop)
+        folderWarning.map(onWarning)
         for warning in handle.job.warnings { onWarning(warning) }
         OutputWarnings.missingShards(of: handle.job).map(onWarning)
         if failure != nil, let clash = folder.clashes.error { onWarning("\(clash)") }
@@ -169,9 +168,7 @@ final class ResultReading {
     }
 
     func acknowledgeAll() async {
-        guard handle.job.state == .succeeded, !handle.job.isCollected, !hasFiles else { return }
-        let position: Int = handle.job.spec.merge == nil ? reader.position : 0
-        _ = try? await handle.send(.deliver(position: position, isWhole: true, run: run))
+        if !hasFiles { await results.acknowledgeAll(upTo: reader.position) }
     }
 
     private var removed: CoterieError {
@@ -185,8 +182,8 @@ final class ResultReading {
         var text: String =
             "gather \(handle.id) \(status.state == .failed ? "failed" : "was cancelled"): "
             + "\(status.succeeded) of \(status.total) shards succeeded"
-        if let first = status.failures.first {
-            text += "; \(first.shard.map { "shard \($0): " } ?? "")\(first.error)"
+        if let first = handle.job.progress(now: handle.logTime).failures.first {
+            text += "; " + handle.job.text(of: first)
             var ends: [String] = [first.standardError, handle.job.end.setupOutput]
             if let shard = first.shard, let result = try? await reader.result(of: shard) {
                 ends.append(await result.failedOutputText())
@@ -195,6 +192,8 @@ final class ResultReading {
         }
         let isPartial: Bool = status.state == .failed && status.succeeded > 0 && status.succeeded < status.total
         var failure = CoterieError(isPartial ? .partial : .failed, text, hint: "retry() runs what is missing")
+        // The error of a job that could not use a source has its own remedy.
+        if handle.job.end.failure?.cause == .sourceUnusable { failure.hint = nil }
         do { try await handle.checkRetry() } catch {
             if error == handle.loss { failure.code = .notFound }
             if error == handle.loss || error.code == .conflict { failure.hint = "retry() is not possible: \(error)" }

@@ -20,7 +20,7 @@ public struct JobQueue: Sendable {
     ///
     /// - Parameters:
     ///   - priority: smaller is sooner; below 1,024 is urgent.
-    ///   - delay: how long the job stays away from workers.
+    ///   - delay: how long the job is withheld from workers.
     ///   - timeToRun: how long a worker may take before the job is handed out again, unless the worker touches it.
     ///   - key: while the queue holds a job with the same key, nothing is added and that job's id is returned.
     /// - Returns: the job's id.
@@ -41,7 +41,7 @@ public struct JobQueue: Sendable {
         try await put(text.utf8, priority: priority, delay: delay, timeToRun: timeToRun, key: key)
     }
 
-    /// Adds many jobs with one request, up to 16,384 and 4 MiB. All of them are accepted, or none.
+    /// Adds up to 16,384 jobs, of at most 4 MiB together, with one request. All of them are accepted, or none.
     /// - Returns: the ids, in the same order.
     @discardableResult
     public func put(
@@ -61,7 +61,8 @@ public struct JobQueue: Sendable {
         try await put(newJob(body, priority, delay, timeToRun, key), keepsOutcome: true)
     }
 
-    /// How a job from ``submit(_:priority:delay:timeToRun:key:)`` has ended; nil if it has not within `wait`.
+    /// The outcome of a job that was added with ``submit(_:priority:delay:timeToRun:key:)``. Nil if the job does not
+    /// end within `wait`.
     public func outcome(of id: UInt64, wait: Duration = .zero) async throws -> QueueJobOutcome? {
         try QueueJobOutcome(try await cluster.run { try await $0.queues.outcome(of: id, wait: TimeSpan(wait)) })
     }
@@ -167,8 +168,8 @@ public struct JobQueue: Sendable {
 
 /// A job that this program has reserved. When the work is done, delete it.
 ///
-/// The functions fail with the code `conflict` if the time to run has passed, because another worker may have the job
-/// now. In a task that was cancelled they still take effect, but take no longer than a second.
+/// The methods fail with the code `conflict` if the job's time to run has passed, because another worker may have the
+/// job now. They also take effect when called from a cancelled task, but then take no longer than a second.
 public struct Job: Sendable, Identifiable {
     public let id: UInt64
     public let queue: String
@@ -178,7 +179,7 @@ public struct Job: Sendable, Identifiable {
     public let timeToRun: Duration
     /// How often the job was reserved, including this time.
     public let attempt: Int
-    /// Names this reservation. Rises with each one, so other systems can use it as a fencing token.
+    /// The token of this reservation. It rises with each reservation, so other systems can use it as a fencing token.
     public let lease: UInt64
     private let cluster: Cluster
 
@@ -196,10 +197,10 @@ public struct Job: Sendable, Identifiable {
     /// The body as a text. Bytes that are no UTF-8 are replaced.
     public var text: String { String(decoding: body, as: UTF8.self) }
 
-    /// The work is done.
+    /// Deletes the job, because the work is done.
     public func delete() async throws { try await cluster.perform(.delete(lease: lease), on: id) }
 
-    /// The work is done. A producer that has submitted the job gets the result, of at most 1 MiB.
+    /// Deletes the job as done. A producer that has submitted the job gets the result, of at most 1 MiB.
     public func complete(result: some Sequence<UInt8>) async throws {
         try await cluster.perform(.complete(lease: lease, result: Array(result)), on: id)
     }
@@ -209,19 +210,19 @@ public struct Job: Sendable, Identifiable {
         try await cluster.perform(.fail(lease: lease, reason: reason), on: id)
     }
 
-    /// Gives the job back, so that another worker can try. A queue with the setting `max-attempts` buries a job that was
-    /// tried as often.
+    /// Gives the job back, so that another worker can try. A queue with the setting `max-attempts` buries a job that
+    /// has used up its attempts.
     public func release(delay: Duration = .zero, priority: UInt32? = nil) async throws {
         try await cluster.perform(
             .release(lease: lease, priority: priority ?? self.priority, delayMilliseconds: delay.milliseconds), on: id)
     }
 
-    /// Puts the job aside until somebody kicks or deletes it.
+    /// Puts the job aside until it is kicked or deleted.
     public func bury(priority: UInt32? = nil) async throws {
         try await cluster.perform(.bury(lease: lease, priority: priority ?? self.priority), on: id)
     }
 
-    /// Starts the time to run again.
+    /// Renews the reservation: the job's time to run starts again.
     public func touch() async throws { try await cluster.perform(.touch(lease: lease), on: id) }
 
     /// Does the work while keeping the job reserved. Delete, release or bury the job afterwards.

@@ -1,10 +1,10 @@
-// The time during which a program may work under a leadership or a job reservation.
+// A lease term is the time during which a program may work as the leader of an election, or on a reserved job.
 import Client
 import EventLoop
 import Model
 import Synchronization
 
-/// The end of a term, written by the loop's thread and read by any.
+/// The time at which a term ends. The event loop's thread writes it, and any thread may read it.
 final class SharedDeadline: Sendable {
     private let nanoseconds: Atomic<UInt64>
 
@@ -16,10 +16,11 @@ final class SharedDeadline: Sendable {
     }
 }
 
-/// Renews a lease until its end. Confined to the loop of its cluster.
+/// Keeps renewing a lease until the lease is lost or `end()` is called. Confined to the connection's event loop.
 final class LeaseTerm {
     let deadline: SharedDeadline
-    /// The lock to give back. Nil for a job, whose outcome the program reports itself.
+    /// The lock to release when the term is resigned. Nil for a job's reservation, because the program deletes or
+    /// releases the job itself.
     let lock: (name: String, token: UInt64)?
     private let loop: EventLoop
     private let renewer: LeaseRenewer

@@ -1,13 +1,14 @@
-// What a queue tells about its jobs and settings.
+// The values that describe a queue's jobs and settings.
 import Model
 import Wire
 
 /// Why the last attempt at a job failed.
 public struct QueueJobFailure: Hashable, Sendable {
-    /// Nil unless a command ended.
+    /// The command's exit code; nil unless a command ended.
     public var exitCode: Int?
     public var reason: String
-    /// The end of the command's standard error. Empty in lists, which need no permission to read jobs.
+    /// The end of the command's standard error. Empty in job lists, because listing does not require the permission to
+    /// read jobs.
     public var standardError: String
 
     init?(_ document: JSONValue?) {
@@ -21,9 +22,9 @@ public struct QueueJobFailure: Hashable, Sendable {
 /// How a job has ended.
 public enum QueueJobOutcome: Hashable, Sendable {
     case done(result: [UInt8])
-    /// The job stays until it is kicked or deleted.
+    /// The job was buried, and stays until it is kicked or deleted.
     case buried(QueueJobFailure?)
-    /// Somebody other than its worker deleted it.
+    /// The job was deleted by a client other than its worker.
     case cancelled
 
     init?(_ document: JSONValue) throws(CoterieError) {
@@ -59,7 +60,7 @@ public struct QueueJobSummary: Hashable, Sendable, Identifiable {
     }
 }
 
-/// The settings of a queue. Zero means no limit, or none.
+/// The settings of a queue. Zero means no limit, no backoff or no deduplication window.
 public struct QueueSettings: Hashable, Sendable {
     public var maxAttempts: Int
     public var maxJobs: Int

@@ -1,9 +1,9 @@
-// What describes a new scatter job.
+// The input of a new scatter job, and the types of its options.
 import Model
 
 /// The input of a scatter job, and how it is cut into shards.
 public enum ScatterInput: Hashable, Sendable {
-    /// No shard splits a record.
+    /// How the input is split into shards. A record is never split.
     public enum Split: Hashable, Sendable {
         /// At most this many records in a shard.
         case lines(Int)
@@ -13,7 +13,7 @@ public enum ScatterInput: Hashable, Sendable {
         case bytes(Int)
     }
 
-    /// ``ScatterOptions`` has further kinds of records.
+    /// The format of the records. ``ScatterOptions`` has further kinds of records.
     public enum Format: Hashable, Sendable {
         case lines
         /// CSV or TSV. Every shard begins with the header row.
@@ -26,7 +26,7 @@ public enum ScatterInput: Hashable, Sendable {
     case count(Int)
     /// The leaf reads its shard from standard input.
     case data([UInt8], Split, format: Format = .lines)
-    /// The same for a local file, which is streamed. See ``ScatterOptions/decompress`` for compressed files.
+    /// Like `data`, but for a local file, which is streamed. See ``ScatterOptions/decompress`` for compressed files.
     case file(String, Split, format: Format = .lines)
     /// A shard for each local file or folder, whose path the leaf gets as `$1`.
     case files([String])
@@ -35,7 +35,7 @@ public enum ScatterInput: Hashable, Sendable {
         .data(Array(text.utf8), split, format: format)
     }
 
-    /// Sets the options that this input stands for.
+    /// Sets the job options that correspond to this input.
     func add(to options: inout JobOptions) {
         switch self {
         case .arguments: options.args = true
@@ -55,7 +55,7 @@ public enum ScatterInput: Hashable, Sendable {
 extension ScatterOptions {
     /// When a slow shard is started a second time, on another node.
     public enum Hedge: Hashable, Sendable {
-        /// Decides by the times of the shards that are done.
+        /// Chooses the delay from the run times of the finished shards.
         case automatic
         case off
         case after(Duration)

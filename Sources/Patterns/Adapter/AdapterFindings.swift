@@ -1,32 +1,37 @@
-// What is wrong with the adapter's inputs at present, or cannot be known about them, for the status of its pod.
+// Collects the adapter's account, and its current problems for the status of its pod: conversion errors, and inputs
+// that may have been read while a program was still writing them.
 import Model
 import PatternKit
+import Protocol
 
 final class AdapterFindings {
     let writers: WriterWatch
+    var account: FlowAccount
     private let report: Report
-    /// By the names of the inputs.
+    /// Conversion errors (`faults`) and warnings that a writer could not be ruled out (`doubts`), by input name.
     private var faults: [String: String] = [:]
     private var doubts: [String: String] = [:]
 
-    init(writers: WriterWatch, report: @escaping Report) {
+    init(writers: WriterWatch, account: FlowAccount, report: @escaping Report) {
+        self.account = account
         self.writers = writers
         self.report = report
     }
 
-    /// A fault comes before a doubt.
-    var hindrances: Hindrances {
+    /// The notice for the pod's status: the first conversion error, or else the first warning about a possible writer.
+    var activeNotices: ActiveNotices {
         let found: [String: String] = faults.isEmpty ? doubts : faults
         guard let first = found.min(by: { $0.key < $1.key }) else { return [:] }
         let more: String = found.count > 1 ? " (and \(found.count - 1) more)" : ""
         return [faults.isEmpty ? .cannotVerify : .cannotConvert: first.value + more]
     }
 
-    /// Nil means that the input was converted without a fault.
+    /// Records why an input failed to convert. A nil `fault` means that the input was converted without an error.
     func set(fault: String?, of name: String) { faults[name] = fault }
 
-    /// Whether the input must wait for its writer. If that cannot be known, it does not wait, and there is a doubt.
-    /// - Parameter leased: what the kernel has told about the open file, if anything.
+    /// Whether a program still has the input open for writing. If that cannot be determined, returns false and records
+    /// a warning. `leased` is the answer that the caller got from the kernel by trying to take a file lease, or nil if
+    /// that gave none. The fallback is what inotify has reported.
     func hasWriter(_ leased: Bool?, name: String, path: String, size: UInt64) -> Bool {
         if let known = leased ?? writers.hasWriter(path, size: size) {
             doubts[name] = nil

@@ -13,12 +13,12 @@ struct InputPosition {
 }
 
 final class AdapterInput {
-    /// What may follow the bytes in the buffer.
+    /// Whether more bytes may follow those in the buffer, which decides how an unterminated last record is treated.
     enum Ending {
         case open
-        /// The writer seems to be done: the last record counts if it is valid, and waits otherwise.
+        /// The writer seems to be done. The last record is accepted if it is valid; otherwise it waits for more bytes.
         case settled
-        /// The file was rotated or removed.
+        /// The file was rotated or removed, so nothing more will follow.
         case final
     }
 
@@ -26,35 +26,40 @@ final class AdapterInput {
     private let source: RecordSource
     private let options: RecordAdapterOptions
     var reader: RecordReader
-    /// How far the input is in the output.
+    /// The position up to which the input's records have been written to the output.
     var acknowledged: InputPosition
     /// The CRC32C of the bytes before the buffer, as they were read.
     private var checksum: UInt32
-    /// The file as it was when its content was last found to be what was read.
+    /// The file's size and times when its content was last confirmed to match the bytes that were read.
     private(set) var verified: FileStamp?
     private var nextVerification: MonotonicTime = .zero
     /// True if the bytes that were read are not the file's content any more. The next scan opens it again.
     private(set) var isStale: Bool = false
-    /// True if the file takes the place of an earlier one that was not rotated, until its beginning is in the output.
+    /// True if the file replaced an earlier one without a rotation. Cleared once its first records are in the output.
     var isReplacement: Bool = false
-    /// Records that a filter has got and not answered.
+    /// The number of records that were sent to the `--filter` command and are not answered yet.
     var unanswered = 0
-    /// The file as it was when its end was last reached; nil while there is more to read.
+    /// The number of invalid records since `acknowledged`.
+    var skipped: Int = 0
+    /// The file's size and times when its end was last reached; nil while there is more to read.
     var readStamp: FileStamp?
-    /// True if the buffer has settled and is not a record, so that only a change of the file can help.
+    /// True if the writer seems to be done but the buffer holds no valid record. Parsing waits until the file changes.
     var isHeld = false
     var saidWaiting = false
-    /// True if the buffer may begin in the middle of a line whose beginning was taken for a whole record.
+    /// True if the buffer may begin in the middle of a line. That happens when a last line without a line ending was
+    /// accepted as a record, and the writer then continues that line.
     var mayContinueLine = true
 
-    /// Files up to this size are verified after every change.
+    /// Files up to this size are checked for a rewrite, by checksum, after every change.
     private static let smallBytes: UInt64 = 256 << 10
-    /// A larger file that keeps growing is verified at this average rate.
+    /// A larger file is checked less often, so that the checksums read at most this many bytes a second on average.
     private static let verifiedBytesPerSecond: UInt64 = 4 << 20
-    /// The largest file whose verification may delay the stop.
+    /// When the adapter stops, files up to this size get a final check at once. Checking larger ones would delay the
+    /// stop too much.
     private static let finalBytes: UInt64 = 256 << 20
 
-    /// Starts at the beginning if `checkpoint`, with which the file was opened, is that of other content.
+    /// `checkpoint` is the saved position at which `file` was opened. If its checksum does not match the file's
+    /// content, reading starts at the beginning instead.
     init(file: TailedFile, checkpoint: Checkpoint?, source: RecordSource, options: RecordAdapterOptions) {
         let stamp: FileStamp = file.stamp
         if let found = file.checksum(ofFirst: file.bufferOffset), checkpoint?.fits(contentChecksum: found) != false {
@@ -85,15 +90,16 @@ final class AdapterInput {
         file.consume(1, lines: lines)
     }
 
-    /// File times have the resolution of a clock tick, so a second write may not change a stamp that is very new.
+    /// False if the file changed very recently. File times have the resolution of a clock tick, so another write within
+    /// the same tick would leave the stamp unchanged.
     private static func isReliable(_ stamp: FileStamp) -> Bool {
         var now = timespec()
         clock_gettime(CLOCK_REALTIME, &now)
         return abs(now.tv_sec * 1_000_000_000 + now.tv_nsec - Int(clamping: stamp.changed)) > 20_000_000
     }
 
-    /// Sets ``isStale`` if the file was rewritten. Its first and last bytes show most rewrites at once; the others need
-    /// the checksum of all that was read.
+    /// Sets ``isStale`` if the file was rewritten. Comparing its first and last bytes detects most rewrites at once.
+    /// Any other rewrite is only detected by the checksum of all bytes that were read.
     func verify(now: MonotonicTime, isFinishing: Bool) {
         let stamp: FileStamp = file.stamp
         guard !isStale, stamp != verified else { return }
@@ -123,6 +129,7 @@ final class AdapterInput {
         file.rewind(to: acknowledged.offset, line: acknowledged.line)
         checksum = acknowledged.checksum
         unanswered = 0
+        skipped = 0
         moved()
     }
 
@@ -133,8 +140,8 @@ final class AdapterInput {
         mayContinueLine = true
     }
 
-    /// Deals with the bytes after a last line that was taken without its ending. If they are that ending, they are
-    /// dropped. If the line goes on, it is read again as a whole, and the result is true.
+    /// Handles bytes that arrive after a final line was accepted without its line ending. If the new bytes are that
+    /// ending, they are dropped. If they continue the line, rewinds to read the whole line again and returns true.
     func rejoinLine() -> Bool {
         guard mayContinueLine, !reader.isSkipping, let next = file.buffer.first else { return false }
         mayContinueLine = false

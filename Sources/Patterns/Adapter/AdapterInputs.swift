@@ -1,10 +1,11 @@
 // The input files of the record adapter (`coterie adapter`). Several inputs can go into one output, for example a log
-// file and its rotated predecessors, so inputs are grouped by output. Only a limited number is open at a time; the others
-// have just a checkpoint. ``RecordConverter`` and ``RecordFilter`` share this code.
+// file and its rotated predecessors, so inputs are grouped by output. Only a limited number is open at a time; the
+// others have just a checkpoint (a saved read position). ``RecordConverter`` and ``RecordFilter`` share this code.
 import PatternKit
 import EventLoop
 import Glibc
 import Model
+import Protocol
 import Wire
 
 /// An output file and the open input files that go into it, oldest first.
@@ -18,7 +19,8 @@ final class AdapterGroup {
     var retryAt = MonotonicTime.zero
     /// True while a filter runs for this output.
     var hasFilter: Bool = false
-    /// Records that were set aside since the filter last accepted one, and rounds in which it accepted none.
+    /// `setAsideInRow` counts the records that were moved to the `.failed` file because the `--filter` command fails on
+    /// them. `stalls` counts the batches that were given up. Both are reset when the filter accepts a record.
     var setAsideInRow: Int = 0
     var stalls: Int = 0
 
@@ -40,7 +42,7 @@ final class AdapterInputs {
     private(set) var groups: [AdapterGroup] = []
     /// Groups that have changed and wait to be opened.
     private var waiting = FIFO<[FoundFile]>()
-    /// Closed files, as they were when they had been processed.
+    /// The size and times that each closed file had when it was completely processed.
     private var finished: [FileIdentity: FileStamp] = [:]
     /// The lengths of the outputs according to the last run's checkpoints, until each output is opened.
     private var recordedLengths: [FileIdentity: UInt64] = [:]
@@ -48,7 +50,7 @@ final class AdapterInputs {
     private var problems = LastingProblems()
     /// The names of the files for which `--report` was suggested.
     private var hinted: Set<String> = []
-    /// True once the adapter stops: what waits for more bytes is taken as it is.
+    /// True once the adapter is stopping. Incomplete records are then processed without waiting for more bytes.
     var isFinishing: Bool = false
     /// True if a file could not be opened or read at the stop.
     private(set) var hasUnreadable: Bool = false
@@ -77,7 +79,11 @@ final class AdapterInputs {
     func isUnchanged(_ file: FoundFile) -> Bool { finished[file.identity] == file.stamp }
     func isReading(_ name: String) -> Bool { groups.contains { $0.name == name } }
 
-    /// True if changed files wait for others to be closed.
+    var backlog: (waiting: Int, unreadBytes: Int) {
+        groups.flatMap(\.inputs).reduce((0, 0)) { ($0.0 + $1.unanswered, $0.1 + $1.file.unreadBytes) }
+    }
+
+    /// True if changed files cannot be opened until other groups are closed.
     var hasWaiting: Bool { !waiting.isEmpty }
 
     // MARK: - Opening and closing
@@ -99,7 +105,8 @@ final class AdapterInputs {
         _ = openWaiting()
     }
 
-    /// Removes checkpoints. Those that remain for the same output inherit its length, or a restart would cut it short.
+    /// Removes the checkpoints of files that are gone. A restart truncates each output to the greatest length that its
+    /// checkpoints record. So the remaining checkpoints of the same output inherit the length from the removed ones.
     private func forget(where isGone: (FileIdentity) -> Bool) {
         var lengths: [FileIdentity: UInt64] = [:]
         for (file, checkpoint) in checkpoints.checkpoints where isGone(file) {
@@ -127,7 +134,8 @@ final class AdapterInputs {
             input.file.path = item.path
             input.file.isCurrent = item.isCurrent
             input.verify(now: loop.now, isFinishing: isFinishing)
-            // A file that was copied and truncated has passed its checkpoint to the copy.
+            // If the file was copied and truncated by log rotation, its checkpoint has moved to the copy. So a stale
+            // file that still has a checkpoint was rewritten in place.
             let isRewritten: Bool = checkpoints.checkpoints[item.identity] != nil
             if let current = input.isStale ? open(item, isReplacement: isRewritten) : input { inputs.append(current) }
         }
@@ -142,11 +150,13 @@ final class AdapterInputs {
         group.inputs = known + inputs
     }
 
-    /// - Parameter isReplacement: whether the file, if it is read from its start, has no rotated predecessor.
+    /// - Parameter isReplacement: true if the file has no rotated predecessor. If such a file is read from its start
+    ///   although its output exists, it counts as a replacement of an earlier input.
     private func open(_ item: FoundFile, isReplacement: Bool) -> AdapterInput? {
         do throws(CoterieError) {
             let checkpoint: Checkpoint? = checkpoints.checkpoints[item.identity]
-            // A file that was truncated after the search waits for the next one, which looks for its copy.
+            // A file that was truncated after the directory scan waits for the next scan, which looks for the copy that
+            // log rotation made.
             if item.isCurrent, !item.isRewritten, checkpoint?.isOutdated(by: item.path) == true {
                 hasUnreadable = isFinishing
                 if isFinishing {
@@ -163,7 +173,7 @@ final class AdapterInputs {
             finished[item.identity] = nil
             let input = AdapterInput(file: file, checkpoint: checkpoint, source: source, options: options)
             guard file.bufferOffset == 0 else { return input }
-            // From now on a scan recognizes the file after a rotation.
+            // Save a checkpoint at once, so that later scans recognize the file after a rotation.
             acknowledgeAll(input, output: nil)
             input.isReplacement =
                 isReplacement && item.isCurrent && fileIdentity(options.outputPath(for: item.name)) != nil
@@ -171,6 +181,7 @@ final class AdapterInputs {
             return input
         } catch {
             hasUnreadable = isFinishing
+            findings.account.blocker = error.message
             if problems.isNew(error.message) { report("adapter: \(error.message)") }
             return nil
         }
@@ -186,7 +197,7 @@ final class AdapterInputs {
                 + "if it is a whole document that should replace its output, use \(remedy)")
     }
 
-    /// Opens waiting groups, in place of those that have nothing to do. True if it opened one.
+    /// Opens waiting groups, and closes idle groups to make room. Returns true if a group was opened.
     func openWaiting() -> Bool {
         if groups.count + waiting.count > openLimit { groups.removeAll(where: closes) }
         var opened = false
@@ -200,7 +211,8 @@ final class AdapterInputs {
         return opened
     }
 
-    /// True if the group can be closed. The next scan opens it again, unless it is finished.
+    /// Returns true if the group can be closed, and records which of its files are completely processed. The next scan
+    /// reopens the group if any file is not.
     private func closes(_ group: AdapterGroup) -> Bool {
         let hasFailed = loop.now < group.retryAt
         guard !group.hasFilter else { return false }
@@ -224,7 +236,8 @@ final class AdapterInputs {
 
     // MARK: - Reading
 
-    /// Reads up to 64 KiB more of a file, and tells what may follow. Nil if there is nothing to do now.
+    /// Reads up to 64 KiB more of a file. The result says whether more bytes may follow those in the buffer. Nil if
+    /// there is nothing to process now.
     func read(_ input: AdapterInput, in group: AdapterGroup) -> AdapterInput.Ending? {
         let file = input.file
         let stamp = file.stamp
@@ -249,6 +262,7 @@ final class AdapterInputs {
         case .failed(let why):
             let problem = "cannot read \(file.path): \(why)"
             hasUnreadable = isFinishing
+            findings.account.blocker = problem
             if problems.isNew(problem) { report("adapter: \(problem)") }
             return nil
         }
@@ -258,7 +272,7 @@ final class AdapterInputs {
         findings.hasWriter(file.hasWriter, name: file.name, path: file.path, size: file.size)
     }
 
-    /// Decides about the bytes at a file's end that are not yet known to be a whole record.
+    /// Decides how to treat the bytes at a file's end that are not yet known to be a whole record. Nil means to wait.
     private func ending(of input: AdapterInput, in group: AdapterGroup, stamp: FileStamp) -> AdapterInput.Ending? {
         let file = input.file
         var now = timespec()
@@ -270,7 +284,8 @@ final class AdapterInputs {
             return isFinishing || quiet > .seconds(1) || file.hasWriter == false ? .final : nil
         }
         guard !input.isHeld, isFinishing || quiet >= options.settle else { return nil }
-        // A program that buffers its output pauses in the middle of lines, for any time.
+        // Wait while a writer has the file open. A program that buffers its output can pause in the middle of a line
+        // for any length of time.
         if let last = file.buffer.last, !Lines.isEnding(last), hasWriter(file) {
             if !input.saidWaiting {
                 tell("\(file.path): the last line waits for its end, or for its writer to close the file")
@@ -322,22 +337,32 @@ final class AdapterInputs {
         switch step {
         case .record(_, let end), .skip(let end): return (step, end)
         case .bad(let error, let end):
-            tell("\(input.file.path):\(line): skipped: \(error.message)")
+            skip(line: line, of: input, error.message)
             return (step, end)
         case .more: return (step, at)
         }
+    }
+
+    /// Reports an invalid record. It is counted once it is acknowledged, because a failed write makes it be read again.
+    func skip(line: UInt64, of input: AdapterInput, _ why: String) {
+        input.skipped += 1
+        tell(error: "\(input.file.path):\(line): skipped: \(why)")
     }
 
     /// Saves that `input` is processed up to `position`, and how long the output is at this point. Without an output, the
     /// length in the last checkpoint stays.
     func acknowledge(_ input: AdapterInput, to position: InputPosition, output: AppendedOutput?) {
         input.acknowledged = position
+        findings.account.failed += input.skipped
+        input.skipped = 0
         var checkpoint = input.file.checkpoint(offset: position.offset, line: position.line)
         checkpoint.setContentChecksum(position.checksum)
         if let output {
-            (checkpoint.output, checkpoint.outputOffset) = (output.identity, output.length)
+            checkpoint.output = output.identity
+            checkpoint.outputOffset = output.length
         } else if let last = checkpoints.checkpoints[checkpoint.file], last.name == checkpoint.name {
-            (checkpoint.output, checkpoint.outputOffset) = (last.output, last.outputOffset)
+            checkpoint.output = last.output
+            checkpoint.outputOffset = last.outputOffset
         }
         if let error = checkpoints.save(checkpoint) { tell("\(error)") }
     }
@@ -349,6 +374,12 @@ final class AdapterInputs {
     }
 
     // MARK: - Messages
+
+    /// Reports why input was not delivered, and keeps that as the account's last error.
+    func tell(error: String) {
+        findings.account.lastError = error
+        tell(error)
+    }
 
     /// Reports something about the data, at a limited rate.
     func tell(_ message: String) {

@@ -46,7 +46,7 @@ final class AppendedOutput {
     /// False if the file was renamed or removed since it was opened.
     var isInPlace: Bool { fileIdentity(path) == identity }
 
-    /// The beginning of the file, with a CSV header of any size that a record can have.
+    /// The first 2 MiB of the file, which is enough for the longest possible CSV header.
     var head: [UInt8] {
         var bytes = [UInt8](repeating: 0, count: min(Int(clamping: length), 2 << 20))
         let n = bytes.withUnsafeMutableBytes { pread(descriptor, $0.baseAddress, $0.count, 0) }
@@ -73,7 +73,8 @@ enum ReplacedOutput {
         "\(parentDirectory(path))/.\(lastComponent(path)).coterie-new"
     }
 
-    /// Makes the directories of an output's name. Others may write to `out`, so a symbolic link is not accepted for one.
+    /// Creates the parent directories of an output below `out`. Other programs may write to `out`, so a symbolic link
+    /// is not accepted in place of a directory.
     static func makeDirectories(for name: String, in out: String) throws(CoterieError) {
         var path: String = out
         for component in name.split(separator: "/").dropLast() {

@@ -20,8 +20,9 @@ struct AdapterRecord: Equatable {
         case text
     }
 
-    /// The value of a field. `a.b` also finds the field `b` of the object `a`, `a.0` the first element of the array `a`,
-    /// and `$.a` a field of the document. Of two fields with one name, the last counts, as in most readers of JSON.
+    /// The value of a field. `a.b` also finds the field `b` of the object `a`, `a.0` the first element of the array
+    /// `a`, and `$.a` the field `a` of the enclosing JSON document. If two fields have the same name, the last one
+    /// wins, as in most readers of JSON.
     subscript(name: String) -> JSONValue? {
         if let exact = fields.last(where: { $0.key == name }) { return exact.value }
         guard let dot = name.firstIndex(of: ".") else { return nil }
@@ -55,7 +56,7 @@ struct RecordError: Error, Equatable {
     var message: String
 }
 
-/// Remarks for the user about one file. Each is made once, and their number is limited.
+/// Warnings for the user about one file. Each distinct warning is reported once, and their number is limited.
 struct Notes {
     private var made = Set<String>()
     private var fresh: [String] = []

@@ -9,7 +9,7 @@ enum CSV {
 
     static let comma = UInt8(ascii: ",")
     private static let quote = UInt8(ascii: "\"")
-    /// Without a limit, one row could fill the memory with small strings.
+    /// The most fields in a row. Without a limit, one row could fill the memory with small strings.
     static let fieldLimit = 10_000
 
     /// Reads the row at `start`. With `isLast`, the row may lack its line ending.
@@ -77,7 +77,7 @@ enum CSV {
     }
 }
 
-/// The header of an input, and the delimiter that it shows.
+/// The header row of a CSV input, and the delimiter that was detected in it.
 struct CSVHeader {
     enum Reading {
         case found(CSVHeader, end: Int)
@@ -87,7 +87,7 @@ struct CSVHeader {
 
     /// The names as the file has them.
     let names: [String]
-    /// The names of the fields. A repeated name gets a number.
+    /// The field names that records get: `names`, with the column's number appended to each repeated name.
     let columns: [String]
     let delimiter: UInt8
     /// What the user should know about how the header was understood.
@@ -139,7 +139,8 @@ struct CSVHeader {
         }
     }
 
-    /// Finds the delimiter that splits the header. If several do, the first row decides.
+    /// Finds the delimiter that splits the header. If several do, prefers one that splits the first data row into the
+    /// same number of fields.
     private static func choose(
         among candidates: [UInt8], _ bytes: [UInt8], from start: Int, isLast: Bool, encoding: TextEncoding
     ) -> Reading {

@@ -5,6 +5,7 @@ import PatternKit
 import EventLoop
 import Glibc
 import Model
+import Protocol
 import Wire
 
 final class FileConverter: AdapterEngine {
@@ -17,7 +18,7 @@ final class FileConverter: AdapterEngine {
     /// A file that waits for its conversion.
     private struct Candidate {
         var input: FoundFile
-        /// Since when the output has been out of date.
+        /// The time since which the output has been out of date.
         let since: MonotonicTime
         /// Do not convert the file before this time, because it has just changed, or the last attempt failed.
         var due: MonotonicTime
@@ -31,7 +32,7 @@ final class FileConverter: AdapterEngine {
         let source: Int32
         let target: Int32
         var child: ChildCommand?
-        /// What is wrong with an output that is published anyway.
+        /// An error in the input that does not prevent the output from being published; nil if there is none.
         var fault: String?
         /// During the stop: how far the command had read and written, and when that last changed.
         var progress: (bytes: Int, at: MonotonicTime)?
@@ -44,9 +45,10 @@ final class FileConverter: AdapterEngine {
     private let findings: AdapterFindings
     private let report: Report
     private let timer: LoopTimer
-    /// Changes with the options that shape a report's output, so that a restart with others converts it again.
+    /// A checksum of the options that affect the output. It is stored in checkpoints, so that a restart with different
+    /// options converts the files again.
     private let recipe: UInt32
-    /// By the names of their outputs.
+    /// The files that wait for conversion, by input name.
     private var candidates: [String: Candidate] = [:]
     private var order: ArraySlice<String> = []
     private var running: [String: Run] = [:]
@@ -54,7 +56,8 @@ final class FileConverter: AdapterEngine {
     private var warnings: [String: [String]] = [:]
     private var stopping: (since: MonotonicTime, done: (Bool) -> Void)?
     private var isComplete: Bool = true
-    /// The checkpoints of outputs that have a fault. They are not stored, so that the next adapter finds the fault too.
+    /// The checkpoints of outputs that were published despite an error. They stay in memory only, so that a restarted
+    /// adapter converts the file again and reports the error too.
     private var faulty: [FileIdentity: Checkpoint] = [:]
 
     private static let runLimit: Int = 2
@@ -80,7 +83,8 @@ final class FileConverter: AdapterEngine {
 
     // MARK: - Checkpoints
 
-    /// The checkpoint of a converted file. It belongs to the output's name, because one file may have several.
+    /// The checkpoint of a converted file: a stored record of its size and times, which prevents a second conversion of
+    /// the same content. It is keyed by name and not by inode, because one file may have several names.
     private func checkpoint(_ file: FoundFile) -> Checkpoint {
         Checkpoint(
             file: FileConverter.key(file.name), offset: file.stamp.size, headLength: 0, headChecksum: recipe,
@@ -88,13 +92,14 @@ final class FileConverter: AdapterEngine {
             name: lastComponent(file.name))
     }
 
-    /// The FNV-1a hash of a name, on a device that does not exist.
+    /// The checkpoint key for a name: its FNV-1a hash as the inode number, with a device number that no real file has.
     private static func key(_ name: String) -> FileIdentity {
         FileIdentity(
             device: .max, inode: name.utf8.reduce(0xCBF2_9CE4_8422_2325) { ($0 ^ UInt64($1)) &* 0x100_0000_01B3 })
     }
 
-    /// Earlier releases kept the checkpoint of `--convert` under the input's identity.
+    /// Converts a checkpoint of an earlier release, which was keyed by the input's device and inode instead of its
+    /// name.
     private func upgradeCheckpoint(of file: FoundFile) {
         guard !options.isReport, let old = checkpoints.checkpoints[file.identity], old.name == file.name,
             old.offset == file.stamp.size, old.modified == file.stamp.modified
@@ -107,8 +112,10 @@ final class FileConverter: AdapterEngine {
         return (faulty[key] ?? checkpoints.checkpoints[key]) == checkpoint(file)
     }
 
-    /// Only a scan finds that a converted file has changed.
+    /// Always false: this engine keeps no converted file open, so only a directory scan notices a change.
     func isReading(_ name: String) -> Bool { false }
+
+    var backlog: (waiting: Int, unreadBytes: Int) { (running.count, 0) }
 
     // MARK: - Waiting
 
@@ -135,7 +142,8 @@ final class FileConverter: AdapterEngine {
 
     private func update(_ candidate: inout Candidate, to file: FoundFile) {
         guard file != candidate.input else { return }
-        // A file that is replaced more often than it could settle is still whole if it was renamed after its last write.
+        // A file may be replaced so often that it never stays unchanged for `settle`. If it was renamed into place
+        // after its last write, it counts as complete without that wait.
         let isRenamed: Bool = file.identity != candidate.input.identity && file.stamp.changed > file.stamp.modified
         let waited: TimeSpan = loop.now - candidate.since
         let isDue: Bool = stopping != nil || (isRenamed && file.stamp.size > 0 && waited >= options.settle)
@@ -159,7 +167,7 @@ final class FileConverter: AdapterEngine {
         var soonest: MonotonicTime = .distantFuture
         order = order.drop { candidates[$0] == nil }
         for name in order where running[name] == nil {
-            // The end of a run calls this again.
+            // `pump` is called again when a running conversion ends.
             if running.count >= FileConverter.runLimit { break }
             guard var candidate = candidates.removeValue(forKey: name),
                 let file = FoundFile(path: candidate.input.path, name: name)
@@ -232,11 +240,12 @@ final class FileConverter: AdapterEngine {
         }
     }
 
-    /// True if an open file is still what a scan has found, and nobody writes it. Replacing it changes only its name.
+    /// True if the open file is unchanged since the scan and has no writer. If another file has taken its path in the
+    /// meantime, the open file still counts as unchanged, because its content is the same.
     private func isWhole(_ source: Int32, _ input: FoundFile) -> Bool {
         var info = stat()
         let isReplaced: Bool = fileIdentity(input.path) != input.identity
-        // What is known under the name of a replaced file is about its successor.
+        // Write events for the path of a replaced file describe the new file, so they must not be used here.
         let leased: Bool? = isOpenForWriting(source) ?? (isReplaced ? false : nil)
         guard !findings.hasWriter(leased, name: input.name, path: input.path, size: input.stamp.size),
             fstat(source, &info) == 0, FileIdentity(info) == input.identity
@@ -255,7 +264,8 @@ final class FileConverter: AdapterEngine {
 
     /// Publishes or discards the output.
     private func end(_ run: Run, error: CoterieError?) {
-        let (input, path): (FoundFile, String) = (run.input, outputPath(run.input))
+        let input: FoundFile = run.input
+        let path: String = outputPath(run.input)
         let wasWhole: Bool = isWhole(run.source, input)
         close(run.source)
         close(run.target)
@@ -272,18 +282,21 @@ final class FileConverter: AdapterEngine {
         }
         if candidates[input.name]?.input == input { candidates[input.name] = nil }
         findings.set(fault: run.fault, of: input.name)
+        findings.account.delivered += 1
         let converted: Checkpoint = checkpoint(input)
         faulty[converted.file] = run.fault == nil ? nil : converted
         guard run.fault == nil else { return checkpoints.remove(converted.file) }
         if let error = checkpoints.save(converted) { report("adapter: \(error)") }
     }
 
-    /// Tries again at growing intervals, up to a minute.
-    /// - Parameter isLasting: the input itself is at fault, so the next attempt waits for a change.
+    /// Reports a failed conversion and schedules a retry, at intervals that grow up to a minute. With `isLasting`, the
+    /// input itself is invalid, so the retry waits until the file changes.
     private func failed(_ input: FoundFile, _ why: String, isLasting: Bool = false) {
         guard var candidate = candidates[input.name], candidate.input == input else { return }
         let problem: String = "adapter: \(input.path) is not converted: \(why)"
         findings.set(fault: "\(input.path): \(why)", of: input.name)
+        // Count each version of a file once, however often it is tried.
+        findings.account.fail("\(input.path): \(why)", count: candidate.failures == 0 ? 1 : 0)
         guard stopping == nil else {
             isComplete = false
             candidates[input.name] = nil
@@ -312,7 +325,7 @@ final class FileConverter: AdapterEngine {
 
     private func endSilentRuns() {
         for (name, run) in running {
-            // The command shares the positions of both files with us.
+            // The command shares the offsets of both descriptors with this process, so the offsets show its progress.
             let bytes: Int = lseek(run.source, 0, SEEK_CUR) + lseek(run.target, 0, SEEK_CUR)
             if let progress = run.progress, progress.bytes == bytes {
                 guard loop.now - progress.at >= options.grace else { continue }

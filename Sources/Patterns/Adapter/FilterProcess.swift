@@ -8,7 +8,7 @@ final class FilterProcess {
     enum Outcome {
         /// The complete answer, without empty lines.
         case answered([UInt8])
-        /// `quit`: it exited with 0 before its input had ended.
+        /// The process failed. `quit` is true if it exited with 0 before its input had ended.
         case failed(why: String, quit: Bool)
     }
 
@@ -23,16 +23,17 @@ final class FilterProcess {
     /// Lines in `answer`, with the empty ones.
     private(set) var answered: Int = 0
     private(set) var hasEnded: Bool = false
-    /// True if it has answered with too many lines, or with too few in time.
+    /// True if the process does not answer each record promptly with one line: it has printed more lines than the batch
+    /// has records, or too few within `timeout`.
     private(set) var isIrregular: Bool = false
     /// Called for each batch, and at the end of the process.
     var onOutcome: ((Outcome) -> Void)?
 
     private static let answerLimit: Int = 64 << 20
-    /// After a line for each record, more lines or a failure may follow within this time.
+    /// How long to wait, once there is a line for each record, for extra lines or a failure of the process.
     private static let afterAnswer: TimeSpan = .milliseconds(50)
-    /// How long missing lines are waited for, before the input is closed to get them.
-    private static let patience: TimeSpan = .seconds(5)
+    /// How long to wait for missing lines. After that the process's input is closed, which makes it flush its output.
+    private static let timeout: TimeSpan = .seconds(5)
 
     init(loop: EventLoop, command: String, grace: TimeSpan) throws(CoterieError) {
         var onExit: ((Int32) -> Void)?
@@ -88,7 +89,7 @@ final class FilterProcess {
         wait()
     }
 
-    /// True if it can take another batch.
+    /// True if the process can take another batch.
     var isIdle: Bool { asked == 0 && !isInputClosed && !hasEnded }
 
     /// Ends the process without an outcome.
@@ -120,11 +121,12 @@ final class FilterProcess {
             return timer.start(after: FilterProcess.afterAnswer) { [weak self] in
                 guard let self else { return }
                 let lines: [UInt8] = takeAnswer()
-                (asked, answered) = (0, 0)
+                asked = 0
+                answered = 0
                 onOutcome?(.answered(lines))
             }
         }
-        timer.start(after: answered >= asked ? .zero : FilterProcess.patience) { [weak self] in
+        timer.start(after: answered >= asked ? .zero : FilterProcess.timeout) { [weak self] in
             self?.isIrregular = true
             self?.closeInput()
         }

@@ -1,15 +1,17 @@
-// Passes the records of one output through `--filter`, in batches. An answer reaches the output only when it is
-// complete. A batch that fails is halved until one record is left. That record is set aside if the filter accepts another
-// one, the witness; otherwise the filter itself is at fault, and the input does not advance.
+// Passes the records of one output through the `--filter` command, in batches. An answer reaches the output only when
+// it is complete. A batch that fails is halved until one record is left. The filter is then tested with another record,
+// called a witness. If it accepts the witness, the failing record is set aside in a `.failed` file. Otherwise the
+// filter itself is at fault, and the input does not advance.
 import EventLoop
 import Model
 import PatternKit
+import Protocol
 
-/// What the sessions of one adapter have learnt about the command.
+/// What is known about the `--filter` command's behaviour. All sessions of one adapter share it.
 final class FilterHistory {
-    /// The last record that it accepted.
+    /// The last record that the filter accepted.
     var accepted: [UInt8]?
-    /// True if it does not answer each line with a line at once, so that each batch needs a process of its own.
+    /// True if the filter does not answer each line promptly with one line, so that each batch needs its own process.
     var isIrregular: Bool = false
 }
 
@@ -23,15 +25,16 @@ final class FilterSession {
     private struct Batch {
         let input: AdapterInput
         let records: [Record]
-        /// The parts that are not in the output yet. The next one is the last.
+        /// The ranges of `records` that are not in the output yet. This is a stack: the last element is sent next.
         var pieces: [Range<Int>]
         /// Why the filter last failed; nil if it has not.
         var failure: String?
-        /// True if the filter has exited with 0 in the middle, so that this status does not show success.
+        /// True if the filter has once exited with 0 before reading all its input. After that, exit code 0 does not
+        /// prove success, so the filter must also print a line for every record.
         var needsAllAnswers: Bool = false
-        /// Failures of the next piece, if it is one record.
+        /// How often the filter has failed on the next piece, once that piece is down to a single record.
         var attempts: Int = 0
-        /// The witnesses to try, once that record has used up its attempts.
+        /// The witnesses that remain to be tried, once a single failing record has used up its attempts.
         var witnesses: [[UInt8]]?
     }
 
@@ -50,7 +53,8 @@ final class FilterSession {
     var onChange: (() -> Void)?
 
     private static let attemptLimit: Int = 3
-    /// After so many records in a row were set aside, an earlier record is no witness: the input's format has changed.
+    /// After this many consecutive records were set aside, the last accepted record no longer serves as a witness,
+    /// because the input's format has probably changed.
     private static let setAsideLimit: Int = 10
 
     init(
@@ -122,12 +126,14 @@ final class FilterSession {
         case .answered where batch.witnesses != nil: setAside(batch.records[piece.lowerBound], of: batch)
         case .answered(let lines):
             history.accepted = batch.records[piece.upperBound - 1].text
-            (group.setAsideInRow, group.stalls) = (0, 0)
-            advance(appending: lines)
+            group.setAsideInRow = 0
+            group.stalls = 0
+            advance(appending: lines, isSetAside: false)
         }
     }
 
-    /// A filter that adds records may print more after its answer seemed complete.
+    /// Handles an outcome that arrives when no batch is open. A filter that adds records may print more lines after its
+    /// answer seemed complete.
     private func handleUnasked(_ outcome: FilterProcess.Outcome) {
         switch outcome {
         case .failed(let why, _): inputs.tell("the filter for \(group.path) \(why)")
@@ -151,12 +157,22 @@ final class FilterSession {
         return group.output?.append(lines)
     }
 
-    /// Completes the next piece.
-    private func advance(appending lines: [UInt8]) {
+    /// Appends the filter's answer for the current piece to the output, saves a checkpoint, and sends the next piece.
+    private func advance(appending lines: [UInt8], isSetAside: Bool) {
         if let error = append(lines) { return giveUp(error.message) }
         guard var batch, let piece = batch.pieces.popLast() else { return }
+        if isSetAside {
+            batch.input.skipped += 1
+        } else {
+            // A record for which the filter prints no line is dropped on purpose.
+            let printed: Int = min(lines.count { $0 == 10 }, piece.count)
+            inputs.findings.account.delivered += printed
+            inputs.findings.account.filtered += piece.count - printed
+        }
+        batch.input.unanswered -= piece.count
         inputs.acknowledge(batch.input, to: batch.records[piece.upperBound - 1].end, output: group.output)
-        (batch.attempts, batch.witnesses) = (0, nil)
+        batch.attempts = 0
+        batch.witnesses = nil
         guard batch.pieces.isEmpty else {
             self.batch = batch
             return ask()
@@ -200,7 +216,7 @@ final class FilterSession {
         }
     }
 
-    /// The last record that was accepted, and later ones at growing distances.
+    /// The records with which to test the filter: the last accepted record, and a sample of the batch's later records.
     private func witnesses(after piece: Range<Int>, in batch: Batch) -> [[UInt8]] {
         let later: ArraySlice<Record> = batch.records[piece.upperBound...]
         let distances: [Int] = Set([later.count - 1, later.count / 2, 0, 1, 3, 15]).sorted(by: >)
@@ -219,10 +235,10 @@ final class FilterSession {
             return giveUp(error.message)
         }
         inputs.tell(
-            "\(batch.input.file.path):\(record.line): the filter keeps failing for this record "
+            error: "\(batch.input.file.path):\(record.line): the filter keeps failing for this record "
                 + "(it \(batch.failure ?? "failed")); set aside in \(path)")
         group.setAsideInRow += 1
-        advance(appending: [])
+        advance(appending: [], isSetAside: true)
     }
 
     /// Leaves the rest of the batch in the input, to be tried again at growing intervals.
@@ -235,6 +251,6 @@ final class FilterSession {
         let delay: TimeSpan = min(TimeSpan.seconds(1) * (1 << min(group.stalls, 6)), .seconds(60))
         group.stalls += 1
         group.retryAt = inputs.isFinishing ? .distantFuture : loop.now + delay
-        inputs.tell(problem + (inputs.isFinishing ? "" : "; tried again in \(delay)"))
+        inputs.tell(error: problem + (inputs.isFinishing ? "" : "; tried again in \(delay)"))
     }
 }

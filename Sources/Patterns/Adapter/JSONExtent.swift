@@ -1,6 +1,7 @@
 // Finds where a JSON object ends in a stream of them, without parsing it. No I/O.
 
-/// Follows strings and brackets. It keeps its state between calls, so it can pass an object of any size.
+/// Tracks strings and bracket depth. The state is kept between calls, so an object of any size can be scanned in
+/// pieces.
 struct JSONExtent {
     enum Progress: Equatable {
         case complete(end: Int)

@@ -15,7 +15,7 @@ public struct OutputName: Hashable, Sendable {
         }
     }
 
-    /// The directories of the input's name stay.
+    /// The output name for an input. Any directory part of the input's name is kept unchanged.
     func name(for input: String) -> String {
         let start: String.Index = input.lastIndex(of: "/").map { input.index(after: $0) } ?? input.startIndex
         let file: Substring = input[start...]

@@ -1,8 +1,9 @@
 // Turns records into Prometheus series. No I/O.
 import Wire
 
-/// Gauges in Prometheus' text exposition format. Each number in a record sets a gauge with the name of its field. Its
-/// labels are the fields that the options name, or else the texts in the record.
+/// Gauges in Prometheus' text exposition format. Each numeric field of a record sets a gauge that is named after the
+/// field. The gauge's labels are the fields that `--label` names or, without that option, all text fields of the
+/// record.
 struct PrometheusText {
     private struct Metric {
         var name: String
@@ -23,7 +24,8 @@ struct PrometheusText {
     /// What programs write for a number that they do not have, in lower case.
     private static let placeholders: Set<String> = ["n/a", "#n/a", "na", "null", "none", "nil", "-"]
 
-    /// The roles of a document's fields that have both numbers and texts. Nil for a log, whose later values are unknown.
+    /// Says for each field that has both numeric and text values whether it is a label or a gauge. This can be decided
+    /// only for a whole document. Nil for a log, whose later values are unknown.
     private var roles: [String: Role]?
     private var seen: [String: Seen] = [:]
     private var hasDuplicate: Bool = false
@@ -33,18 +35,21 @@ struct PrometheusText {
     private var options = SeriesOptions()
     /// Label names in order of appearance, so that records with another order of fields set the same series.
     private var labelOrder: [String: Int] = [:]
-    /// Most series of one output. Without a limit, a label whose values never repeat would fill the memory.
+    /// The maximum number of series in one output. Without a limit, a label whose values never repeat would fill the
+    /// memory.
     static let limit = 20_000
 
     init() {}
 
-    /// For a whole document. `mixed` is ``mixedFields`` of an earlier pass over it.
+    /// Creates the series of a whole document. `mixed` is the ``mixedFields`` result of an earlier pass over the
+    /// document.
     init(options: SeriesOptions, mixed: [String: Role]) {
         self.options = options
         roles = mixed
     }
 
-    /// One role for each field of a document that has had both numbers and texts.
+    /// The role of each field that has had both numeric and text values. It is a gauge if all its texts were
+    /// placeholders such as `n/a`, and otherwise a label.
     var mixedFields: [String: Role] {
         seen.filter { $1.number && ($1.text || $1.placeholder) }.mapValues { $0.text ? .label : .gauge }
     }
@@ -89,7 +94,8 @@ struct PrometheusText {
                 isEscaped = byte == 0x5C && !isEscaped
             } else if byte == 0x22 {
                 noteLabel(String(decoding: name.dropFirst().dropLast(), as: UTF8.self))
-                (name, isInValue) = ([], true)
+                name = []
+                isInValue = true
             } else {
                 name.append(byte)
             }
@@ -183,7 +189,8 @@ struct PrometheusText {
             bytes = Array(text.utf8).drop { $0 == 32 }
             while bytes.last == 32 { bytes.removeLast() }
             if options.hasDecimalComma {
-                // A point then groups thousands, or belongs to a date.
+                // With a decimal comma, a point is a thousands separator or part of a date, so the text is not a plain
+                // number.
                 guard !bytes.contains(0x2E) else { return nil }
                 bytes = bytes.map { $0 == 0x2C ? 0x2E : $0 }[...]
             }
@@ -205,7 +212,7 @@ struct PrometheusText {
         return number.isFinite ? text : number > 0 ? "+Inf" : "-Inf"
     }
 
-    /// `{name="value",…}`. An empty label is the same as none to Prometheus, so it is left out.
+    /// Encodes labels as `{name="value",…}`. Prometheus treats an empty label as absent, so empty labels are left out.
     private mutating func encode(_ labels: [(name: String, value: String)], notes: inout Notes) -> String {
         for label in labels { noteLabel(label.name) }
         var out: [UInt8] = []

@@ -9,6 +9,7 @@ import PatternKit
 import EventLoop
 import Glibc
 import Model
+import Protocol
 
 /// Turns inputs into outputs, in one of three ways: logs with `--from` and `--to`, logs with `--filter`, or whole
 /// files. All calls are made on the event loop.
@@ -17,14 +18,17 @@ protocol AdapterEngine: AnyObject {
     func reconcile(_ found: [FoundFile])
     /// True if the file was processed as it is now.
     func isUnchanged(_ file: FoundFile) -> Bool
-    /// True if ``pump()`` sees what is written to the file of this name, without a scan.
+    /// True if the engine has the input of this name open, so that ``pump()`` reads new content without a directory
+    /// scan.
     func isReading(_ name: String) -> Bool
+    /// The items that are being converted, and the bytes that wait for that in the open inputs.
+    var backlog: (waiting: Int, unreadBytes: Int) { get }
     /// Called when something may have been written to a known input.
     func pump()
-    /// Processes what the last scan has found, without waiting for it to settle. `done` is called when nothing runs any
-    /// more, with false if something is left.
+    /// Processes the files that the last scan found, without waiting for them to stop changing. `done` is called when
+    /// all work has ended, with false if some input was left unprocessed.
     func stop(after found: [FoundFile], _ done: @escaping (Bool) -> Void)
-    /// Ends a stop at once.
+    /// Aborts the work that ``stop(after:_:)`` is still waiting for.
     func cancel()
 }
 
@@ -41,22 +45,28 @@ public final class RecordAdapter: SuppliedContainer, ProgressSource {
     private var eventPending = false
     private var scanNeeded = false
     private var problems = LastingProblems()
-    /// Scans of very many files are spaced, so that they take at most a fifth of the time.
+    /// The earliest time of the next scan. Slow scans are spaced out, so that they take at most a fifth of the time.
     private var nextScan = MonotonicTime.zero
     private var outIdentity = FileIdentity(device: 0, inode: 0)
     /// For Prometheus: the paths of the last scan's inputs, by the names of their outputs.
     private var seriesSources: [String: String] = [:]
     private var stopped = false
-    /// Gets 1 if the adapter stops with input that it could not convert.
+    /// Called with the exit code when the adapter has stopped: 1 if some input could not be converted, otherwise 0.
     public var onExit: ((Int32) -> Void)?
-    public var hindrances: Hindrances { findings.hindrances }
+    public var activeNotices: ActiveNotices { findings.activeNotices }
+    public var flows: [FlowAccount] {
+        var flow: FlowAccount = findings.account
+        (flow.waiting, flow.unreadBytes) = engine?.backlog ?? (0, 0)
+        return [flow]
+    }
 
     public init(loop: EventLoop, options: RecordAdapterOptions, report: @escaping Report = reportToStandardError) {
         self.loop = loop
         self.options = options
         self.report = report
         findings = AdapterFindings(
-            writers: WriterWatch(loop: loop, includesSubdirectories: options.isReport), report: report)
+            writers: WriterWatch(loop: loop, includesSubdirectories: options.isReport),
+            account: FlowAccount(options.out, unit: options.takesWholeFiles ? "files" : "records"), report: report)
         rescanTimer = LoopTimer(loop: loop)
         eventTimer = LoopTimer(loop: loop)
     }
@@ -141,7 +151,8 @@ public final class RecordAdapter: SuppliedContainer, ProgressSource {
         reportVanished(found)
     }
 
-    /// An output outlives its input, which may only be between two versions. Old series look current, so say so.
+    /// Warns about Prometheus outputs whose input has disappeared, because their old series still look current. The
+    /// output is kept, since the input may only be missing briefly while it is replaced.
     private func reportVanished(_ found: [FoundFile]) {
         guard case .records(_, .prometheus) = options.work else { return }
         let sources: [String: String] = Dictionary(
@@ -155,7 +166,7 @@ public final class RecordAdapter: SuppliedContainer, ProgressSource {
 
     private func watch() {
         let wanted = Set(options.watch.flatMap { watchedDirectories(of: $0) })
-        // The search for reports finds the directories that a pattern names itself.
+        // A pattern that names a directory is skipped here, because `search` watches such directories for `--report`.
         for pattern in options.watch where directoryIdentity(pattern) == nil {
             for path in watchedDirectories(of: pattern) { findings.writers.watch(path) }
         }
@@ -179,7 +190,7 @@ public final class RecordAdapter: SuppliedContainer, ProgressSource {
         }
     }
 
-    /// Finds the inputs. Of the files for one output, renamed ones come before the one that is being written.
+    /// Finds the input files. Among the files of one output, rotated files come before the file that is being written.
     private func find(_ engine: any AdapterEngine) -> [FoundFile] {
         let found: [FoundFile] = search(engine)
         guard options.outName != nil else { return found }
@@ -191,15 +202,22 @@ public final class RecordAdapter: SuppliedContainer, ProgressSource {
             guard owner.name != file.name else { return true }
             let problem: String =
                 "\(file.path) is left out: \(owner.path) has the same output; use {name} in --out-name"
-            if problems.isNew(problem) { report("adapter: \(problem)") }
+            cannotTake(problem)
             return false
         }
+    }
+
+    /// Notes why some input cannot be read. Every scan finds the problem again while it lasts.
+    private func cannotTake(_ problem: String) {
+        findings.account.blocker = problem
+        if problems.isNew(problem) { report("adapter: \(problem)") }
     }
 
     private func search(_ engine: any AdapterEngine) -> [FoundFile] {
         var search = FileSearch(patterns: options.watch)
         problems.beginScan()
-        for problem in search.problems() where problems.isNew(problem) { report("adapter: \(problem)") }
+        findings.account.blocker = nil
+        for problem in search.problems() { cannotTake(problem) }
         var found: [FoundFile] = []
         if options.isReport {
             var reports = ReportSearch(excluding: outIdentity)
@@ -223,7 +241,7 @@ public final class RecordAdapter: SuppliedContainer, ProgressSource {
                 let problem =
                     "\(file.path) is left out: another input has the same name, and outputs are named as inputs"
                     + "; --report keeps subdirectories"
-                if problems.isNew(problem) { report("adapter: \(problem)") }
+                cannotTake(problem)
                 return false
             }
             owners[file.name] = directory

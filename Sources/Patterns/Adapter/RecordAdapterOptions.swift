@@ -41,7 +41,7 @@ public enum RecordSource: Hashable, Sendable {
 /// The format of the output.
 public enum RecordForm: Hashable, Sendable {
     case json
-    /// One array with all records of a report.
+    /// One JSON array with all records of a report (an input that `--report` converts as a whole).
     case jsonArray
     /// Comma-separated values with a header line. The columns are the fields of a log's first record, or of all records
     /// of a report.
@@ -71,9 +71,9 @@ public enum RecordForm: Hashable, Sendable {
     }
 }
 
-/// What the inputs cannot tell about themselves.
+/// Settings for parsing the inputs that cannot be reliably detected from the files themselves.
 public struct ReadingOptions: Hashable, Sendable {
-    /// `--delimiter`. Nil: each file's header shows it.
+    /// `--delimiter`. If nil, the delimiter is detected in each file's header.
     public var delimiter: UInt8?
     /// `--skip-lines`: lines before the header of a CSV file.
     public var skipLines = 0
@@ -142,7 +142,7 @@ public struct RecordAdapterOptions: Sendable {
     public var outName: OutputName?
     /// `--out-delimiter`. Nil means a comma.
     public var outDelimiter: UInt8?
-    /// `--require-fields`: a report is rejected if no record has one of the ``wantedFields``.
+    /// `--require-fields`: a report is rejected if any of the ``wantedFields`` is missing from all its records.
     public var requiresFields: Bool = false
     public var work: Work
     public var reading = ReadingOptions()
@@ -152,7 +152,8 @@ public struct RecordAdapterOptions: Sendable {
     public var isReport: Bool = false
     /// `--skip-bad-records`: a report is converted without its bad records, instead of not at all.
     public var skipsBadRecords: Bool = false
-    /// `--grace`: how long a command that has all its input may write nothing. For `--convert`, only at the stop.
+    /// `--grace`: how long a command that has received all its input may run without writing any output. For
+    /// `--convert`, the limit applies only while the adapter is stopping.
     public var grace: TimeSpan = .seconds(30)
     /// After this long without a change, a report counts as whole, and the last record of a log as complete.
     public var settle: TimeSpan = .seconds(1)
@@ -172,7 +173,8 @@ public struct RecordAdapterOptions: Sendable {
 
     func outputPath(for input: String) -> String { out + "/" + outputName(for: input) }
 
-    /// The fields of the input that `--field`, or else a template or `--label`, names.
+    /// The input fields that the user asked for: those of `--field` or, without that option, those of the template or
+    /// of `--label`.
     var wantedFields: [String] {
         guard shape.fields.isEmpty else { return shape.fields.map(\.source) }
         if case .records(_, .template(let template)) = work { return template.fields }

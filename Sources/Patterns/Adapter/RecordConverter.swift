@@ -3,6 +3,7 @@
 import PatternKit
 import EventLoop
 import Model
+import Protocol
 
 final class RecordConverter: AdapterEngine {
     private let loop: EventLoop
@@ -41,6 +42,7 @@ final class RecordConverter: AdapterEngine {
 
     func isUnchanged(_ file: FoundFile) -> Bool { inputs.isUnchanged(file) }
     func isReading(_ name: String) -> Bool { inputs.isReading(name) }
+    var backlog: (waiting: Int, unreadBytes: Int) { inputs.backlog }
 
     func stop(after found: [FoundFile], _ done: @escaping (Bool) -> Void) {
         inputs.isFinishing = true
@@ -52,7 +54,7 @@ final class RecordConverter: AdapterEngine {
         done(!hasFailed && !inputs.hasUnreadable)
     }
 
-    /// The stop is over when ``stop(after:_:)`` returns.
+    /// There is nothing to cancel, because ``stop(after:_:)`` finishes all work before it returns.
     func cancel() {}
 
     func pump() { work() }
@@ -69,7 +71,7 @@ final class RecordConverter: AdapterEngine {
                         try convert(input, group, ending: ending)
                     } catch {
                         hasFailed = inputs.isFinishing
-                        inputs.tell(error.message + (hasFailed ? "" : "; tried again"))
+                        inputs.tell(error: error.message + (hasFailed ? "" : "; tried again"))
                         group.retryAt = loop.now + .seconds(1)
                         group.output = nil
                         group.writer = nil
@@ -86,7 +88,8 @@ final class RecordConverter: AdapterEngine {
         return true
     }
 
-    /// An empty file has no record to read, but still removes the series of the file that it replaces.
+    /// Treats an empty file that replaces an earlier input as settled. It has no record to read, but must still be
+    /// converted, so that the old input's Prometheus series are removed.
     private func emptied(_ input: AdapterInput) -> AdapterInput.Ending? {
         input.isReplacement && RecordWriter.replaces(to) && input.file.size == 0 && !inputs.hasWriter(input.file)
             ? .settled : nil
@@ -107,9 +110,10 @@ final class RecordConverter: AdapterEngine {
         guard var writer = group.writer.take() else { return }
         var out: [UInt8] = []
         var hasRecords = false
+        let earlier: Int = writer.count
         inputs.take(from: input, ending: ending) { read, line, _ in
             shape.apply(to: read, writer: &writer, out: &out) {
-                inputs.tell("\(input.file.path):\(line): skipped: \($0)")
+                inputs.skip(line: line, of: input, $0)
             }
             hasRecords = true
         }
@@ -122,6 +126,7 @@ final class RecordConverter: AdapterEngine {
         } else if !out.isEmpty, let error = group.output?.append(out) {
             throw error
         }
+        inputs.findings.account.delivered += writer.count - earlier
         group.writer = writer
         input.isReplacement = false
         inputs.acknowledgeAll(input, output: group.output)

@@ -1,6 +1,6 @@
-// `coterie adapter --filter CMD`: sends each record as a line to a command. A process only ever gets the records of one
-// output, so whatever it prints belongs there. A few run at a time, and an idle one ends when another output needs its
-// place.
+// `coterie adapter --filter CMD`: sends each record as a line to a command. Each process of the command gets the
+// records of only one output, so everything that it prints belongs to that output. The number of processes is limited,
+// and an idle process is ended when another output needs one.
 import PatternKit
 import EventLoop
 import Model
@@ -16,7 +16,7 @@ final class RecordFilter: AdapterEngine {
     private var turn: Int = 0
     private var hasWitness: Bool = false
     private var stopping: ((Bool) -> Void)?
-    /// The outputs whose last batch at the stop was given up.
+    /// The outputs that are incomplete, because their last batch was given up while the adapter was stopping.
     private var unfinished: Set<String> = []
 
     private static let sessionLimit: Int = 8
@@ -42,10 +42,12 @@ final class RecordFilter: AdapterEngine {
 
     func isUnchanged(_ file: FoundFile) -> Bool { inputs.isUnchanged(file) }
     func isReading(_ name: String) -> Bool { inputs.isReading(name) }
+    var backlog: (waiting: Int, unreadBytes: Int) { inputs.backlog }
 
     func pump() {
         if !hasWitness && history.accepted != nil {
-            // The filter works after all, so records that failed before can be set aside.
+            // The filter has accepted its first record, so it works. Retry failed outputs now: records that still fail
+            // can be blamed on the data and skipped.
             hasWitness = true
             for group in inputs.groups { group.retryAt = .zero }
         }
@@ -76,7 +78,7 @@ final class RecordFilter: AdapterEngine {
         sessions.removeAll(where: \.hasEnded)
     }
 
-    /// Gives a batch to each output that can take one. True if one must wait for a session.
+    /// Sends a batch for each output that is ready. Returns true if an output must wait because of `sessionLimit`.
     private func feed() -> Bool {
         let groups: [AdapterGroup] = inputs.groups
         for index in groups.indices.map({ ($0 + turn) % groups.count }) {

@@ -15,9 +15,10 @@ enum RecordStep {
     case more
 }
 
-/// Reads one file. Between records it keeps only what a restart can read again from the file's start.
+/// Parses one file. The state that the reader keeps between records can be rebuilt from the file's first bytes, so
+/// reading can resume after a restart.
 struct RecordReader {
-    /// The rest of an over-long record.
+    /// The kind of over-long record whose remainder is being skipped.
     private enum Skipping {
         case line
         case object(JSONExtent)
@@ -35,7 +36,7 @@ struct RecordReader {
     private(set) var header: CSVHeader?
     /// Opening minus closing brackets around the JSON records that this reader has seen.
     private(set) var openArrays: Int = 0
-    /// Doubts about records that were read nevertheless.
+    /// Warnings about records that looked suspicious but were accepted.
     var notes = Notes()
 
     /// True while the rest of an over-long record is skipped. A checkpoint here would be wrong: after a restart,
@@ -82,7 +83,8 @@ struct RecordReader {
 
     private func bad(_ why: String, end: Int) -> RecordStep { .bad(RecordError(message: why), end: end) }
 
-    /// Reports a record that is too long. With `rest`, its end has not arrived yet.
+    /// Reports a record that is too long. If the record's end has not arrived yet, `rest` says how to skip its
+    /// remainder.
     private mutating func tooLong(_ end: Int, rest: Skipping? = nil) -> RecordStep {
         skipping = rest
         return bad("a record of more than \(limit) bytes", end: end)
@@ -181,7 +183,8 @@ struct RecordReader {
         }
     }
 
-    /// The first later line that begins with a brace. A line that was cut off must not take the following ones with it.
+    /// Finds the first later line that begins with a brace. Parsing resumes there, so that a truncated object does not
+    /// make the reader skip the valid lines after it.
     private func nextObjectLine(_ bytes: [UInt8], in range: Range<Int>) -> Int? {
         range.dropFirst().first { bytes[$0] == UInt8(ascii: "{") && Lines.isEnding(bytes[$0 - 1]) }
     }
@@ -196,7 +199,8 @@ struct RecordReader {
             if !isInString, ",]".utf8.contains(bytes[at]) {
                 let isElement = (try? JSONValue(parsingExactly: bytes[start..<at])) != nil
                 let following = bytes[(at + 1)...].first { $0 != 32 }
-                // A comma after a value, or the array's end. `[1] text` is a line of a log.
+                // The text is an array element only if a comma follows it, or a `]` that ends the line. In contrast,
+                // `[1] text` is a log line.
                 if isElement, bytes[at] == CSV.comma || following.map(Lines.isEnding) == true {
                     return bad(why, end: at)
                 }
@@ -269,7 +273,8 @@ struct RecordReader {
         var fields: [JSONValue.Member] = []
         fields.reserveCapacity(values.count)
         for (index, value) in values.enumerated() {
-            // Spreadsheets save cells that were only formatted. Data frames leave their index, the first column, unnamed.
+            // Spreadsheets export empty, unnamed columns for cells that were only formatted, so those are dropped. Data
+            // frames export their index as an unnamed first column, so that column causes no warning.
             if header.names[index].isEmpty {
                 if value.isEmpty { continue }
                 if index > 0 { notes.add("a column has values but no name; \(title)") }
@@ -313,7 +318,7 @@ package func exerciseRecordReaders(_ bytes: [UInt8]) {
         var reader = RecordReader(source: source, limit: 256)
         var series = RecordWriter(form: .prometheus, existing: [])
         var at = 0
-        // First as a file that is still being written.
+        // Read the first half as a file that is still being written, and then the whole file.
         for (buffer, isLast) in [(Array(bytes.prefix(bytes.count / 2)), false), (bytes, true)] {
             var stalls = 0
             reading: while true {

@@ -22,9 +22,9 @@ public struct RecordShape: Hashable, Sendable {
         }
     }
 
-    /// The keys that lead from a document to its records. If there are none, each document is a record.
+    /// The keys that lead from a document to its records. If the path is empty, each document is a record.
     public var path: [String] = []
-    /// If there are none, a record keeps its fields.
+    /// The fields to output. If the list is empty, each record keeps all its fields.
     public var fields: [Field] = []
 
     public init() {}
@@ -40,7 +40,8 @@ public struct RecordShape: Hashable, Sendable {
         return keys
     }
 
-    /// Adds the records of what a reader has found to a writer. `reject` gets the reason for each that is unusable.
+    /// Extracts the records from a parsed document, selects their fields, and adds them to `writer`. `reject` is called
+    /// with the reason for each unusable record.
     func apply(to read: AdapterRecord, writer: inout RecordWriter, out: inout [UInt8], reject: (String) -> Void) {
         guard !path.isEmpty else {
             if writer.isFlat, writer.count == 0,
@@ -107,7 +108,8 @@ public struct RecordShape: Hashable, Sendable {
         "[" + members.prefix(10).map { JSONValue.string($0.key).text() }.joined(separator: ", ") + "]"
     }
 
-    /// The value as a JSON number with the same digits, or null if it is empty.
+    /// Converts a value to a JSON number with the same digits. An empty value becomes JSON null. Returns nil if the
+    /// value is not a number.
     private static func number(_ value: JSONValue) -> JSONValue? {
         switch value {
         case .int, .double, .numeral, .null: return .some(value)

@@ -8,7 +8,7 @@ public struct RecordTemplate: Hashable, Sendable {
     enum Syntax: String, CaseIterable, Sendable { case csv, json }
 
     struct Placeholder: Hashable, Sendable {
-        /// Empty for the whole record.
+        /// The name of the field; empty if the placeholder stands for the whole record.
         var field: String
         var escape: Syntax?
         /// True if the template has double quotes around the placeholder.
@@ -52,7 +52,7 @@ public struct RecordTemplate: Hashable, Sendable {
                 rest = rest[rest.index(after: end)...]
                 endText()
                 let escape: Syntax? = Syntax.allCases.first { name.hasSuffix(":" + $0.rawValue) }
-                let field: String = String(name.dropLast(escape.map { $0.rawValue.count + 1 } ?? 0))
+                let field = String(name.dropLast(escape.map { $0.rawValue.count + 1 } ?? 0))
                 parts.append(.value(Placeholder(field: field, escape: escape, isQuoted: isQuoted)))
             case "}": throw bad("a } without its {")
             case "\\":
@@ -72,13 +72,13 @@ public struct RecordTemplate: Hashable, Sendable {
         }
         endText()
         self.parts = parts
-        // With a digit for each value, a template for JSON is itself JSON.
+        // Detect a JSON template: with a digit in place of each placeholder, it parses as JSON.
         let sample: [UInt8] = parts.flatMap { part -> [UInt8] in
             if case .text(let text) = part { Array(text.utf8) } else { [UInt8(ascii: "1")] }
         }
         let parsed: JSONValue? = try? JSONValue(parsingExactly: sample)
         isJSON = parsed?.objectValue != nil || parsed?.arrayValue != nil
-        // In prose, a space follows a comma.
+        // A delimiter that is followed by a space is taken for punctuation in prose, not for CSV.
         delimiter = zip(sample, sample.dropFirst() + [0]).first { CSVHeader.delimiters.contains($0) && $1 != 32 }?.0
     }
 

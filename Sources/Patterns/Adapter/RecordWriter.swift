@@ -8,18 +8,18 @@ import Wire
 struct RecordWriter {
     private let form: RecordForm
     private let delimiter: UInt8
-    /// The wanted fields that no record has had so far.
+    /// The fields that the user's options name (`wanted`) and that no record has had so far.
     private var unseen: [String]
     private var hasExamined: Bool = false
     /// The columns of a CSV output; nil until its header is written.
     private(set) var columns: [String]?
-    /// The fields that the columns lack, in order of appearance.
+    /// The record fields that were left out because the CSV header has no column for them, in order of appearance.
     private(set) var omitted: [String] = []
     private var omittedNames: Set<String> = []
     /// The number of records that were added.
     private(set) var count: Int = 0
     private var series = PrometheusText()
-    /// What the output does not show of the records, for the user.
+    /// Warnings for the user about data that the output omits or changes.
     var notes = Notes()
 
     /// `existing` is the present content of the output: all of it for Prometheus, else its beginning.
@@ -38,7 +38,8 @@ struct RecordWriter {
         if case .prometheus = form { series = PrometheusText(parsing: existing, options: options) }
     }
 
-    /// For a whole document. `mixed` is ``mixedFields`` of an earlier pass over it.
+    /// Creates a writer for a whole document. `mixed` says how Prometheus output treats the fields that have both
+    /// numbers and texts. It is the ``mixedFields`` result of an earlier pass over the document.
     init(
         form: RecordForm, options: SeriesOptions, mixed: [String: PrometheusText.Role], delimiter: UInt8? = nil,
         wanted: [String] = []

@@ -8,7 +8,8 @@ struct ReportConversion {
     let to: RecordForm
     let options: RecordAdapterOptions
 
-    /// A JSON object is parsed in memory, with all records that `--records` finds in it.
+    /// The size limit of one JSON object. The object is parsed in memory, with all records that `--records` finds in
+    /// it.
     private static let documentLimit: Int = 64 << 20
     private static let listedRejections: Int = 10
 
@@ -25,8 +26,9 @@ struct ReportConversion {
         var hasContent: Bool = false
     }
 
-    /// Returns warnings, and the fault of an output that is written anyway. Throws `badInput` if only a change of the input can help.
-    /// - Parameter path: the input's name in messages.
+    /// Converts `source` into `target`; `path` names the input in messages. Returns the warnings, and in `fault` an
+    /// error that did not prevent the output from being written. Throws `badInput` if a retry cannot succeed until the
+    /// input changes.
     func run(source: Int32, path: String, target: Int32) throws(CoterieError) -> (warnings: [String], fault: String?) {
         var pass: Pass = try convert(source, path: path, target: target, columns: options.shape.fields.map(\.name))
         let mixed: [String: PrometheusText.Role] = pass.writer.mixedFields
@@ -71,7 +73,8 @@ struct ReportConversion {
         var offset: Int = 0
         var isLast: Bool = false
         while !isLast {
-            // The reader scans an incomplete record from its start, so the reads grow with it.
+            // The reader rescans an incomplete record from its start after each read. Reads grow with the record, to
+            // limit that repeated work.
             var chunk = [UInt8](repeating: 0, count: max(65_536, min(buffer.count, 8 << 20)))
             let count: Int = chunk.withUnsafeMutableBytes { pread(source, $0.baseAddress, $0.count, off_t(offset)) }
             if count < 0 && errno == EINTR { continue }

@@ -1,5 +1,6 @@
 // Finds the inputs of `coterie adapter --report`: the files that the globs match, and those in and below the directories
 // that they match. Each is named by its path below the glob's root.
+import EventLoop
 import Glibc
 import PatternKit
 
@@ -13,7 +14,8 @@ struct ReportSearch {
     /// - Parameter out: the directory of the outputs, which may lie among the inputs.
     init(excluding out: FileIdentity) { self.out = out }
 
-    /// The directory that a glob names, or the one before its first wildcard or its file name.
+    /// The root directory of a glob: the part before its first wildcard. For a plain path, this is the path itself if
+    /// it is a directory, and otherwise its parent.
     static func root(of pattern: String) -> String {
         var root: String = pattern
         while hasWildcard(root) { root = parentDirectory(root) }

@@ -1,5 +1,5 @@
-// Tells whether a file of another user is still being written. The kernel answers that question only to a file's owner, but it
-// reports each write and close to anybody who may read the directory (inotify).
+// Tells whether a file of another user is still being written. The kernel tells that directly only to a file's owner,
+// but it reports each write and close to anybody who may read the directory (inotify).
 import EventLoop
 import Glibc
 import Model
@@ -7,13 +7,15 @@ import PatternKit
 
 final class WriterWatch {
     private enum State {
-        /// Nothing has been written yet. A link to an existing file looks the same.
+        /// The file was created, but nothing has been written yet. A new hard link to an existing file causes the same
+        /// event.
         case created(MonotonicTime)
         case written
         case closed
     }
 
-    /// How long an empty new file is taken for open. One that was not opened for writing is never reported as closed.
+    /// How long a new, empty file is assumed to have a writer. The limit is needed because inotify never reports the
+    /// close of a file that was not opened for writing.
     private static let emptyLife: TimeSpan = .seconds(60)
     private static let directoryLimit: Int = 4_096
     private static let mask: UInt32 = UInt32(
@@ -23,7 +25,7 @@ final class WriterWatch {
     private let includesSubdirectories: Bool
     private var descriptor: Int32
     private var watcher: ReadinessWatcher?
-    /// By the numbers of their watches.
+    /// The watched directories and the states of their files, by inotify watch descriptor.
     private var directories: [Int32: (path: String, files: [String: State])] = [:]
 
     /// If the kernel refuses a watch, the files concerned stay unknown.
@@ -43,7 +45,7 @@ final class WriterWatch {
         descriptor = -1
     }
 
-    /// Returns the number of the directory's watch, which is the same for all its paths.
+    /// Watches a directory. Returns its inotify watch descriptor, which is the same for all paths to that directory.
     @discardableResult
     func watch(_ directory: String) -> Int32? {
         guard descriptor >= 0, case let number = inotify_add_watch(descriptor, directory, WriterWatch.mask), number >= 0
@@ -80,7 +82,8 @@ final class WriterWatch {
                     offset = min(start + Int(event.len), count)
                     take(event, name: String(decoding: buffer[start..<offset].prefix { $0 != 0 }, as: UTF8.self))
                 }
-                // A read with room to spare has emptied the queue, and a busy writer must not keep the loop here.
+                // Stop after a read that filled at most half the buffer: the event queue was then empty, and reading on
+                // would let a busy writer block the event loop.
             } while count > buffer.count / 2
         }
     }
@@ -101,7 +104,8 @@ final class WriterWatch {
         } else if has(IN_MODIFY) {
             directories[event.wd]?.files[name] = .written
         } else {
-            // Programs rename a file when it is whole.
+            // A file that was renamed into the directory counts as closed, because programs rename a file once it is
+            // complete.
             directories[event.wd]?.files[name] = has(IN_CLOSE_WRITE | IN_MOVED_TO) ? .closed : nil
         }
     }

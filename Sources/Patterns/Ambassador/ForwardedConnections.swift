@@ -1,8 +1,9 @@
-// The connections that an ambassador forwards. No bytes are lost while the service cannot be reached, because the app's connection is not
-// read until the one to the service is open.
+// The connections that an ambassador (a proxy in the app's pod) forwards to a service. No bytes are lost while the
+// service cannot be reached, because nothing is read from the app until the connection to the service is open.
 import PatternKit
 import EventLoop
 import Model
+import Protocol
 import Transport
 
 final class ForwardedConnections {
@@ -29,7 +30,7 @@ final class ForwardedConnections {
     }
 
     var count: Int { connections.count }
-    /// The last connection has ended.
+    /// Called when the last connection has ended.
     var onEmpty: (() -> Void)?
 
     func closeAll() {
@@ -38,10 +39,11 @@ final class ForwardedConnections {
         for (_, connection) in all.sorted(by: { $0.key < $1.key }) { connection.close() }
     }
 
-    /// Connects an app, which has not been read yet, by the route.
-    func add(_ stream: ByteStream, by route: any ServiceRoute) {
+    /// Forwards an app's connection to the service through `route`. Nothing must have been read from `stream` yet.
+    func add(_ stream: ByteStream, by route: any ServiceRoute, counter: FlowCounter? = nil) {
         guard connections.count < limits.connections else {
             report("ambassador: \(connections.count) connections are open, one more is refused")
+            counter?.account.fail("\(connections.count) connections are open, which is the limit")
             stream.close()
             return
         }
@@ -49,6 +51,7 @@ final class ForwardedConnections {
         nextConnection += 1
         let connection = Connection(self, id: id, app: stream, route)
         connections[id] = connection
+        connection.tally = ConnectionTally(counter)
         connection.connect()
     }
 
@@ -59,6 +62,7 @@ final class ForwardedConnections {
         private let app: ByteStream
         private let route: any ServiceRoute
         private let timer: LoopTimer
+        var tally: ConnectionTally = ConnectionTally(nil)
         private var attempts = 0
         private var relay: Relay?
 
@@ -79,10 +83,14 @@ final class ForwardedConnections {
                     if case .success(let service) = result { service.stream.close() }
                     return
                 }
+                if case .success = result { tally.connected() }
                 switch result {
                 case .success(let service):
+                    let client = SecureStream.plain(app, loop: owner.loop)
+                    client.watchPeer()
+                    service.stream.watchPeer(isGivenUp: route.givenUpCheck)
                     relay = Relay(
-                        .plain(app, loop: owner.loop), service.stream, pendingB: service.pending, sharesTurns: false
+                        client, service.stream, pendingB: service.pending, sharesTurns: false, passesResets: true
                     ) {
                         [weak self] in self?.close()
                     }
@@ -92,6 +100,7 @@ final class ForwardedConnections {
         }
 
         private func failed(_ error: CoterieError, _ owner: ForwardedConnections) {
+            tally.attemptFailed(error.message)
             guard attempts <= owner.limits.retries else {
                 owner.report("ambassador: \(error); given up after \(attempts) attempts")
                 return close()
@@ -107,6 +116,7 @@ final class ForwardedConnections {
             app.close()
             guard let owner else { return }
             self.owner = nil
+            tally.closed()
             owner.connections[id] = nil
             route.closed()
             if owner.connections.isEmpty { owner.onEmpty?() }

@@ -1,4 +1,4 @@
-// The ways from an ambassador to its service: fixed addresses, or the service's name in the cluster.
+// The routes from an ambassador to its service: fixed addresses, or the service's name in the cluster.
 import PatternKit
 import Client
 import EventLoop
@@ -14,11 +14,14 @@ public protocol ServiceRoute: AnyObject {
     var addressCount: Int { get }
     /// `done` is called once, and never during this call.
     func connect(timeout: TimeSpan, done: @escaping (Result<ServiceConnection, CoterieError>) -> Void)
-    /// The connection has ended.
+    /// Tells whether the cluster has given up the far end of the open connection. Nil if the route cannot know.
+    var givenUpCheck: (() -> Bool)? { get }
+    /// Called when the forwarded connection has ended.
     func closed()
 }
 
 extension ServiceRoute {
+    public var givenUpCheck: (() -> Bool)? { nil }
     public func closed() {}
 }
 
@@ -47,7 +50,7 @@ public final class AddressRoute: ServiceRoute {
 }
 
 /// Connections travel over the cluster's streams to the node on which the service runs. The service is called
-/// `POD/SERVICE`; `queue` is the nodes' own, which speaks beanstalkd's protocol.
+/// `POD/SERVICE`; the name `queue` means the nodes' built-in queue service, which speaks beanstalkd's protocol.
 public final class ClusterRoute: ServiceRoute {
     private let client: ClusterClient
     private let service: String
@@ -60,6 +63,11 @@ public final class ClusterRoute: ServiceRoute {
     public var addressCount: Int { 1 }
 
     public func connect(timeout: TimeSpan, done: @escaping (Result<ServiceConnection, CoterieError>) -> Void) {
-        client.dial(service, timeout: timeout) { result in done(result.map { $0.release() }) }
+        client.dial(service, timeout: timeout) { [service] result in
+            let connection: Result<ServiceConnection, CoterieError> = result.map { $0.release() }
+            // The node serves the queues itself, and relays every other service.
+            if case .success(let opened) = connection { opened.stream.takesHangUpForReset = service != "queue" }
+            done(connection)
+        }
     }
 }

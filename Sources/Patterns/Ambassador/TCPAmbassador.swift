@@ -1,8 +1,9 @@
 // The TCP ambassador (`coterie ambassador tcp` and `coterie ambassador queue`): the app connects to localhost, and the
-// ambassador knows the way to the service.
+// ambassador forwards the connection to the service.
 import PatternKit
 import EventLoop
 import Model
+import Protocol
 
 public struct TCPAmbassadorOptions: Sendable {
     public static let retryLimit = 100
@@ -20,11 +21,12 @@ public struct TCPAmbassadorOptions: Sendable {
     public init(listen: SocketAddress) { self.listen = listen }
 }
 
-public final class TCPAmbassador {
+public final class TCPAmbassador: ProgressSource {
     private let loop: EventLoop
     private let options: TCPAmbassadorOptions
     private let route: any ServiceRoute
     private var listener: Listener?
+    private let counter: FlowCounter
     private let connections: ForwardedConnections
 
     /// `report` gets a line for each connection that cannot be served.
@@ -35,6 +37,7 @@ public final class TCPAmbassador {
         self.loop = loop
         self.options = options
         self.route = route
+        counter = FlowCounter("\(options.listen)", unit: "connections")
         let limits = ForwardedConnections.Limits(
             connectTimeout: options.connectTimeout, retries: options.retries, retryDelay: options.retryDelay,
             connections: options.maxConnections)
@@ -45,7 +48,7 @@ public final class TCPAmbassador {
         let listener = try openListener(loop: loop, at: options.listen, environment: options.inherited)
         listener.onConnection = { [weak self] stream in
             guard let self else { return stream.close() }
-            connections.add(stream, by: route)
+            connections.add(stream, by: route, counter: counter)
         }
         self.listener = listener
     }
@@ -53,6 +56,7 @@ public final class TCPAmbassador {
     /// Nil before ``start()``.
     public var localAddress: SocketAddress? { listener?.localAddress }
     public var connectionCount: Int { connections.count }
+    public var flows: [FlowAccount] { [counter.account] }
 
     /// Stops listening and closes all connections.
     public func stop() {

@@ -1,4 +1,5 @@
-// The log segments on this node's disk, within their retention and budget. Every call blocks.
+// Stores log segments (files with batches of pods' log lines) on this node's disk, and removes them when they exceed
+// the retention time or the size budget. Every call blocks.
 import Content
 import EventLoop
 import Glibc
@@ -15,9 +16,9 @@ public struct LogLimits: Sendable {
 }
 
 final class LogArchive {
-    /// Smaller segments are merged.
+    /// Segments below this size are merged into larger ones.
     static let smallBytes = 256 << 10
-    /// A query returns what it has when it has read this much.
+    /// A query returns a partial page once it has read this many bytes of segments.
     static let scanBytes = 16 << 20
 
     struct File {
@@ -33,14 +34,17 @@ final class LogArchive {
     private let limits: LogLimits
     private let clock: () -> UInt64
     private let log: (String) -> Void
-    /// So that the indexes share their strings.
+    /// Interns the log sources, so that the indexes of all segments share their strings.
     private var sources: Set<LogSource> = []
     private var lastStamp: UInt64 = 0
     private var hasWarnedOfBudget = false
 
     /// - Parameter clock: nanoseconds since 1970.
     init(directory: String, limits: LogLimits, clock: @escaping () -> UInt64, log: @escaping (String) -> Void) {
-        (store, self.limits, self.clock, self.log) = (ContentStore(directory: directory), limits, clock, log)
+        store = ContentStore(directory: directory)
+        self.limits = limits
+        self.clock = clock
+        self.log = log
         for entry in store.entries {
             guard let digest = ContentDigest(digits: entry.name) else {
                 if entry.name.hasPrefix(".new-") { store.remove(entry.name) }
@@ -76,7 +80,7 @@ final class LogArchive {
         lastStamp = max(lastStamp, index.arrivals.upperBound)
     }
 
-    /// The time, made strictly increasing.
+    /// The current time in nanoseconds, raised if necessary so that every call returns a larger value.
     private func stamp() -> UInt64 {
         lastStamp = max(lastStamp + 1, clock())
         return lastStamp
@@ -90,7 +94,8 @@ final class LogArchive {
 
     // MARK: - Writing
 
-    /// Returns when the segment is synced. Then removes `replaced`, and the oldest segments that exceed the budget.
+    /// Writes the segment and syncs it to disk. Then removes the segments in `replaced`, and the oldest segments that
+    /// exceed the budget.
     func add(_ segment: LogSegment, replacing replaced: [ContentDigest] = []) throws(CoterieError) {
         var segment = segment
         let now: UInt64 = stamp()
@@ -98,7 +103,7 @@ final class LogArchive {
             segment.chunks[i].arrival = now
         }
         let bytes: [UInt8] = segment.encoded
-        // On a nearly full disk, new logs only take the place of old ones.
+        // On a nearly full disk the archive must not grow, so new segments displace old ones.
         let budget: Int = min(limits.budget, usage + max(0, DiskSpace.headroom(in: store.directory)))
         guard bytes.count <= min(budget, LogSegment.largestBytes) else {
             throw CoterieError(.tooLarge, "there is no room for logs in \(store.directory)", hint: "free disk space")
@@ -134,7 +139,7 @@ final class LogArchive {
         if sources.count > 2 * files.count + 1_000 {
             sources = Set(files.values.flatMap { $0.index.sources.map(\.source) })
         }
-        // A segment expires as a whole, so it covers a small part of the retention.
+        // A segment expires as a whole, so only segments within the same sixteenth of the retention time are merged.
         let period = UInt64(clamping: max(1, limits.retention.nanoseconds / 16))
         struct Group: Hashable {
             var holders: Set<NodeID>
@@ -168,7 +173,7 @@ final class LogArchive {
         return nil
     }
 
-    /// - Parameter mark: only lines that arrived later.
+    /// Returns one page of the lines that match `query` and arrived on this node after the time `mark`.
     func page(_ query: LogQuery, after mark: UInt64) -> LogPage {
         let oldest: UInt64 = max(mark, horizon)
         var candidates: [(start: LogKey, digest: ContentDigest, size: Int)] = []
@@ -192,7 +197,7 @@ final class LogArchive {
                     guard query.includes(line.key), query.container ?? entry.container == entry.container else {
                         continue
                     }
-                    // A slice would keep its whole segment in memory.
+                    // Copy the text, because a slice would keep its whole segment in memory.
                     line.entry.text = Array(entry.text)[...]
                     page.add(line, query)
                 }

@@ -6,12 +6,15 @@ import Wire
 public struct LogSource: Hashable, Sendable {
     public var pod: String
     public var node: String
-    /// Such as `deployment/web`. The pod of a CronJob belongs to two.
+    /// The pod's workloads, such as `deployment/web`. The pod of a CronJob has two: its Job and the CronJob.
     public var workloads: [String]
     public var labels: [String: String]
 
     public init(pod: String, node: String, workloads: [String], labels: [String: String]) {
-        (self.pod, self.node, self.workloads, self.labels) = (pod, node, workloads, labels)
+        self.pod = pod
+        self.node = node
+        self.workloads = workloads
+        self.labels = labels
     }
 
     func encode(into writer: inout ByteWriter) {
@@ -37,7 +40,7 @@ public struct LogSource: Hashable, Sendable {
     }
 }
 
-/// Encoded as `length u32 | time u64 | offset varint | stream u8 | container | text`.
+/// One log line, encoded as `length u32 | time u64 | offset varint | stream u8 | container | text`.
 public struct LogEntry: Hashable, Sendable {
     public enum Stream: UInt8, Sendable { case stdout, stderr, file }
 
@@ -48,15 +51,20 @@ public struct LogEntry: Hashable, Sendable {
 
     /// Nanoseconds since 1970.
     public var time: UInt64
-    /// The position in the log file. It orders lines of the same time, and tells equal lines from one that was sent twice.
+    /// The line's position in its log file. It orders lines with the same time, and distinguishes two lines with equal
+    /// text from one line that was sent twice.
     public var offset: UInt64
     public var stream: Stream
-    /// For the stream `file`, the file's name.
+    /// The container's name. For the stream `file`, this is the file's name instead.
     public var container: String
     public var text: ArraySlice<UInt8>
 
     public init(time: UInt64, offset: UInt64, stream: Stream, container: String, text: ArraySlice<UInt8>) {
-        (self.time, self.offset, self.stream, self.container, self.text) = (time, offset, stream, container, text)
+        self.time = time
+        self.offset = offset
+        self.stream = stream
+        self.container = container
+        self.text = text
     }
 
     public func encode(into writer: inout ByteWriter) {
@@ -71,7 +79,8 @@ public struct LogEntry: Hashable, Sendable {
     }
 
     init(decoding outer: inout ByteReader) throws(WireError) {
-        let (at, size): (Int, Int) = (outer.position, Int(try outer.u32()))
+        let at: Int = outer.position
+        let size: Int = Int(try outer.u32())
         var reader = ByteReader(try outer.raw(size))
         (time, offset) = (try reader.u64(), try reader.varint())
         guard let stream = Stream(rawValue: try reader.u8()), size <= LogEntry.textBytes, time < 1 << 63 else {
@@ -104,7 +113,7 @@ struct LogKey: Hashable, Comparable, Sendable {
         a.time != b.time ? a.time < b.time : (a.pod, a.container, a.offset) < (b.pod, b.container, b.offset)
     }
 
-    /// Needs no escapes in a URL.
+    /// The key as text that needs no escaping in a URL.
     var text: String { "\(time)-\(offset)-\(hexadecimal(Array(pod.utf8)))-\(hexadecimal(Array(container.utf8)))" }
 }
 

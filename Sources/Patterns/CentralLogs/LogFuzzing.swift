@@ -1,4 +1,5 @@
-// What must hold for any bytes that are read as a batch of entries, a segment or a page. For coterie-fuzz.
+// Fuzz checks of the log store's decoders, for coterie-fuzz. Any bytes that decode as a batch of log entries, a segment
+// file or a page of query results must satisfy these invariants.
 import Model
 import Wire
 
@@ -26,7 +27,7 @@ package enum LogFuzzing {
             check(LogSegment(holders: [], chunks: [chunk]))
         }
         if var segment = try? LogSegment(decoding: bytes) {
-            // As the archive does, whose clock is below 2^63.
+            // Keep arrival times below 2^63, as the archive's clock does.
             for i in segment.chunks.indices { segment.chunks[i].arrival %= 1 << 63 }
             check(segment)
         }

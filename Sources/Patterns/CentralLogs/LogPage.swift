@@ -1,4 +1,4 @@
-// The answer of one node, or of all, to a ``LogQuery``.
+// One page of the log lines that match a ``LogQuery``, from one node or merged from all nodes.
 import Model
 import Wire
 
@@ -16,9 +16,10 @@ struct LogPage {
     }
 
     private(set) var lines: [Line] = []
-    /// The page has all lines up to this key, and more may follow. Nil if it has all.
+    /// The page has all matching lines up to this key, and more may follow. Nil if no more lines follow.
     private(set) var bound: LogKey?
-    /// Whatever the answering node stores later arrives after this.
+    /// A time on the answering node's clock. Every line that the node stores after this answer has a later arrival
+    /// time.
     var mark: UInt64 = 0
     private var size = 0
 
@@ -40,10 +41,11 @@ struct LogPage {
         for line in other.lines { add(line, query) }
     }
 
-    /// Sorts the lines, and drops copies and those beyond the limits.
+    /// Sorts the lines, and drops duplicates and the lines beyond the page's line and byte limits.
     mutating func finish(_ query: LogQuery) {
         let sorted: [Line] = lines.sorted { query.precedes($0.key, $1.key) }
-        (lines, size) = ([], 0)
+        lines = []
+        size = 0
         for line in sorted where line.key != lines.last?.key {
             if let bound, query.precedes(bound, line.key) { break }
             guard lines.count < query.limit, size < LogPage.bytes else { return bound = lines.last?.key }
@@ -76,7 +78,7 @@ struct LogPage {
         }
     }
 
-    /// - Parameter missing: the names of the members that did not answer.
+    /// The page as JSON. `missing` has the names of the members that did not answer.
     func document(marks: LogMarks, missing: [String]) -> JSONValue {
         let items: [JSONValue] = lines.map { line in
             let entry: LogEntry = line.entry

@@ -1,4 +1,5 @@
-// A request for a page of stored lines: the parameters of the query `stored-logs?…`, which are those of `/v1/logs`.
+// A request for a page of stored log lines. The node's query `stored-logs?…` and the HTTP route `/v1/logs` take the
+// same parameters.
 import Manifests
 import Model
 import Wire
@@ -11,9 +12,10 @@ public struct LogQuery: Sendable {
     private(set) var limit = 1_000
     /// Pages run from the newest line to the oldest.
     private(set) var isBackward = false
-    /// Only lines behind this one, in the direction of the pages.
+    /// Selects only the lines that come after this key, in the direction of the pages.
     private(set) var cursor: LogKey?
-    /// Only lines that arrived after an earlier answer.
+    /// For a client that follows the logs: how far earlier answers have covered each node. Only lines that a node
+    /// stored after that point are selected.
     private(set) var marks = LogMarks()
     private(set) var container: String?
     private var pod: String?
@@ -82,7 +84,8 @@ public struct LogQuery: Sendable {
         key.time >= since && key.time < until && (cursor.map { precedes($0, key) } ?? true)
     }
 
-    /// A key that precedes all lines of these times; nil if none of them can be included.
+    /// For lines whose times lie in `times`, returns the first key that one of them can have in the query's sort order.
+    /// Nil if the query excludes the whole range.
     func start(of times: ClosedRange<UInt64>) -> LogKey? {
         guard times.upperBound >= since, times.lowerBound < until else { return nil }
         if let cursor, isBackward ? times.lowerBound > cursor.time : times.upperBound < cursor.time { return nil }
@@ -90,8 +93,8 @@ public struct LogQuery: Sendable {
     }
 }
 
-/// How far a follower has read each node's store, by arrival there. Following by the times of the lines would miss those that
-/// arrive late, as after an outage.
+/// How far a client that follows the logs has read each node's store, as an arrival time on that node. Using the lines'
+/// own times would miss lines that arrive late, for example after an outage.
 struct LogMarks: Sendable {
     private var stamps: [UInt64: UInt64] = [:]
 
@@ -110,7 +113,8 @@ struct LogMarks: Sendable {
             .joined(separator: "-")
     }
 
-    /// A node that has not answered yet starts at the oldest mark. Part of its id is enough, and keeps the path short.
+    /// The mark of a node. A node that has not answered yet starts at the oldest mark. Only 32 bits of the node's id
+    /// are used, which is enough and keeps the URL short.
     subscript(node: NodeID) -> UInt64 {
         get { stamps[node.low & 0xFFFF_FFFF] ?? stamps.values.min() ?? 0 }
         set { stamps[node.low & 0xFFFF_FFFF] = newValue }

@@ -11,7 +11,7 @@ struct LogChunk {
     let source: LogSource
     let times: ClosedRange<UInt64>
     let entries: ArraySlice<UInt8>
-    /// When this node stored it, in nanoseconds since 1970; 0 until then.
+    /// When this node stored the chunk, in nanoseconds since 1970; 0 until then.
     var arrival: UInt64 = 0
 
     /// Checks the entries, of which there must be at least one.
@@ -58,7 +58,8 @@ struct LogIndex {
 
     init(decoding reader: inout ByteReader) throws(WireError) {
         func range(_ reader: inout ByteReader) throws(WireError) -> ClosedRange<UInt64> {
-            let (first, last) = (try reader.u64(), try reader.u64())
+            let first = try reader.u64()
+            let last = try reader.u64()
             guard first <= last, last < 1 << 63 else { throw .invalid(at: reader.position, what: "times") }
             return first...last
         }
@@ -107,7 +108,7 @@ struct LogSegment {
 }
 
 extension LogSegment {
-    /// - Parameter isWanted: chunks of other sources are skipped.
+    /// Decodes a segment, and skips the chunks of sources for which `isWanted` returns false.
     init(decoding bytes: [UInt8], where isWanted: (LogSource) -> Bool = { _ in true }) throws(WireError) {
         var reader = ByteReader(bytes)
         _ = try LogIndex.size(after: &reader)
@@ -115,7 +116,8 @@ extension LogSegment {
         let wanted: [Bool] = index.sources.map { isWanted($0.source) }
         self.init(holders: index.holders, chunks: [])
         while !reader.isAtEnd {
-            let (place, arrival) = (Int(clamping: try reader.varint()), try reader.u64())
+            let place = Int(clamping: try reader.varint())
+            let arrival = try reader.u64()
             let entries: ArraySlice<UInt8> = try reader.slice(max: LogSegment.largestBytes)
             guard place < wanted.count else { throw .invalid(at: reader.position, what: "source") }
             guard wanted[place] else { continue }

@@ -1,17 +1,20 @@
-// Requests to the log store of one node: a `LogService.Verb` and its bytes, without an attachment.
+// The protocol of one node's log store. A request is a `LogService.Verb` followed by its payload. The underlying store
+// protocol also allows an attachment, which the log store does not use.
 import Model
 import Protocol
 import Replicas
 
 public enum LogService {
-    /// For pods, which store batches of entries.
+    /// The name of the service through which pods store batches of entries.
     public static let write = "@logs"
-    /// For other nodes, which store segments and send queries.
+    /// The name of the service through which other nodes store segments and send queries.
     public static let peer = "@log-replicas"
-    /// One request at a time, because clients of 0.1.0 pair answers with requests by their order.
+    /// The parameters of a stream to the log store. A stream carries one request at a time, because clients of 0.1.0
+    /// pair answers with requests by their order.
     public static let streams = StoreProtocol(
         name: "log store", frameBytes: LogSegment.largestBytes + 4_096, concurrency: 1)
-    /// For one request. Below a client's default timeout, so that a query can still name the node that did not answer.
+    /// The timeout of one request. It is below a client's default timeout, so that a query can still name the node that
+    /// did not answer.
     public static let timeout = TimeSpan.seconds(25)
 
     public enum Verb: UInt8, Sendable {
@@ -22,12 +25,12 @@ public enum LogService {
     }
 }
 
-/// A stream of a pod or of another node.
+/// Serves the requests on one connection from a pod or from another node.
 public struct LogSession: StoreSession {
     private static let podStreamLimit = 8
 
     let store: LogStore
-    /// Nil for another node.
+    /// The pod that sends the requests; nil if they come from another node.
     let source: LogSource?
 
     public var quota: StreamQuota? { source.map { StreamQuota(client: $0.pod, streams: LogSession.podStreamLimit) } }

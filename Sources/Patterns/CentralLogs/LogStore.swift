@@ -1,5 +1,6 @@
-// One node's part of the cluster's log store. It writes what its pods send to its own disk and to another node's, and answers
-// queries by asking all nodes. Nothing of this is in the replicated state, so logs also flow without a leader.
+// One node's part of the cluster's log store. It groups the lines that its pods send into files (segments), writes each
+// to its own disk and to another node's, and answers queries by asking all nodes. Nothing of this is in the replicated
+// state, so logs also flow without a leader.
 import EventLoop
 import Model
 import Protocol
@@ -11,17 +12,20 @@ public final class LogStore: ReplicaStore {
     public typealias Session = LogSession
 
     public static var streams: StoreProtocol { LogService.streams }
-    /// Batches wait this long for others, unless they are large, so that a node syncs about twice a second.
+    /// A batch waits this long to be written together with later batches, unless `promptBytes` are pending. This limits
+    /// a node to about two disk syncs a second.
     static let delay = TimeSpan.milliseconds(500)
     static let promptBytes = 96 << 10
     static let segmentBytes = 1 << 20
-    /// A restart of the other holder must not copy all segments again.
+    /// How long the other node with a copy of a segment must be down before the segment is copied again. Without the
+    /// delay, every restart of a node would copy all its segments.
     static let repairDelay = TimeSpan.seconds(60)
     /// The most queries in progress.
     private static let queryLimit = 16
 
     let peers: ReplicaPeers
-    /// False while this node's own copies do not count.
+    /// False if this node accepts no copies, because it is a worker node (one that only runs pods) or its data is being
+    /// moved away. Its own segments must then be copied to other nodes.
     var keepsCopies: Bool = true
     private let loop: EventLoop
     private let node: NodeID
@@ -37,7 +41,10 @@ public final class LogStore: ReplicaStore {
     private var queries = 0
 
     init(loop: EventLoop, node: NodeID, archive: LogArchive, key: ClusterKey, log: @escaping (String) -> Void) {
-        (self.loop, self.node, self.archive, self.log) = (loop, node, archive, log)
+        self.loop = loop
+        self.node = node
+        self.archive = archive
+        self.log = log
         peers = ReplicaPeers(
             loop: loop, service: LogService.peer, speaking: LogService.streams, timeout: LogService.timeout, key: key)
         (repairer, problems) = (Repairer(loop: loop, log: log), ProblemLog(log))
@@ -82,7 +89,9 @@ public final class LogStore: ReplicaStore {
     private func writePending() async throws(CoterieError) {
         if pendingBytes < LogStore.promptBytes { await isDue.wait(atMost: LogStore.delay, on: loop) }
         let chunks: [LogChunk] = pending
-        (pending, pendingBytes, nextWrite) = ([], 0, nil)
+        pending = []
+        pendingBytes = 0
+        nextWrite = nil
         wasTaken.signal()
         let copied: LogSegment? = try? await copy(chunks)
         do throws(CoterieError) { try add(copied ?? LogSegment(holders: [node], chunks: chunks)) } catch {
@@ -98,7 +107,8 @@ public final class LogStore: ReplicaStore {
         problems.report(nil)
     }
 
-    /// The nodes to offer a copy to, starting behind this one in the order of ids. A write waits for two at most.
+    /// The nodes to offer a copy to: the next available ones after this node in the order of ids. There are at most
+    /// two, to limit how long a write waits.
     private var partners: [NodeID] {
         let leaving: Set<NodeID> = leaving
         let all: [NodeID] = peers.candidates { ($0 > node) == ($1 > node) ? $0 < $1 : $0 > node }
@@ -107,27 +117,31 @@ public final class LogStore: ReplicaStore {
 
     private var leaving: Set<NodeID> { Set(peers.all.filter { !$0.keepsCopies }.map(\.id)) }
 
-    /// The segments that no other node keeps. A node that gives up its own does not count on one that is down.
+    /// The segments of which no other node keeps a copy. If this node itself stores no copies, it does not wait for a
+    /// holder that is down to return.
     private var lonely: [ContentDigest: LogArchive.File] {
-        let (leaving, grace): (Set<NodeID>, TimeSpan) = (leaving, keepsCopies ? LogStore.repairDelay : .zero)
+        let leaving: Set<NodeID> = leaving
+        let grace: TimeSpan = keepsCopies ? LogStore.repairDelay : .zero
         return archive.files.filter { _, file in
             file.index.holders.allSatisfy { $0 == node || leaving.contains($0) || peers.isLost($0, after: grace) }
         }
     }
 
-    /// The size of those segments and of the lines that are not written yet, and why they could not be copied.
-    var unsafe: (bytes: Int, obstacle: String?) {
+    /// The bytes that exist only on this node (`lonely` segments and unwritten lines), and why they could not be
+    /// copied.
+    var unsafe: (bytes: Int, blocker: String?) {
         (lonely.values.reduce(pendingBytes) { $0 + $1.size }, repairer.problem)
     }
 
-    /// Returns the segment that another node has synced.
+    /// Sends the chunks as a segment to another node, and returns the segment once that node has synced it to disk.
     private func copy(_ chunks: [LogChunk]) async throws(CoterieError) -> LogSegment {
         let placed = await CopyPlacement(copies: 1, among: partners, on: loop) { [self] id throws(CoterieError) in
             let segment = LogSegment(holders: [node, id], chunks: chunks)
             _ = try await peers.send(LogService.Verb.store.request(segment.encoded), to: id)
             return segment
         }
-        // Also from one that has refused, so that the nodes beyond the first two get their turn.
+        // Back off from every node that failed, even by an explicit refusal, so that nodes beyond the first two are
+        // tried.
         for (id, _) in placed.failed { peers.backOff(from: id) }
         guard let segment = placed.written.first?.answer else {
             throw placed.failed.first?.error ?? CoterieError(.unavailable, "no other node is running")
@@ -154,7 +168,8 @@ public final class LogStore: ReplicaStore {
         guard let segment = try? LogSegment(decoding: bytes) else {
             throw CoterieError(.badInput, "a malformed log segment")
         }
-        // Otherwise the sender would count on a holder that has no copy.
+        // Refuse a segment that was meant for another node. Otherwise the sender would count on a holder that has no
+        // copy.
         guard segment.holders.contains(node) else {
             throw CoterieError(.unavailable, "another node has taken its address")
         }
@@ -176,7 +191,8 @@ public final class LogStore: ReplicaStore {
     }
 
     private func document(_ query: LogQuery) async -> JSONValue {
-        let (members, request) = (peers.all, LogService.Verb.query.request(Array(query.text.utf8)))
+        let members = peers.all
+        let request = LogService.Verb.query.request(Array(query.text.utf8))
         let living: [ReplicaPeer] = members.filter(\.isAlive)
         let asked = askEach(living.map(\.id), on: loop) { id throws(CoterieError) in
             try await self.peers.send(request, to: id)

@@ -19,7 +19,7 @@ extension StoreThread where Store == LogStore {
         }
     }
 
-    /// - Parameter peers: the other members that have not left.
+    /// Updates the store's view of the cluster. `peers` are the other members that have not left.
     public func follow(_ peers: [ReplicaPeer], key: ClusterKey, keepsCopies: Bool = true) {
         post {
             $0.peers.follow(peers, key: key)
@@ -27,12 +27,12 @@ extension StoreThread where Store == LogStore {
         }
     }
 
-    /// How many bytes no other node keeps, and why they could not be copied.
-    public func askUnsafe(on loop: EventLoop, then: @escaping ((bytes: Int, obstacle: String?)) -> Void) {
+    /// Reports how many bytes of logs exist only on this node, and why they could not be copied to another node.
+    public func askUnsafe(on loop: EventLoop, then: @escaping ((bytes: Int, blocker: String?)) -> Void) {
         ask({ $0.unsafe }, on: loop, then: then)
     }
 
-    /// - Parameter source: the pod that writes; nil for another node.
+    /// Serves a connection to the store. `source` is the pod that writes, or nil if the peer is another node.
     public func serve(_ link: FrameLink, for source: LogSource?) {
         serve(link) { LogSession(store: $0, source: source) }
     }

@@ -6,24 +6,26 @@ import Glibc
 package struct ArrivalTimes: Sendable {
     private static let second: Int64 = 1_000_000_000
 
-    /// Later than every time that is given out, and earlier than that of any file written from now on.
+    /// An upper bound for the local times that this mapping assigns. Any file that is written from now on has a later
+    /// time.
     private let limit: Int64
-    /// The distinct times of the archive and what they become, newest first.
+    /// Each distinct time in the archive and its local replacement, newest first.
     private var table: [(sent: Int64, local: Int64)] = []
 
     /// - Parameter times: in nanoseconds since 1970, like `now`.
     package init(_ times: [Int64], now: Int64 = ArrivalTimes.fileClock) {
         limit = now - 1_000_000
         for time in Set(times).sorted(by: >) {
-            // A gap shrinks to one second at most, so that one stray time does not move all the others.
+            // Shrink the gap between two moved times to at most one second, so that one stray future time does not move
+            // all the others.
             let latest: Int64 =
                 table.last.map { $0.local - ($0.sent - max(time, $0.sent - ArrivalTimes.second)) } ?? limit - 1_000_000
             table.append((time, min(time, latest)))
         }
     }
 
-    /// The times of files that were dated earlier, for files that arrive now.
-    /// - Parameter moved: see ``moved``.
+    /// Restores the mapping of an archive that was unpacked earlier, to date further files that arrive now.
+    /// - Parameter moved: the ``moved`` value of that earlier mapping.
     package init(moved: [UInt64], now: Int64 = ArrivalTimes.fileClock) {
         self.init([], now: now)
         table = stride(from: 1, to: moved.count, by: 2).map {
@@ -31,7 +33,8 @@ package struct ArrivalTimes: Sendable {
         }
     }
 
-    /// The times that were changed, and the next older one, each followed by what it became.
+    /// The mapping in a form that can be stored, as pairs of sent time and local time. It includes every time that was
+    /// changed, and the newest of the older, unchanged times.
     package var moved: [UInt64] {
         let count: Int = table.lastIndex { $0.sent != $0.local }.map { $0 + 2 } ?? 0
         return table.prefix(count).flatMap { [UInt64(bitPattern: $0.sent), UInt64(bitPattern: $0.local)] }
@@ -44,7 +47,8 @@ package struct ArrivalTimes: Sendable {
         return now.nanoseconds
     }
 
-    /// The time for a file of the archive, or for another file of its sender. Files without a time all get the same one.
+    /// The local time for a file of the archive, or for another file from the same sender. Files without a time all get
+    /// the same local time.
     package func local(_ sent: Int64?) -> Int64 {
         guard let sent else { return limit - 2 * ArrivalTimes.second }
         var (low, high): (Int, Int) = (0, table.count)

@@ -9,9 +9,10 @@ package final class Decompression: @unchecked Sendable {
     private let decompressor: any Decompressor
     private var pending: ArraySlice<UInt8> = []
 
-    /// - Parameter name: of the input, for error messages.
+    /// - Parameter name: the name of the input, for error messages.
     package init(_ format: Compression, name: String) throws(CoterieError) {
-        (self.format, self.name) = (format, name)
+        self.format = format
+        self.name = name
         switch format {
         case .gzip: decompressor = try GzipDecompressor()
         case .zstd: decompressor = try ZstdDecompressor()

@@ -1,9 +1,10 @@
-// Decompresses gzip with zlib, zstd with libzstd, xz with liblzma and bzip2 with libbz2. All allow several members in a row.
+// Decompresses gzip with zlib, zstd with libzstd, xz with liblzma and bzip2 with libbz2. Each accepts several
+// concatenated compressed streams, which are called members.
 import CCompression
 import Model
 
 protocol Decompressor: AnyObject {
-    /// Whether a member has just ended.
+    /// Whether the input so far ends exactly at the end of a member.
     var isComplete: Bool { get }
     /// Decompresses as much as `input` and `output` allow. The error's message is the library's reason.
     func run(_ input: UnsafeRawBufferPointer, into output: UnsafeMutableRawBufferPointer) throws(CoterieError)
@@ -17,7 +18,8 @@ final class GzipDecompressor: Decompressor {
     private var header: [UInt8] = []
     private(set) var isComplete = false
 
-    /// BGZF, which bgzip writes, has many small members, and marks its end with an empty one.
+    /// Whether the input is BGZF and lacks its end marker. BGZF, which bgzip writes, has many small members, and marks
+    /// its end with an empty member.
     var lacksEndBlock: Bool {
         header.dropFirst(12).elementsEqual([0x42, 0x43, 2, 0]) && header[3] & 4 != 0 && stream.pointee.total_out > 0
     }
@@ -43,7 +45,8 @@ final class GzipDecompressor: Decompressor {
             inflateReset(stream)
             header = []
         }
-        let (available, room) = (UInt32(clamping: input.count), UInt32(clamping: output.count))
+        let available = UInt32(clamping: input.count)
+        let room = UInt32(clamping: output.count)
         stream.pointee.next_in = UnsafeMutablePointer(mutating: input.baseAddress?.assumingMemoryBound(to: UInt8.self))
         stream.pointee.avail_in = available
         stream.pointee.next_out = output.baseAddress?.assumingMemoryBound(to: UInt8.self)
@@ -59,7 +62,7 @@ final class GzipDecompressor: Decompressor {
     }
 }
 
-/// Keeps libzstd's limit of 128 MiB for the window, which bounds the memory.
+/// Uses libzstd's default limit of 128 MiB for the decompression window, which bounds the memory use.
 final class ZstdDecompressor: Decompressor {
     private let stream: OpaquePointer
     private(set) var isComplete = false
@@ -133,7 +136,7 @@ final class XZDecompressor: Decompressor {
     }
 }
 
-/// The format bounds the memory at 4 MB.
+/// Needs no memory limit, because decompressing bzip2 takes at most 4 MB.
 final class Bzip2Decompressor: Decompressor {
     /// libbz2 needs the stream at a fixed address.
     private let stream = UnsafeMutablePointer<bz_stream>.allocate(capacity: 1)
@@ -161,7 +164,8 @@ final class Bzip2Decompressor: Decompressor {
             BZ2_bzDecompressEnd(stream)
             try start()
         }
-        let (available, room) = (UInt32(clamping: input.count), UInt32(clamping: output.count))
+        let available = UInt32(clamping: input.count)
+        let room = UInt32(clamping: output.count)
         stream.pointee.next_in = UnsafeMutablePointer(mutating: input.baseAddress?.assumingMemoryBound(to: CChar.self))
         stream.pointee.avail_in = available
         stream.pointee.next_out = output.baseAddress?.assumingMemoryBound(to: CChar.self)
@@ -178,6 +182,7 @@ final class Bzip2Decompressor: Decompressor {
 }
 
 extension UnsafeRawBufferPointer {
-    /// The number of zeros at the start, which gzip and xz accept after a member. Nil if the next member begins here.
+    /// The number of leading zero bytes, which gzip and xz accept as padding after a member. Nil if the first byte is
+    /// not zero, so that the next member begins here.
     fileprivate var padding: Int? { first ?? 0 == 0 ? prefix { $0 == 0 }.count : nil }
 }

@@ -1,19 +1,22 @@
-// Reads a whole CSV or TSV file into cells, as spreadsheets export it and as people type it. What could be read in two ways is an error.
+// Reads a whole CSV or TSV file into cells, as spreadsheets export it and as people type it. Ambiguous input is an
+// error.
 import Model
 
 struct DelimitedText {
     struct Row {
-        /// Where the row begins, from 1.
+        /// The line on which the row begins, from 1.
         var line: Int
         var cells: [String]
     }
 
-    /// In a tie the earlier one wins: a name is more likely to contain a comma than a tab.
+    /// The delimiters that can be detected. In a tie the earlier one wins, because a column name is more likely to
+    /// contain a comma than a tab.
     private static let delimiters: [UInt8] = Array("\t;,|".utf8)
-    /// A longer row is refused before it takes memory. Each cell counts with its delimiter.
+    /// `rowBytes` is the maximum size of a row, which the caller checks. The parser itself gives up at `longestRow`, so
+    /// that an endless row cannot use up memory. Each cell's size includes its delimiter.
     static let rowBytes: Int = 100 << 10
     private static let longestRow: Int = 2 * rowBytes
-    /// So many rows show that a first line without a delimiter is a title.
+    /// How many rows are examined to decide whether a first line without a delimiter is a title.
     private static let rowsBelowTitle: Int = 20
     private static let quote = UInt8(ascii: "\"")
     private static let space = UInt8(ascii: " ")
@@ -22,21 +25,21 @@ struct DelimitedText {
     private var bytes: ArraySlice<UInt8>
     private var at: Int = 0
     private var line: Int = 1
-    /// Where the present row begins, and the bytes that it may still have.
+    /// The line on which the current row begins, and the number of bytes that the row may still grow by.
     private var rowLine: Int = 1
     private var room: Int = 0
     private(set) var delimiter = UInt8(ascii: ",")
-    /// The header has a space after each delimiter, so such spaces are layout and no part of a cell.
+    /// Whether spaces at the start of a cell are skipped. True if the header has a space after each delimiter.
     private var skipsSpaces: Bool = false
 
-    /// - Parameter name: of the file, for errors.
+    /// - Parameter name: the file's name, for error messages.
     init(_ file: [UInt8], name: String) throws(CoterieError) {
         (self.name, bytes) = (name, file[...])
         try decode()
         // DOS ends a file with Ctrl-Z.
         if bytes.last == 26 { bytes = bytes.dropLast() }
         at = bytes.startIndex
-        // Excel's way to name the delimiter.
+        // Excel names the delimiter in a first line such as `sep=;`.
         if bytes.starts(with: "sep=".utf8), bytes.count > 5, isLineEnd(at: at + 5) {
             (delimiter, at) = (bytes[at + 4], at + 5)
             endLine()
@@ -88,7 +91,7 @@ struct DelimitedText {
         }
     }
 
-    /// Goes by the first line that has more than delimiters.
+    /// Chooses the most frequent delimiter in the first line that contains any text.
     private mutating func detectDelimiter() throws(CoterieError) {
         var (header, isQuoted, hasText): ([UInt8], Bool, Bool) = ([], false, false)
         for byte in bytes {
@@ -110,8 +113,9 @@ struct DelimitedText {
         skipsSpaces = zip(header, header.dropFirst()).count { $0 == delimiter && $1 == DelimitedText.space } == most
     }
 
-    /// A first line without a delimiter names the only column, unless a table with names of its own follows. With commas, that table
-    /// fails anyway.
+    /// Called if the first line has no delimiter. Throws if that line seems to be a title, because the lines below it
+    /// form a table with its own column names. Otherwise the line names the only column. A table with commas needs no
+    /// check here: the comma is the default delimiter, so its rows are later refused for having too many cells.
     private func refuseTitle() throws(CoterieError) {
         for candidate in DelimitedText.delimiters where candidate != delimiter {
             var trial: DelimitedText = self
@@ -185,7 +189,8 @@ struct DelimitedText {
     }
 
     private mutating func quotedCell() throws(CoterieError) -> [UInt8] {
-        let (first, remedy): (Int, String) = (line, "put the cell in quotes, and write each quote within it twice")
+        let first: Int = line
+        let remedy: String = "put the cell in quotes, and write each quote within it twice"
         var content: [UInt8] = []
         while true {
             at += 1

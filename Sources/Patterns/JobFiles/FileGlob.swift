@@ -1,20 +1,23 @@
-// Expands the patterns of `--files`. They are quoted, so that a million matches need no command line.
+// Expands the patterns of `--files`. The user quotes them so that the shell does not expand them, because a million
+// matches would not fit on a command line.
 import Glibc
 import Model
 
-/// Patterns are those of bash with `globstar`: `*`, `?`, `[…]`, `{a,b}`, a leading `~/`, and `**` for any number of directories.
-/// Wildcards do not match a leading dot, and `**` follows no links. A directory that is named without wildcards stands for all files
-/// below it. A pattern gives folders if it ends with a slash, or matches nothing else.
+/// Patterns are those of bash with `globstar`: `*`, `?`, `[…]`, `{a,b}`, a leading `~/`, and `**` for any number of
+/// directories. Wildcards do not match a leading dot, and `**` follows no links. A directory that is named without
+/// wildcards stands for all files below it. A pattern yields folders if it ends with a slash, or matches no files.
 ///
-/// The names of a job's returned files are data. There wildcards match every name, and are never taken for a name themselves.
+/// A pattern can also search the files that another job has returned. Their names come from that job's data, and must
+/// not change how the pattern works. So there wildcards also match a leading dot, and a pattern with wildcards is never
+/// taken for a literal file name.
 package struct FileGlob {
     private static let alternativeLimit = 1_024
 
     private let pattern: String
     private let limit: Int
-    /// Nil for the files of this machine.
+    /// The returned files of a job to search; nil to search this machine's file system.
     private let tree: ReturnedTree?
-    /// Each path, with the number of names in its pattern before the first wildcard.
+    /// The matching files, each with the number of path components that its pattern has before the first wildcard.
     private var found: [[UInt8]: Int] = [:]
     private var folders: [[UInt8]: Int] = [:]
     private var isLiteral: Bool = false
@@ -24,7 +27,7 @@ package struct FileGlob {
     private var linkedFolders: Set<[UInt8]> = []
 
     /// The regular files or the folders that match, sorted by bytes within each pattern, and each path once. Throws if a pattern matches nothing.
-    /// - Parameter warn: is told of each matching link that leads nowhere, and of folders that are left out.
+    /// - Parameter warn: called with a warning for each dangling link that matches, and for folders that are left out.
     package static func expand(
         _ patterns: [String], in tree: ReturnedTree? = nil, limit: Int = ScatterGatherSpec.shardLimit,
         warn: (String) -> Void
@@ -67,7 +70,7 @@ package struct FileGlob {
         return files
     }
 
-    /// Names the linked folders that no pattern has taken anything from.
+    /// Warns about the linked folders that were not followed, unless some pattern has matched a path in them.
     private static func warnOfLinks(_ links: Set<[UInt8]>, beside paths: Set<[UInt8]>, warn: (String) -> Void) {
         var skipped: Set<[UInt8]> = links
         for path in paths where !skipped.isEmpty {
@@ -82,7 +85,8 @@ package struct FileGlob {
     }
 
     private init(pattern: String, limit: Int, tree: ReturnedTree?) {
-        (self.pattern, self.limit) = (pattern, limit)
+        self.pattern = pattern
+        self.limit = limit
         self.tree = tree
     }
 
@@ -91,7 +95,7 @@ package struct FileGlob {
         return tree.kind(of: path, followingLinks: followingLinks)
     }
 
-    /// Nil if there is no such directory.
+    /// The entries of a directory; nil if there is no such directory.
     private func entries(in directory: String) throws(CoterieError) -> [DirectoryEntry]? {
         if let tree { return tree.entries(in: directory) }
         if let entries = DirectoryEntry.all(in: directory) { return entries }
@@ -105,7 +109,7 @@ package struct FileGlob {
 
     private mutating func chooseKind(warn: (String) -> Void) {
         guard !isLiteral, let first = folders.keys.min(by: { $0.lexicographicallyPrecedes($1) }) else { return }
-        // `**` matches the folders on its way.
+        // A pattern with `**` also matches the folders that it passes through, so those matches do not count.
         let isRecursive: Bool = pattern.pathComponents().contains("**")
         if pattern.utf8.last == 47 || found.isEmpty && !isRecursive {
             found = folders
@@ -120,16 +124,20 @@ package struct FileGlob {
     private var hasWildcards: Bool { pattern.utf8.contains { "*?".utf8.contains($0) } }
 
     private mutating func search() throws(CoterieError) {
-        // A name that the shell has already expanded may contain brackets or stars.
+        // Try the pattern as a literal path first, because a name that the shell has already expanded may contain
+        // brackets or stars.
         if tree == nil || !hasWildcards, let kind = kind(of: pattern, followingLinks: true) {
-            (fixedNames, isLiteral) = (pattern.pathComponents().count, true)
+            fixedNames = pattern.pathComponents().count
+            isLiteral = true
             guard kind == S_IFDIR else { return try walk([], from: pattern) }
             return try walk(["**", "*"], from: pattern.utf8.last == 47 ? pattern : pattern + "/")
         }
         try searchAsPattern()
     }
 
-    /// What a name would match as a pattern. A name that does not match itself, such as `a[1]`, was hardly meant as one.
+    /// For a pattern that was taken as a literal file name: the other paths that it would match as a pattern. Empty if
+    /// the pattern would not match the file of its own name. For example, `a[1]` matches only `a1`, so it was hardly
+    /// meant as a pattern.
     private func otherMatches() -> [[UInt8]] {
         var glob = FileGlob(pattern: pattern, limit: limit, tree: tree)
         guard hasWildcards, (try? glob.searchAsPattern()) != nil else { return [] }
@@ -150,13 +158,14 @@ package struct FileGlob {
             let fixed: [String] = pattern.pathComponents().prefix { name in
                 !name.utf8.contains { "*?[{".utf8.contains($0) }
             }
-            // A leading `~` stands for the names of `start`.
+            // A leading `~` was replaced by `start`, so count the components of `start` instead.
             fixedNames = fixed.count + start.pathComponents().count - (alternative.pathComponents().count - parts.count)
             try walk(PathPattern(parts).parts[...], from: start)
         }
     }
 
-    /// - Parameter prefix: a file if no parts are left, and otherwise a directory with its slash, or empty.
+    /// - Parameter prefix: the path matched so far. While `parts` remain, it is a directory with a trailing slash, or
+    ///   empty for the current directory.
     private mutating func walk(_ parts: ArraySlice<String>, from prefix: String) throws(CoterieError) {
         guard let part = parts.first else {
             let kind: mode_t? = kind(of: prefix, followingLinks: true)
@@ -177,7 +186,7 @@ package struct FileGlob {
         guard part != "**" || rest.first != "**" else { return }
         for entry in entries where fnmatch(part, entry.name, tree == nil ? FNM_PERIOD : 0) == 0 {
             let path: String = prefix + entry.name
-            // A misnamed file matters only if it matches, and a misnamed directory if it would be searched.
+            // A name that is not UTF-8 is an error only for a file that matches, or a directory that would be searched.
             guard entry.isUTF8 else {
                 if rest.isEmpty || entry.mayBeDirectory { throw DirectoryEntry.misnamed(path) }
                 continue
@@ -210,7 +219,8 @@ package struct FileGlob {
         return done
     }
 
-    /// The offsets of the braces and commas of an innermost list.
+    /// The offsets of the braces and commas of the first list such as `{a,b}` that contains no other list; nil if there
+    /// is none.
     private static func braces(in text: [UInt8]) -> [Int]? {
         var marks: [Int] = []
         var index = 0

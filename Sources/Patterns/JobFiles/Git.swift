@@ -10,7 +10,7 @@ struct Git {
         case failed(String)
     }
 
-    private static let seconds = 60
+    private static let seconds: Int64 = 60
     private static let outputLimit = 256 << 20
 
     /// The directory that has `.git`: absolute, without links.
@@ -33,8 +33,8 @@ struct Git {
         return try run(["check-ignore", "-q", "--no-index", "./" + path], in: top, highestCode: 1).code == 0
     }
 
-    /// Hooks get variables that name their own repository. Of git's variables, only those that select the user's
-    /// configuration are passed on.
+    /// The environment for git. If Coterie runs in a git hook, the `GIT_` variables name the hook's repository, so only
+    /// those that select the user's configuration are passed on.
     private var environment: [String] {
         let parent: String = "/" + top.pathComponents().dropLast().joined(separator: "/")
         return ChildProcess.currentEnvironment.filter { !$0.hasPrefix("GIT_") || $0.hasPrefix("GIT_CONFIG") } + [
@@ -46,68 +46,17 @@ struct Git {
         code: Int32, output: [UInt8]
     ) {
         let options: [String] = ["-c", "core.fsmonitor=", "-c", "core.hooksPath=/dev/null", "--work-tree", top]
-        let (process, descriptors) = try start(["git", "--no-pager", "-C", directory] + options + arguments)
-        defer { for descriptor in descriptors { close(descriptor) } }
-        let streams: [[UInt8]]? = Git.read(descriptors)
-        if streams == nil { kill(process, SIGKILL) }
-        var status: Int32 = 0
-        while waitpid(process, &status, 0) < 0 {
-            guard errno == EINTR else { throw .failed(errnoText()) }
-        }
-        guard let streams else {
-            throw .failed("it did not finish within \(Git.seconds) s and \(Git.outputLimit >> 20) MiB")
-        }
-        guard status & 0x7F == 0, status >> 8 <= highestCode else {
-            let line: ArraySlice<UInt8>? = streams[1].split(separator: 10).first
+        let words: [String] = ["--no-pager", "-C", directory] + options + arguments
+        let run = runProgramBlocking(
+            .init(capturing: "git", words, environment: environment), timeout: .seconds(Git.seconds),
+            outputLimit: Git.outputLimit)
+        switch run.end {
+        case .notStarted(let error): throw error.code == -ENOENT ? .notInstalled : .failed(errnoText(-error.code))
+        case .killed: throw .failed("it did not finish within \(Git.seconds) s and \(Git.outputLimit >> 20) MiB")
+        case .ended(.exited(let code)) where code <= highestCode: return (code, run.output)
+        case .ended:
+            let line: ArraySlice<UInt8>? = run.errors.split(separator: 10).first
             throw .failed(line.map { String(decoding: $0.prefix(500), as: UTF8.self) } ?? "it ended without a message")
         }
-        return (status >> 8, streams[0])
-    }
-
-    /// Returns the process, and our ends of its standard output and standard error.
-    private func start(_ words: [String]) throws(Failure) -> (pid_t, [Int32]) {
-        var actions = posix_spawn_file_actions_t()
-        posix_spawn_file_actions_init(&actions)
-        var (ours, theirs): ([Int32], [Int32]) = ([], [])
-        let (arguments, variables): ([UnsafeMutablePointer<CChar>?], [UnsafeMutablePointer<CChar>?]) = (
-            words.map { strdup($0) }, environment.map { strdup($0) }
-        )
-        defer {
-            posix_spawn_file_actions_destroy(&actions)
-            for descriptor in theirs { close(descriptor) }
-            for text in arguments + variables { free(text) }
-        }
-        var (process, code): (pid_t, Int32) = (0, 0)
-        for stream in [STDOUT_FILENO, STDERR_FILENO] where code == 0 {
-            var pair: [Int32] = [-1, -1]
-            if socketpair(AF_UNIX, Int32(SOCK_STREAM.rawValue | SOCK_CLOEXEC.rawValue), 0, &pair) != 0 { code = errno }
-            ours.append(pair[0])
-            theirs.append(pair[1])
-            posix_spawn_file_actions_adddup2(&actions, pair[1], stream)
-        }
-        posix_spawn_file_actions_addopen(&actions, STDIN_FILENO, "/dev/null", O_RDONLY, 0)
-        if code == 0 { code = posix_spawnp(&process, "git", &actions, nil, arguments + [nil], variables + [nil]) }
-        guard code == 0 else {
-            for descriptor in ours { close(descriptor) }
-            throw code == ENOENT ? .notInstalled : .failed(errnoText(code))
-        }
-        return (process, ours)
-    }
-
-    /// Reads all descriptors to their ends. Nil if that takes too long, or they give too much.
-    private static func read(_ descriptors: [Int32]) -> [[UInt8]]? {
-        var entries: [pollfd] = descriptors.map { pollfd(fd: $0, events: Int16(POLLIN), revents: 0) }
-        var streams: [[UInt8]] = descriptors.map { _ in [] }
-        let deadline: ContinuousClock.Instant = .now + .seconds(seconds)
-        while entries.contains(where: { $0.fd >= 0 }) {
-            guard ContinuousClock.now < deadline, streams.allSatisfy({ $0.count <= outputLimit }) else { return nil }
-            guard poll(&entries, nfds_t(descriptors.count), 1_000) > 0 else { continue }
-            for index in entries.indices where entries[index].revents != 0 {
-                guard let bytes = readChunk(entries[index].fd, limit: 64 << 10) else { return nil }
-                streams[index] += bytes
-                if bytes.isEmpty { entries[index].fd = -1 }
-            }
-        }
-        return streams
     }
 }

@@ -6,7 +6,8 @@ import Transport
 struct IgnoreRules {
     private struct Rule {
         var pattern: PathPattern
-        /// The length of the path of the directory that the rule is relative to. Nil if it is about names at any depth.
+        /// The number of path components of the directory that the rule is relative to. Nil if the rule matches names
+        /// at any depth.
         var anchor: Int?
         var isNegated: Bool
         var needsDirectory: Bool
@@ -14,11 +15,12 @@ struct IgnoreRules {
 
     /// A later rule overrides an earlier one.
     private var rules: [Rule] = []
-    /// The names from the root of the file system to the directory.
+    /// The components of the directory's absolute path.
     private var directory: [String] = []
 
-    /// The rules inside a directory, including those of the repository around it. If that ignores the directory itself, its
-    /// rules do not count, because the user has asked for the directory.
+    /// Loads the rules that apply inside a directory, including those of the enclosing repository. If the repository
+    /// ignores the directory itself, only the directory's own rules are loaded, because the user has explicitly asked
+    /// for it.
     /// - Parameter path: absolute, without links.
     init(in path: String) throws(CoterieError) {
         let names: [String] = path.pathComponents()
@@ -36,7 +38,7 @@ struct IgnoreRules {
         }
     }
 
-    /// The rules of a directory alone, given the names in its absolute path.
+    /// Loads only the directory's own rules, given the components of its absolute path.
     init(startingAt names: [String]) throws(CoterieError) {
         directory = names
         try load()

@@ -1,4 +1,5 @@
 // Reads a job's input in chunks, and decompresses it on the way.
+import EventLoop
 import Glibc
 import Model
 import ScatterCore
@@ -63,7 +64,7 @@ package final class InputSource: @unchecked Sendable {
     }
 
     private func detect() throws(CoterieError) {
-        // A slow producer's short first line must not be held back.
+        // Read only as much as detection needs, so that a slow producer's short first line is not held back.
         while !hasEnded, Compression.isUndecided(by: pending) { pending += try readRaw() }
         mustDetect = false
         guard let format = Compression(beginning: pending), formats.contains(format) else { return }

@@ -11,7 +11,8 @@ package enum LocalShard: Sendable {
     /// A shard for each row, and the files of each path that the rows name.
     indirect case rows(SampleSheet, [SampleSheet.NamedPath.Key: [TreeFile]])
 
-    /// How many shards it stands for, before a grid.
+    /// The number of shards that this value stands for. In a job with a parameter grid, each of them runs once for
+    /// every combination of parameters.
     package var count: Int { if case .rows(let sheet, _) = self { sheet.rowCount } else { 1 } }
 
     /// Lists the contents of the folders among the files.
@@ -64,8 +65,10 @@ package enum LocalShard: Sendable {
         }
     }
 
-    /// Refuses files that would replace a different shipped file.
-    /// - Parameter withAttributes: add each single file's mode and time to its head.
+    /// Checks the shards' files against the files that are shipped to every leaf. Throws if a shard's file would
+    /// replace a shipped file with different content.
+    /// - Parameter withAttributes: if true, records the mode and modification time in the header of each shard that is
+    ///   a single file.
     package static func prepare(_ shards: [LocalShard], beside shipped: [TreeFile], withAttributes: Bool)
         throws(CoterieError) -> [LocalShard]
     {

@@ -1,4 +1,4 @@
-// The returned files that were left out because another shard had written the same name.
+// Records the output files that were not delivered because another shard had written a file of the same name.
 import Model
 
 package struct NameClashes: Sendable {
@@ -8,14 +8,14 @@ package struct NameClashes: Sendable {
     package init() {}
 
     /// - Parameters:
-    ///   - name: quoted.
+    ///   - name: the file's path, already quoted.
     ///   - first: the shard that keeps the name.
     package mutating func add(_ name: String, first: String, second: String) {
         if count == 0 { self.first = "\(first) and \(second) both wrote \(name)" }
         count += 1
     }
 
-    /// Nil if there was no clash.
+    /// The error that reports the clashes; nil if there was none.
     package var error: CoterieError? {
         first.map { first in
             CoterieError(

@@ -4,9 +4,10 @@ import Glibc
 import Model
 import Transport
 
-/// A shard's archive is unpacked into a hidden directory and checked. Only then are its files renamed into place, so each appears
-/// whole, and a damaged archive changes nothing. Files from before the job are replaced. No link is followed. Of two shards that
-/// write one name the first keeps it, and ``clashes`` has the reason why the delivery has failed.
+/// A shard's archive is unpacked into a hidden directory and checked. Only then are its files renamed into place, so
+/// each appears whole, and a damaged archive changes nothing. Files from before the job are replaced. No link is
+/// followed. If two shards write the same name, the first shard's file is kept, and ``clashes`` records the conflict so
+/// that the caller can report the delivery as failed.
 ///
 /// Calls block. Make them on any thread, one at a time, including those of the installations.
 package final class OutputFolder: @unchecked Sendable {
@@ -15,9 +16,9 @@ package final class OutputFolder: @unchecked Sendable {
         var isDirectory: Bool
     }
 
-    /// Stands for the merge in place of a shard's number.
+    /// The shard number that stands for the merge command.
     package static let merge = -1
-    /// The search for other files ends after so many.
+    /// The search for files that the job did not write stops after this many entries.
     private static let visitLimit: Int = 10_000
 
     package private(set) var clashes: NameClashes = NameClashes()
@@ -34,7 +35,8 @@ package final class OutputFolder: @unchecked Sendable {
         guard access(path, W_OK) == 0, case let top = open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC), top >= 0 else {
             throw CoterieError(.badInput, "cannot write into \(path): \(errnoText())")
         }
-        (self.path, self.top) = (path, top)
+        self.path = path
+        self.top = top
         self.describe = { $0 == OutputFolder.merge ? "the merge" : describe($0) }
     }
 
@@ -47,15 +49,16 @@ package final class OutputFolder: @unchecked Sendable {
 
     /// Installs whole archives, one after another, through one hidden directory.
     package func install(_ archives: [(shard: Int, bytes: [UInt8])]) throws(CoterieError) {
-        let staging: Staging = try Staging(self)
+        let staging = try Staging(self)
         for (shard, bytes) in archives {
-            let installation: Installation = try Installation(in: staging, shard: shard)
+            let installation = try Installation(in: staging, shard: shard)
             try installation.take(bytes)
             try installation.finish()
         }
     }
 
-    /// For a strict job that has delivered all: an error if it has returned no file, or the directory has others.
+    /// The error to report for a job with `--strict` once all its files are installed. It is an error if the job has
+    /// returned no file, or if the directory also has other files. Nil otherwise.
     package func doubt() -> CoterieError? {
         guard owners.values.contains(where: { !$0.isDirectory }) else {
             return CoterieError(
@@ -66,7 +69,8 @@ package final class OutputFolder: @unchecked Sendable {
         }
     }
 
-    /// A warning if the directory has other files than those installed, since they may pass for results. Hidden ones do not count.
+    /// A warning if the directory has files that this job did not write, because they could be mistaken for results.
+    /// Hidden files are ignored.
     package func otherFilesWarning() -> String? {
         var (folders, others, visits): ([String], [String], Int) = ([""], [], 0)
         while let folder = folders.popLast(), visits < OutputFolder.visitLimit {
@@ -92,7 +96,7 @@ package final class OutputFolder: @unchecked Sendable {
         return "\(path) also has \(count) that this job did not write: \(names.joined(separator: ", "))"
     }
 
-    /// A hidden directory, which goes with the last installation that uses it.
+    /// A hidden staging directory, which is removed when the last installation that uses it ends.
     fileprivate final class Staging {
         let folder: OutputFolder
         let name: String = ".coterie-" + hexadecimal(UInt64.random(in: 0 ... .max))
@@ -118,7 +122,7 @@ package final class OutputFolder: @unchecked Sendable {
 
     private var cannotWrite: CoterieError { CoterieError(.failed, "cannot write into \(path): \(errnoText())") }
 
-    /// Releasing it before ``finish()`` discards what it has taken.
+    /// The installation of one archive. Releasing it before ``finish()`` discards the files that it has unpacked.
     package final class Installation: @unchecked Sendable {
         /// Nil once the installation has ended.
         private var staging: Staging?
@@ -138,7 +142,7 @@ package final class OutputFolder: @unchecked Sendable {
 
         package func take(_ bytes: [UInt8]) throws(CoterieError) { try writer.take(bytes) }
 
-        /// Call it once, after the last bytes.
+        /// Checks the unpacked files and moves them into place. Call this once, after the last bytes.
         package func finish() throws(CoterieError) {
             guard let staging else { preconditionFailure("an installation is finished once") }
             var left: [TreeWriter.Written] = writer.written
@@ -156,7 +160,8 @@ package final class OutputFolder: @unchecked Sendable {
         }
     }
 
-    /// Leaves out the names that another shard has, and all that is below them.
+    /// Returns the items without those whose names another shard has already written, and without everything below
+    /// those names.
     private func withoutClashes(_ items: [TreeWriter.Written], of shard: Int) -> [TreeWriter.Written] {
         var folders: [[UInt8]] = []
         return items.filter { item in
@@ -176,9 +181,9 @@ package final class OutputFolder: @unchecked Sendable {
         guard parent >= 0 else { return }
         defer { close(parent) }
         guard let kind = fileKind(of: item.name, in: parent), (kind == S_IFDIR) != item.isDirectory else { return }
-        let obstacle: String = kind == S_IFDIR ? "a directory" : kind == S_IFLNK ? "a link" : "a file"
+        let blocker: String = kind == S_IFDIR ? "a directory" : kind == S_IFLNK ? "a link" : "a file"
         throw CoterieError(
-            .conflict, "cannot install \(shown(item)) of \(describe(shard)): \(obstacle) has that name",
+            .conflict, "cannot install \(shown(item)) of \(describe(shard)): \(blocker) has that name",
             hint: "remove it, or choose another --out")
     }
 

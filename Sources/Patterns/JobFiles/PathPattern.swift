@@ -2,7 +2,8 @@
 import Glibc
 import Model
 
-/// A pattern for each name in a path. `**` stands for any number of names; at the end, for at least one.
+/// A pattern with one part for each path component. `**` stands for any number of components; at the end, for at least
+/// one.
 struct PathPattern {
     let parts: [String]
 
@@ -13,7 +14,7 @@ struct PathPattern {
 
     func matches(_ path: ArraySlice<String>) -> Bool {
         var (part, name) = (0, path.startIndex)
-        // After a mismatch, the latest `**` takes one more name. Earlier ones never need to.
+        // After a mismatch, the latest `**` consumes one more component. Earlier `**` parts never need to backtrack.
         var retry: (part: Int, name: Int)?
         while name < path.endIndex {
             if part < parts.count, parts[part] == "**" {

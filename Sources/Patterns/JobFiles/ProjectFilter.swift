@@ -1,16 +1,16 @@
 // Decides which entries of a project's directories `--workdir` ships.
 import Model
 
-/// The filter for one directory. In a repository git decides: what it tracks or does not ignore is shipped. Elsewhere, and if
-/// git does not answer, ``IgnoreRules`` do.
+/// The filter for one directory. In a git repository, a file is shipped if git tracks it or does not ignore it. Outside
+/// a repository, or if git cannot be run, ``IgnoreRules`` decide.
 struct ProjectFilter {
     /// Git's view of the tree below one directory, in relative paths.
     private struct Listing {
         /// Files, links, submodules and nested repositories.
         var files: Set<[UInt8]> = []
-        /// The directories that contain them.
+        /// The directories that contain any of `files`.
         var parents: Set<[UInt8]> = []
-        /// Directories that a rule names. Others are shipped even if they are empty.
+        /// The directories that an ignore rule matches. Other directories are shipped even if they are empty.
         var ignored: Set<[UInt8]> = []
         /// The files in lower case. With `core.ignorecase`, git lists a file as its index spells it, and not as the disk does.
         var folded: Set<[UInt8]> = []
@@ -21,13 +21,15 @@ struct ProjectFilter {
             parents = Listing.parents(of: files)
             guard !onlyTracked else { return }
             folded = Set(files.map(Listing.fold))
-            // Git also prints a directory that only contains ignored files, but then with those files.
+            // Git's list of ignored paths also includes a directory that no rule matches, if it contains only ignored
+            // files. Git then lists those files too. So a listed path with listed contents is not itself ignored, and
+            // is removed here.
             let paths: [ArraySlice<UInt8>] = try git.files(["--others", "--ignored", "--directory"], in: directory)
             ignored = Set(paths.map(Listing.path))
             ignored.subtract(Listing.parents(of: ignored))
         }
 
-        /// Git folds only ASCII.
+        /// Converts ASCII letters to lower case, which is the only case folding that git does.
         static func fold(_ path: [UInt8]) -> [UInt8] { path.map { (65...90).contains($0) ? $0 + 32 : $0 } }
 
         private static func path(_ printed: ArraySlice<UInt8>) -> [UInt8] {
@@ -47,17 +49,19 @@ struct ProjectFilter {
         }
     }
 
-    /// Absolute, without links.
+    /// The directory's absolute path, without links.
     private var directory: String
     private var listing: Listing?
-    /// The directory's path in the listing, with a slash unless it is empty.
+    /// The directory's path in the listing, with a trailing slash unless it is empty.
     private var prefix: [UInt8] = []
-    /// Decides about what the listing does not have.
+    /// The ignore rules for entries that git's listing does not cover.
     private var rules: IgnoreRules?
-    /// The listing has only the tracked files, so its silence about a directory does not mean that it is wanted.
+    /// Whether the listing has only the tracked files, because the repository ignores this directory. Untracked entries
+    /// are then judged by `rules`.
     private var isPartial = false
 
-    /// If the repository ignores the directory itself, its rules do not count, because the user has asked for the directory.
+    /// Creates the filter for a directory. If the repository ignores the directory itself, the ignore rules from above
+    /// it are not applied, because the user has explicitly asked for the directory.
     /// - Parameter directory: absolute, without links.
     init(in directory: String, warnings: inout [String]) throws(CoterieError) {
         self.directory = directory

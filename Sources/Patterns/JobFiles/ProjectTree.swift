@@ -33,14 +33,17 @@ package struct TreeFile: Hashable, Sendable {
     }
 }
 
-/// The initializers block. Links are never followed below a directory that the user has named: one that stays inside it is kept,
-/// with a relative target, and any other is left out with a warning. In a command's output, such a link is replaced by its content.
+/// A list of files to ship or return. The initializers block. Links are never followed below a directory that the user
+/// has named: a link that stays inside the directory is kept, with a relative target, and any other link is left out
+/// with a warning. In a command's output, a link that leads outside is replaced by its content.
 package struct ProjectTree: Sendable {
-    /// Sorted by the bytes of their paths, so a directory precedes its contents. Hard links come last.
+    /// The files, sorted by the bytes of their paths, so that a directory precedes its contents. Hard links come last.
     package private(set) var files: [TreeFile] = []
-    /// What was left out although no `.gitignore` says so, each with its remedy.
+    /// Warnings, each with its remedy, such as those about files that were left out although no `.gitignore` excludes
+    /// them.
     package private(set) var warnings: [String] = []
-    /// The warnings about what the user may have meant to ship. Keys, sockets and base names are not among them.
+    /// The subset of ``warnings`` about files that the user may have meant to ship, which are errors in a strict job.
+    /// It excludes the warnings about keys, sockets and ambiguous base names.
     package private(set) var doubts: [String] = []
 
     private static let fileLimit = 1_000_000
@@ -48,31 +51,34 @@ package struct ProjectTree: Sendable {
     private static let pipeBytes = 256 << 20
 
     private var base: String?
-    /// Paths are bytes here, because strings equate different spellings of one accent.
+    /// The files found so far, by path. Paths are bytes, because strings treat different Unicode forms of an accented
+    /// letter as equal.
     private var listed: [[UInt8]: TreeFile] = [:]
 
-    /// The links that stay links, and lead to something on this machine.
+    /// The links that are shipped as links, and whose target exists on this machine.
     private var links: [(shown: String, place: [UInt8], target: [UInt8])] = []
 
     /// A directory that is being listed.
     private struct Folder {
-        /// As the user wrote it.
+        /// The directory's path as the user wrote it.
         var shown: String
-        /// The names in its absolute path.
+        /// The components of the directory's absolute path.
         var root: [String]
-        /// Its path in the tree.
+        /// The directory's path in the shipped tree.
         var place: [String]
-        /// What a command has written: nothing in it is private, and links may lead to results elsewhere.
+        /// Whether the directory is a command's output. If so, keys and `.git` are not filtered out, and links may lead
+        /// to results elsewhere.
         var isOutput = false
         var isShard: Bool = false
-        /// The folders whose links have led here.
+        /// The folders whose links have led to this one, for detecting cycles.
         var outer: [[String]] = []
     }
 
-    /// What a job ships. Folders lose `.git` and Coterie's keys; only `workdir` also loses what git ignores.
+    /// Lists the files that a job ships. `.git` and Coterie's keys are left out of all folders, and files that git
+    /// ignores are left out of `workdir` only.
     /// - Parameters:
-    ///   - paths: files and folders. Each is placed at its ``shippedPath(of:)``, and a file also under its base name, unless
-    ///     something else has or wants that name.
+    ///   - paths: files and folders. Each is placed at its ``shippedPath(of:)``. A file such as `data/a.txt` is also
+    ///     placed under its base name, `a.txt`, unless several files would get that name.
     ///   - base: where relative paths start, if not in the current directory.
     package init(workdir: String? = nil, files paths: [String] = [], base: String? = nil) throws(CoterieError) {
         self.base = base
@@ -92,9 +98,10 @@ package struct ProjectTree: Sendable {
         listed = [:]
     }
 
-    /// One file or folder of a shard. The folders above its place get no entries.
+    /// Lists one file or folder of a shard, which the leaf gets at `place`. The parent folders of `place` get no
+    /// entries.
     init(_ path: String, at place: String) throws(CoterieError) {
-        guard let resolved = resolvedPath(path), let info = fileStatus(resolved), access(resolved, R_OK) == 0 else {
+        guard let resolved = realPath(path), let info = fileStatus(resolved), access(resolved, R_OK) == 0 else {
             throw cannotRead(path.debugDescription)
         }
         let names: [String] = place.pathComponents()
@@ -136,7 +143,7 @@ package struct ProjectTree: Sendable {
     private func located(_ path: String) -> String { path.isAbsolutePath ? path : base.map { $0 + "/" + path } ?? path }
 
     private static func directory(_ path: String) throws(CoterieError) -> String {
-        guard let resolved = resolvedPath(path) else { throw cannotRead(path) }
+        guard let resolved = realPath(path) else { throw cannotRead(path) }
         guard fileStatus(resolved)?.kind == S_IFDIR else {
             throw CoterieError(.badInput, "\(path) is not a directory", hint: "ship a single file with --file")
         }
@@ -147,7 +154,7 @@ package struct ProjectTree: Sendable {
         files = listed.sorted { $0.key.lexicographicallyPrecedes($1.key) }.map(\.value)
     }
 
-    /// Ends the listing, and makes the doubts warnings.
+    /// Adds a warning for each link whose target is not shipped, and then appends ``doubts`` to ``warnings``.
     private mutating func findLinksWithoutTarget() {
         for link in links where listed[link.target] == nil {
             guard case .link? = listed[link.place]?.entry.kind else { continue }
@@ -162,7 +169,8 @@ package struct ProjectTree: Sendable {
 
     // MARK: - What the user has named
 
-    /// Follows links, and ships even a key. False for a folder.
+    /// Adds a path that the user has named. Follows links, and ships the file even if it is a key. Returns false for a
+    /// folder.
     private mutating func addNamed(_ path: String, at place: [String]) throws(CoterieError) -> Bool {
         guard let info = fileStatus(path, followingLinks: true), access(path, R_OK) == 0 else {
             throw cannotRead("the file \(path)")
@@ -178,13 +186,13 @@ package struct ProjectTree: Sendable {
             try list(Folder(shown: path, root: root.pathComponents(), place: place), at: [], nil)
             return false
         }
-        if info.kind == S_IFREG, info.st_size > 0, let resolved = resolvedPath(path) {
+        if info.kind == S_IFREG, info.st_size > 0, let resolved = realPath(path) {
             try add(place[...], .file(bytes: UInt64(info.st_size)), info, from: .path(resolved))
         } else {
             // A pipe or a file in /proc does not tell its size.
             let bytes: [UInt8] = try readFile(path, limit: ProjectTree.pipeBytes)
             let isEmptyFile: Bool = bytes.isEmpty && info.kind == S_IFREG
-            let source: TreeFile.Source = isEmptyFile ? .path(resolvedPath(path) ?? path) : .bytes(bytes)
+            let source: TreeFile.Source = isEmptyFile ? .path(realPath(path) ?? path) : .bytes(bytes)
             try add(place[...], .file(bytes: UInt64(bytes.count)), info, from: source)
         }
         return true
@@ -216,13 +224,15 @@ package struct ProjectTree: Sendable {
         }
         guard let entries = DirectoryEntry.all(in: directory) else { throw cannotRead(shownDirectory) }
         for entry in entries where entry.name != ".git" || folder.isOutput {
-            let (name, path, shown) = (entry.name, directory + entry.name, shownDirectory + "/" + entry.name)
+            let name = entry.name
+            let path = directory + entry.name
+            let shown = shownDirectory + "/" + entry.name
             guard entry.isUTF8 else {
                 if filter?.ships(entry, isDirectory: entry.mayBeDirectory) == false { continue }
                 throw DirectoryEntry.misnamed(shown)
             }
             guard let info = fileStatus(path) else {
-                // It was deleted meanwhile.
+                // The entry was deleted after the directory was read.
                 if errno == ENOENT { continue }
                 throw cannotRead(shown)
             }
@@ -241,7 +251,7 @@ package struct ProjectTree: Sendable {
             case S_IFLNK:
                 guard let written = linkTarget(path) else { throw cannotRead(shown) }
                 if let target = ProjectTree.target(written, of: path, root: folder.root, inner: inner),
-                    !folder.isOutput || resolvedPath(path) != nil
+                    !folder.isOutput || realPath(path) != nil
                 {
                     try add(place, .link(to: target), info, from: .path(path))
                     note(link: path, shown: shown, at: place, in: folder)
@@ -261,7 +271,7 @@ package struct ProjectTree: Sendable {
     }
 
     private mutating func note(link path: String, shown: String, at place: ArraySlice<String>, in folder: Folder) {
-        guard !folder.isOutput, let inner = resolvedPath(path)?.pathComponents().dropFirst(folder.root.count),
+        guard !folder.isOutput, let inner = realPath(path)?.pathComponents().dropFirst(folder.root.count),
             !inner.isEmpty
         else { return }
         let target: String = (folder.place + inner).joined(separator: "/")
@@ -276,23 +286,24 @@ package struct ProjectTree: Sendable {
                 .badInput, "\(shown.debugDescription) is a link to \(written.debugDescription), which \(why)",
                 hint: "link to the absolute path of a result, or write a copy")
         }
-        guard let resolved = resolvedPath(path), let info = fileStatus(resolved), access(resolved, R_OK) == 0 else {
+        guard let resolved = realPath(path), let info = fileStatus(resolved), access(resolved, R_OK) == 0 else {
             throw refusal("cannot be read: \(errnoText())")
         }
         if info.kind == S_IFREG {
             return try add(place, .file(bytes: UInt64(info.st_size)), info, from: .path(resolved))
         }
         guard info.kind == S_IFDIR else { throw refusal("is a socket, a pipe or a device") }
-        let (root, outer): ([String], [[String]]) = (resolved.pathComponents(), folder.outer + [folder.root])
+        let root: [String] = resolved.pathComponents()
+        let outer: [[String]] = folder.outer + [folder.root]
         guard !outer.contains(where: { $0.starts(with: root) }) else { throw refusal("contains the link") }
         try add(place, .directory, info, from: .path(resolved))
         try list(Folder(shown: shown, root: root, place: Array(place), isOutput: true, outer: outer), at: [], nil)
     }
 
-    /// A target that means the same in a copy of the folder, or nil if the link leads out of it.
+    /// A link target that has the same meaning in a copy of the folder; nil if the link leads out of the folder.
     private static func target(_ written: String, of link: String, root: [String], inner: [String]) -> String? {
         let isPlain: Bool = TreeWriter.staysInside(written, depth: inner.count)
-        guard let resolved = resolvedPath(link)?.pathComponents() else { return isPlain ? written : nil }
+        guard let resolved = realPath(link)?.pathComponents() else { return isPlain ? written : nil }
         guard resolved.starts(with: root, by: { $0.utf8.elementsEqual($1.utf8) }) else { return nil }
         if isPlain { return written }
         let names: [String] = inner.map { _ in ".." } + resolved.dropFirst(root.count)
@@ -311,9 +322,9 @@ package struct ProjectTree: Sendable {
         let path: String = place.joined(separator: "/")
         if let old = listed[Array(path.utf8)] {
             if old.source.isSame(as: source) || old.entry.kind == .directory && kind == .directory { return }
-            // What the user names replaces a link to it.
+            // A file that the user has named may replace a link to that same file. Any other duplicate is an error.
             guard case .link = old.entry.kind, case .path(let link) = old.source,
-                resolvedPath(link).map(TreeFile.Source.path) == source
+                realPath(link).map(TreeFile.Source.path) == source
             else {
                 throw CoterieError(
                     .badInput, "two files of the name \(path)", hint: "rename one, or ship their folders")

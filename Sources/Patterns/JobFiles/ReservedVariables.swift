@@ -1,5 +1,6 @@
-// The names that a column of a sample sheet must not have. A sheet is data, often somebody else's. These variables would let it
-// choose the code that runs, or the shell would replace their values.
+// The names that a column of a sample sheet must not have. A sample sheet is a table with one row for each shard, and
+// each column becomes an environment variable. A sheet is often somebody else's data, so it must not set variables that
+// choose the code that runs. Variables that the shell would overwrite are refused too.
 
 enum ReservedVariables {
     private static let names: Set<String> = [
@@ -22,7 +23,7 @@ enum ReservedVariables {
         "COTERIE_", "LD_", "BASH_", "LC_", "MALLOC_", "PYTHON", "PERL5", "R_PROFILE", "R_ENVIRON", "R_LIBS", "GIT_",
         "SSL_CERT_", "XDG_",
     ]
-    /// Programs read these in either case.
+    /// The proxy variables, which programs read in both lower and upper case.
     private static let proxies: Set<String> = ["http_proxy", "https_proxy", "ftp_proxy", "all_proxy", "no_proxy"]
 
     static func contains(_ name: String) -> Bool {

@@ -1,5 +1,6 @@
-// The files that the shards of jobs have returned, as the one folder that `--out` would make of them. It lists them, and says where
-// their content is. Its order does not depend on which shard has written what.
+// An in-memory index of the files that the shards of one or more jobs have returned. It presents them as a single
+// folder, like the one that `--out` would write, and records where each file's content is. The order of its entries
+// does not depend on which shard wrote which file.
 import Glibc
 import Model
 import Wire
@@ -8,9 +9,9 @@ import Wire
 package final class ReturnedTree {
     /// The archive that has a file.
     package struct Origin: Equatable {
-        /// The number of the job, among those that make the tree.
+        /// The index of the job in the list of jobs whose files form this tree.
         package let job: Int
-        /// Nil for the merge.
+        /// The shard that returned the archive; nil for the merge.
         package let shard: Int?
 
         package init(job: Int, shard: Int?) {
@@ -23,28 +24,44 @@ package final class ReturnedTree {
         package let kind: TarEntry.Kind
         package let mode: UInt32
         package let origin: Origin
-        /// Where the content is, in the terms of whoever has added it.
+        /// The position of the file's content. Its meaning is up to the caller of ``ReturnedTree/add(_:from:at:)``.
         package let offset: Int
+        /// Another archive that has a different file with this path.
+        fileprivate var rival: Origin?
+
+        fileprivate init(kind: TarEntry.Kind, mode: UInt32, origin: Origin, offset: Int) {
+            self.kind = kind
+            self.mode = mode
+            self.origin = origin
+            self.offset = offset
+        }
 
         package func entry(at path: String) -> TarEntry { TarEntry(path: path, kind: kind, mode: mode) }
     }
 
     private static let linkLimit: Int = 40
 
-    /// The first is the top.
+    /// All files and directories. The first item is the top directory.
     private var items: [Item] = [Item(kind: .directory, mode: 0o755, origin: Origin(job: 0, shard: nil), offset: 0)]
-    /// By the number of a directory. Names are bytes, because strings equate different spellings of one accent.
+    /// Maps a directory's index in `items` to the indexes of its entries, by name. Names are bytes, because strings
+    /// treat different Unicode forms of an accented letter as equal.
     private var children: [Int: [[UInt8]: Int]] = [:]
     private let describe: (Origin) -> String
+    private let areEqual: (Item, Item) -> Bool
 
-    package init(describe: @escaping (Origin) -> String) { self.describe = describe }
+    /// - Parameter areEqual: whether two entries with one path count as one.
+    package init(areEqual: @escaping (Item, Item) -> Bool = { _, _ in false }, describe: @escaping (Origin) -> String) {
+        self.areEqual = areEqual
+        self.describe = describe
+    }
 
     package var isEmpty: Bool { items.count == 1 }
 
-    /// Throws if the path is taken, unless both are folders.
+    /// Adds an archive entry. Two files with one path are only noted, for ``requireUnique(_:at:)``. Any other clash is
+    /// thrown, because it leaves open which paths exist.
     package func add(_ entry: TarEntry, from origin: Origin, at offset: Int) throws(CoterieError) {
         let names: [String] = entry.path.pathComponents().filter { $0 != "." }
-        var item: Item = Item(kind: entry.kind, mode: entry.mode & 0o777, origin: origin, offset: offset)
+        var item = Item(kind: entry.kind, mode: entry.mode & 0o777, origin: origin, offset: offset)
         var isPlain: Bool = !entry.path.isAbsolutePath && !names.contains("..")
         switch entry.kind {
         case .hardLink(let target):
@@ -68,15 +85,25 @@ package final class ReturnedTree {
                 items.append(new)
                 continue
             }
-            guard items[known].kind == .directory, new.kind == .directory else {
-                throw CoterieError(
-                    .conflict,
-                    "\(describe(items[known].origin)) and \(describe(origin)) both wrote "
-                        + names[...depth].joined(separator: "/").debugDescription,
-                    hint: "put the input's name, or with --index $COTERIE_SHARD, into the file's name")
+            switch (items[known].kind, new.kind) {
+            case (.directory, .directory): parent = known
+            case (.file, .file):
+                if items[known].rival == nil, !areEqual(items[known], new) { items[known].rival = origin }
+            case (.link, .link) where areEqual(items[known], new): break
+            default: throw clash(of: items[known], with: origin, at: names[...depth].joined(separator: "/"))
             }
-            parent = known
         }
+    }
+
+    /// Throws if another archive has a file with the path of this item.
+    package func requireUnique(_ item: Item, at path: String) throws(CoterieError) {
+        if let rival = item.rival { throw clash(of: item, with: rival, at: path) }
+    }
+
+    private func clash(of item: Item, with rival: Origin, at path: String) -> CoterieError {
+        CoterieError(
+            .conflict, "\(describe(item.origin)) and \(describe(rival)) both wrote \(path.debugDescription)",
+            hint: "put the input's name, or with --index $COTERIE_SHARD, into the file's name")
     }
 
     private func find(_ path: String, followingLinks: Bool) -> Int? {
@@ -104,10 +131,10 @@ package final class ReturnedTree {
         return way.last.flatMap { wantsDirectory && items[$0].kind != .directory ? nil : $0 }
     }
 
-    /// What the path leads to.
+    /// The item at this path, following links; nil if there is none.
     package subscript(path: String) -> Item? { find(path, followingLinks: true).map { items[$0] } }
 
-    /// Everything below a folder, each folder before its contents. The paths start there.
+    /// Everything below a folder, each folder before its contents. The paths are relative to that folder.
     package func contents(of folder: String) -> [(path: String, item: Item)] {
         var found: [(path: String, item: Item)] = []
         var pending: [(path: String, number: Int)] = find(folder, followingLinks: true).map { [("", $0)] } ?? []
@@ -120,7 +147,7 @@ package final class ReturnedTree {
         return found
     }
 
-    /// Whether a link at this path below a folder leads to a place in that folder.
+    /// Whether a link to `target` stays inside a folder. `path` is the link's own path, relative to that folder.
     package static func staysInside(_ target: String, at path: String) -> Bool {
         TreeWriter.staysInside(target, depth: path.pathComponents().count - 1)
     }

@@ -1,5 +1,5 @@
-// The sheet of `--rows`. Its first row names the variables, and each further row is a shard. Nothing here touches a file.
-// A row takes many times its text as a value, so rows are checked once, and read again when they are needed.
+// The sheet of `--rows`. Its first row names the variables, and each further row is a shard. This type does no I/O. A
+// parsed row takes many times the memory of its text, so rows are checked once, and parsed again when they are needed.
 import Model
 import ScatterCore
 
@@ -7,12 +7,13 @@ package struct SampleSheet: Sendable {
     /// A file or folder that a cell names.
     package struct NamedPath: Hashable, Sendable {
         package var column: String
-        /// As the cell has it.
+        /// The path as it is written in the cell.
         package var path: String
-        /// Relative to the leaf's working directory.
+        /// Where the leaf gets the file, relative to its working directory.
         package var place: String
 
-        /// Bytes, because strings equate different spellings of one accent.
+        /// The path and the place as bytes, because strings treat different Unicode forms of an accented letter as
+        /// equal.
         package typealias Key = [[UInt8]]
         package var key: Key { [Array(path.utf8), Array(place.utf8)] }
     }
@@ -20,7 +21,7 @@ package struct SampleSheet: Sendable {
     package struct Row: Sendable {
         package var line: Int
         package var bundle: ShardBundle
-        /// In the order of the columns, each place once.
+        /// The files that the row names, in the order of the columns and without duplicate places.
         package var paths: [NamedPath] = []
     }
 
@@ -44,18 +45,19 @@ package struct SampleSheet: Sendable {
     package var rows: Rows { Rows(sheet: self) }
     package var hasFileColumns: Bool { !fileColumns.isEmpty }
 
-    /// Stands before the first row, once all are checked.
+    /// The parser, positioned at the first row after the header. Copies of it are used to read the rows.
     private var text: DelimitedText
-    /// The first warning that a row may not be what it seems.
+    /// The first warning that a row may have been misread. In a strict job it is an error.
     private var doubt: String?
-    /// The names as the sheet has them, up to the last column with a name. Empty for a column that has none.
+    /// The column names as written in the sheet, up to the last column with a name. A column without a name has an
+    /// empty string.
     private var titles: [String] = []
     private var variables: [String] = []
     private var fileColumns: Set<Int> = []
-    /// The kinds of oddities that have been reported.
+    /// The kinds of warning that have been reported, so that each is reported only once.
     private var reported: Set<String> = []
 
-    /// - Parameter name: of the file, for messages.
+    /// - Parameter name: the file's name, for messages.
     package init(_ bytes: [UInt8], name: String = "the sample sheet", for spec: ScatterGatherSpec) throws(CoterieError)
     {
         guard bytes.count <= SampleSheet.byteLimit else { throw SampleSheet.tooLarge(name) }
@@ -126,7 +128,8 @@ package struct SampleSheet: Sendable {
         if !renamed.isEmpty { warnings.append("\(name): the column \(renamed.joined(separator: ", "))") }
     }
 
-    /// After the rows, whose errors tell more if the first line is not the header.
+    /// Throws if a column that the job names as a file column does not exist. Call this after checking the rows. If the
+    /// first line is not really the header, the errors about the rows explain that better.
     private func findMissing(_ wanted: [String], _ header: DelimitedText.Row) throws(CoterieError) {
         guard let missing = wanted.first(where: { $0.isEmpty || !titles.contains($0) && !variables.contains($0) })
         else { return }
@@ -135,7 +138,8 @@ package struct SampleSheet: Sendable {
             hint: "the columns are " + variables.filter { !$0.isEmpty }.prefix(30).joined(separator: ", "))
     }
 
-    /// The shell would silently give nothing for `$sample` if the column is `Sample`.
+    /// Warns if the leaf command uses a column's name in the wrong case. The shell would silently expand `$sample` to
+    /// nothing if the column is `Sample`.
     private mutating func findMisspelled(in spec: ScatterGatherSpec) {
         func isInName(_ character: Character) -> Bool { character.isLetter || character.isNumber || character == "_" }
         let parts: [Substring] = spec.leaf.split(separator: "$", omittingEmptySubsequences: false)
@@ -148,7 +152,8 @@ package struct SampleSheet: Sendable {
         }
     }
 
-    /// Each run of other characters than ASCII letters, digits and underscores becomes one underscore, except at the ends.
+    /// The variable name for a column. Each run of characters other than ASCII letters, digits and underscores becomes
+    /// one underscore, or is dropped at either end.
     private static func variable(for title: String) -> String {
         let words: [Substring] = title.split { !$0.isASCII || !$0.isLetter && !$0.isNumber && $0 != "_" }
         let name: String = words.joined(separator: "_")
@@ -159,7 +164,9 @@ package struct SampleSheet: Sendable {
         String(text.drop(while: \.isWhitespace).reversed().drop(while: \.isWhitespace).reversed())
     }
 
-    /// Where exports were concatenated, a byte order mark precedes the first name, and its quotes too.
+    /// Whether a cell equals its column's name, as in a repeated header. If several exported files were concatenated,
+    /// the first cell of a repeated header starts with a byte order mark. The parser then does not remove that cell's
+    /// quotes, so both forms are compared.
     private static func repeats(_ cell: String, title: String) -> Bool {
         guard cell.utf8.count <= title.utf8.count + 8 else { return false }
         guard cell.unicodeScalars.first == "\u{FEFF}" else { return trimmed(cell) == title }
@@ -205,7 +212,8 @@ package struct SampleSheet: Sendable {
         }
     }
 
-    /// A stray quote, as in `"5 inch`, makes one cell of everything up to the next quote. Each of its lines then has a row's delimiters.
+    /// Warns if a quoted cell seems to contain whole rows. A stray quote, as in `"5 inch`, makes one cell of everything
+    /// up to the next quote. Each line of that cell then has as many delimiters as a row.
     private mutating func findSwallowedRows(in row: DelimitedText.Row, columns: Int) {
         for (index, cell) in row.cells.enumerated() where cell.utf8.contains(where: { $0 == 10 || $0 == 13 }) {
             var counts: [Int] = cell.utf8.split(omittingEmptySubsequences: false) { $0 == 10 || $0 == 13 }.enumerated()

@@ -1,17 +1,17 @@
-// Searches shipped scripts for the variables that a job with the cache does not get.
+// Searches shipped scripts for the environment variables that are not set in a job that uses the result cache.
 import Model
 import ScatterCore
 import Transport
 
 extension TreeFile {
     private static let scriptBytes: Int = 64 << 10
-    /// The search must not delay a job with a large project.
+    /// The most bytes that are searched in total, so that the search does not delay a job with a large project.
     private static let searchedBytes: Int = 4 << 20
 
-    /// About the first small file that names such a variable. Blocks.
+    /// The warning for the first small file that names a variable which a cached job does not get. Blocks.
     package static func cacheWarning(about files: [TreeFile], for spec: ScatterGatherSpec) -> String? {
         var budget: Int = searchedBytes
-        // Those that the leaf names come first.
+        // Search the files that the leaf command names first.
         let words: Set<Substring> = Set(spec.leaf.split { $0.isWhitespace || "/'\";".contains($0) })
         func isNamed(_ file: TreeFile) -> Bool {
             file.entry.path.split(separator: "/").last.map(words.contains) ?? false

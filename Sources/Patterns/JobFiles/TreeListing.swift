@@ -1,4 +1,5 @@
-// Which entries each stretch of an unpacked archive has created. A stretch is a run of blobs that begins and ends between two entries.
+// Lists the files and directories that were unpacked from an archive, so that the tree can later be updated in place.
+// The archive is stored in blobs, and the list is grouped by *stretch*: a run of blobs that holds only whole entries.
 import Model
 import Wire
 
@@ -6,14 +7,16 @@ package struct TreeListing: Sendable {
     struct Stretch: Sendable {
         var digests: [ContentDigest] = []
         var directories: [TreeWriter.Written] = []
-        /// The directories that its entries are in, and that it does not create.
+        /// The directories that contain the stretch's entries, but that the stretch does not create.
         var parents: [[String]] = []
-        /// The other entries. They are many, so they are decoded only if they must be removed or dated again.
+        /// The entries that are not directories. There are many, so they are decoded only if they must be removed or
+        /// get new times.
         var encodedFiles: [UInt8] = []
-        /// The newest of their times, if each has kept the one that the archive gives it.
+        /// The newest modification time among the entries that are not directories. Nil if any of them was unpacked
+        /// with a time other than the one in the archive.
         var newestTime: Int64?
 
-        /// - Parameter times: how the entries were dated.
+        /// - Parameter times: the mapping from the archive's times to the times that the unpacked entries got.
         init(_ digests: [ContentDigest], items: ArraySlice<TreeWriter.Written>, times: ArrivalTimes) {
             self.digests = digests
             directories = items.filter(\.isDirectory)
@@ -67,7 +70,7 @@ package struct TreeListing: Sendable {
         }
     }
 
-    /// The last one has the archive's end.
+    /// The archive's stretches in order. The last one includes the archive's end marker.
     var stretches: [Stretch]
 
     init(_ stretches: [Stretch]) { self.stretches = stretches }
@@ -101,7 +104,7 @@ extension ByteWriter {
 extension ByteReader {
     fileprivate mutating func time() throws(WireError) -> Int64? { try bool() ? i64() : nil }
 
-    /// The mode is on the disk, and is not listed.
+    /// Reads one listed entry. The listing stores no modes, so `mode` is 0.
     fileprivate mutating func entry(isDirectory: Bool) throws(WireError) -> TreeWriter.Written {
         let path: [String] = String(decoding: try slice(max: .max), as: UTF8.self).pathComponents()
         return TreeWriter.Written(path: path, isDirectory: isDirectory, mode: 0, modified: try time())

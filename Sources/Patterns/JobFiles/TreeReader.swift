@@ -9,13 +9,13 @@ import Wire
 package final class TreeReader: @unchecked Sendable {
     private enum Item {
         case listed(TreeFile)
-        /// Not looked at yet. A directory stands for its contents too.
+        /// A path that has not been examined yet. A directory includes its contents.
         case unknown(path: String, name: String)
     }
 
     private static let chunkBytes = 64 << 10
 
-    /// What is still to come, the last one first.
+    /// The items that are still to be archived, in reverse order.
     private var pending: [Item]
     private let onLeftOut: ((_ path: String, _ reason: String) -> Void)?
     private var file: Int32 = -1
@@ -112,7 +112,7 @@ package final class TreeReader: @unchecked Sendable {
         var piece: [UInt8] = readChunk(file, limit: limit) ?? []
         if piece.isEmpty {
             if onLeftOut == nil { _ = leaveOut(filePath, errno == 0 ? "it shrank while it was read" : errnoText()) }
-            // The header has promised so many bytes.
+            // Pad with zeros, because the entry's header has already announced the file's size.
             piece = [UInt8](repeating: 0, count: limit)
         }
         left -= UInt64(piece.count)

@@ -1,16 +1,18 @@
-// Unpacks a job's archive into an empty directory, or into one that has an earlier version of it. There, the stretches that both
-// versions have stay as they are. The result is the same tree either way.
+// Unpacks a job's archive into an empty directory, or into one that has an earlier version of it. A *stretch* is a run
+// of blobs that holds only whole entries. The files of stretches that both versions have are left as they are. The
+// result is the same tree either way.
 import EventLoop
 import Glibc
 import Model
 import Wire
 
-/// If a revision throws, the directory has neither version, and the archive must be unpacked into an empty one. That happens if an entry
-/// depends on another, as a second name of a file does. Calls block. Make them on any thread, one at a time.
+/// An update can fail, for example if one entry depends on another, as a hard link does. After any error the directory
+/// holds neither version, and the archive must be unpacked into an empty directory. Calls block. Make them on any
+/// thread, one at a time.
 package final class TreeRevision: @unchecked Sendable {
     package struct Outcome: Sendable {
         package var times: ArrivalTimes
-        /// Nil if no later version can begin with this tree.
+        /// The listing from which a later version can update this tree; nil if the tree cannot be updated.
         package var listing: TreeListing?
         /// How much more of the disk a revised tree takes than before; nil if the directory was empty.
         package var growth: Int?
@@ -18,7 +20,8 @@ package final class TreeRevision: @unchecked Sendable {
 
     private enum Stretch {
         case kept(TreeListing.Stretch)
-        /// With its entries among those that the writer has written.
+        /// A newly unpacked stretch: the digests of its blobs, and the range of its entries in the writer's `written`
+        /// list.
         case new([ContentDigest], Range<Int>)
     }
 
@@ -30,17 +33,17 @@ package final class TreeRevision: @unchecked Sendable {
     private let directory: String
     private let digests: [ContentDigest]
     private let writer: TreeWriter
-    /// By the position of their first blob.
+    /// The stretches that are kept from the earlier version, by the position of their first blob.
     private var kept: [Int: TreeListing.Stretch] = [:]
     private var stretches: [Stretch] = []
-    /// The next blob, and the first blob and entry of the stretch that is being written.
+    /// The position of the next blob, and the first blob and entry of the stretch that is being written.
     private var position: Int = 0
     private var start: (blob: Int, entry: Int) = (0, 0)
     private var removedBytes: Int = 0
 
     /// - Parameters:
-    ///   - digests: those of the archive's blobs.
-    ///   - earlier: what the directory has.
+    ///   - digests: the digests of the archive's blobs.
+    ///   - earlier: the listing of the version that the directory holds; nil if the directory is empty.
     package init(of directory: String, to digests: [ContentDigest], from earlier: TreeListing?) throws(CoterieError) {
         self.directory = directory
         self.digests = digests
@@ -52,7 +55,7 @@ package final class TreeRevision: @unchecked Sendable {
 
     private var mismatch: CoterieError { CoterieError(.conflict, "the shipped files do not fit the earlier ones") }
 
-    /// Returns the stretches that are not kept.
+    /// Decides which old stretches are kept and which blobs must be read. Returns the old stretches that are not kept.
     private func plan(with old: [TreeListing.Stretch]) -> [TreeListing.Stretch] {
         var unused: [ContentDigest?: [Int]] = Dictionary(grouping: old.indices) { old[$0].digests.first }
         var next: Int = 0
@@ -81,7 +84,8 @@ package final class TreeRevision: @unchecked Sendable {
             removedBytes += diskBytes(of: files + stretch.directories)
             for file in files where !file.remove(below: top) { throw mismatch }
         }
-        // A directory that has kept entries stays, and a new stretch must name it again before them.
+        // Removing a directory fails if it still holds kept entries, and it then stays. The new archive must still list
+        // that directory before those entries, which `passKeptStretches` checks.
         for folder in old.flatMap(\.directories).reversed() { folder.remove(below: top) }
     }
 
@@ -103,6 +107,9 @@ package final class TreeRevision: @unchecked Sendable {
         try passKeptStretches()
     }
 
+    /// Takes the next bytes of an archive that has no blobs of its own. Such a tree gets no listing.
+    package func take(unlisted bytes: [UInt8]) throws(CoterieError) { try writer.take(bytes) }
+
     private func passKeptStretches() throws(CoterieError) {
         while let stretch = kept[position] {
             guard writer.isBetweenEntries, stretch.parents.allSatisfy(writer.hasDirectory),
@@ -118,7 +125,8 @@ package final class TreeRevision: @unchecked Sendable {
     /// Call it after the last of the ``wanted`` blobs.
     package func finish() throws(CoterieError) -> Outcome {
         guard writer.hasIndependentEntries || !writer.isRevising else { throw mismatch }
-        // One time from the future may move all others.
+        // If one file's modification time is in the future, ``ArrivalTimes`` may move the times of all other files too.
+        // The kept files then also need new times.
         let newest: [Int64] = kept.values.compactMap(\.newestTime)
         let datesAll: Bool =
             !kept.isEmpty
@@ -142,7 +150,7 @@ package final class TreeRevision: @unchecked Sendable {
             }
         }
         return Outcome(
-            times: writer.times, listing: writer.hasIndependentEntries ? TreeListing(listed) : nil,
+            times: writer.times, listing: writer.hasIndependentEntries && !digests.isEmpty ? TreeListing(listed) : nil,
             growth: writer.isRevising ? growth : nil)
     }
 }

@@ -1,6 +1,6 @@
-// Writes what an archive holds, for jobs and `coterie cp`. Its sender may be hostile, so the archive decides nothing about places
-// outside of the copy: every directory on the way to an entry is opened without following links, and links that lead out are
-// not created.
+// Unpacks an archive, for jobs and `coterie cp`. The sender may be hostile, so the archive must not be able to affect
+// anything outside the target directory (the *copy*). Every directory on the way to an entry is opened without
+// following links, and links that lead out of the copy are not created.
 import EventLoop
 import Glibc
 import Model
@@ -16,10 +16,10 @@ package final class TreeWriter: @unchecked Sendable {
         var modified: Int64?
 
         var name: String { path.last ?? "" }
-        /// Bytes, because strings equate different spellings of one accent.
+        /// The path as bytes, because strings treat different Unicode forms of an accented letter as equal.
         var key: [UInt8] { Array(path.joined(separator: "/").utf8) }
 
-        /// A directory goes only if it is empty.
+        /// Removes the item, and returns whether that worked. A directory is removed only if it is empty.
         @discardableResult
         func remove(below top: Int32) -> Bool {
             let parent: Int32 = JobFiles.openDirectory(path.dropLast(), below: top)
@@ -29,7 +29,8 @@ package final class TreeWriter: @unchecked Sendable {
         }
     }
 
-    /// In the archive of a layer, an entry that hides what the layers below have at its path. No real link has such a target.
+    /// The entry kind that marks a deleted path in the archive of an overlay layer (a whiteout). It is a link with an
+    /// empty target, which no real link has.
     package static let removalKind = TarEntry.Kind.link(to: "")
     private static let depthLimit = 256
 
@@ -40,11 +41,11 @@ package final class TreeWriter: @unchecked Sendable {
     private var reader = TarReader()
     private var file: Int32 = -1
     private var mode: mode_t = 0
-    /// Directories get their modes at the end, because one may forbid to write into it.
+    /// The created directories. They get their modes at the end, because a mode may forbid writing into the directory.
     private var directories: [(path: [String], mode: mode_t)] = []
     private let label: String
     private let allowedModes: UInt32
-    /// Nil for a job's archive.
+    /// Called for each entry that is left out. Nil for a job's archive, in which such an entry is an error.
     private let onLeftOut: ((_ path: String, _ reason: String) -> Void)?
     package private(set) var leftOut = 0
     /// What a job's archive has created, each path once, and a directory before its contents.
@@ -52,14 +53,15 @@ package final class TreeWriter: @unchecked Sendable {
     private var writtenIndexes: [[UInt8]: Int] = [:]
     private var setsTimes = false
     private var isLayer = false
-    /// The bytes that have been taken, and where the last entry ends among them.
+    /// The number of archive bytes taken so far, and the position at which the last entry ends.
     private var taken: Int = 0
     private var entryEnd: Int = 0
-    /// No entry so far has replaced another one, or is a second name of one.
+    /// Whether no entry so far has replaced another entry, or is a hard link to one.
     private(set) var hasIndependentEntries: Bool = true
-    /// The directory has parts of an earlier version of the archive. No entry may replace one of its files.
+    /// Whether the directory holds parts of an earlier version of the archive. If so, no entry may replace an existing
+    /// file.
     var isRevising: Bool = false
-    /// How ``finish()`` has dated shipped files.
+    /// The mapping from the archive's modification times to the times that ``finish()`` has given the files.
     package private(set) var times = ArrivalTimes([])
 
     /// Unpacks what `tar` in a container sends. Entries that cannot be copied safely are left out.
@@ -67,7 +69,9 @@ package final class TreeWriter: @unchecked Sendable {
         into place: Int32, names: (old: String, new: String)?,
         onLeftOut: @escaping (_ path: String, _ reason: String) -> Void
     ) {
-        (self.place, self.names, self.onLeftOut) = (place, names, onLeftOut)
+        self.place = place
+        self.names = names
+        self.onLeftOut = onLeftOut
         (label, allowedModes) = ("the archive from the container", 0o777)
     }
 
@@ -81,7 +85,8 @@ package final class TreeWriter: @unchecked Sendable {
         setsTimes = true
     }
 
-    /// Unpacks a layer of an overlay, which only a container will read. So its links may lead anywhere, and its times stay as they are.
+    /// Unpacks an archive as a layer of an overlay file system. Only a container will read the layer, so links may lead
+    /// anywhere. Modification times are not adjusted.
     package convenience init(layer directory: String) throws(CoterieError) {
         try self.init(into: directory)
         isLayer = true
@@ -89,7 +94,8 @@ package final class TreeWriter: @unchecked Sendable {
 
     init(into place: Int32, label: String, modes: UInt32) {
         (self.place, self.label, allowedModes) = (place, label, modes)
-        (names, onLeftOut) = (nil, nil)
+        names = nil
+        onLeftOut = nil
     }
 
     private var isForJob: Bool { onLeftOut == nil }
@@ -117,7 +123,8 @@ package final class TreeWriter: @unchecked Sendable {
     /// Whether the next bytes begin an entry.
     var isBetweenEntries: Bool { taken == entryEnd && !reader.isComplete }
 
-    /// Counts what is there already as written, so that it is dated too. Returns false if an entry has written that path.
+    /// Records an item that already exists on disk as written, so that ``finish()`` sets its time too. Returns false if
+    /// an entry has already written that path.
     func adopt(_ item: Written) -> Bool {
         guard writtenIndexes.updateValue(written.count, forKey: item.key) == nil else { return false }
         written.append(item)
@@ -145,7 +152,8 @@ package final class TreeWriter: @unchecked Sendable {
         }
         guard setsTimes else { return }
         times = ArrivalTimes(written.compactMap(\.modified))
-        // Every directory on these paths is a real one. A file system that cannot set times still gets the files.
+        // These paths contain no links to directories, so they are safe to use. Errors are ignored, so that a file
+        // system that cannot set times still gets the files.
         for item in written {
             let time: Int64 = (isLayer ? item.modified : nil) ?? times.local(item.modified)
             _ = setModificationTime(time, of: item.path.joined(separator: "/"), in: place)
@@ -186,7 +194,8 @@ package final class TreeWriter: @unchecked Sendable {
             status = file
         case TreeWriter.removalKind where isLayer: status = mknodat(parent, name, S_IFCHR, 0)
         case .link(let target):
-            // The copied object itself is one level below `place`, and a link may not lead beside it either.
+            // With `names`, the copy is not `place` itself but one entry in it. A link must stay inside that entry, so
+            // it may climb one level less.
             guard isLayer || TreeWriter.staysInside(target, depth: path.count - (names == nil ? 1 : 2)) else {
                 return try leaveOut(entry, "the link leads out of the copy, to \(target.debugDescription)")
             }
@@ -197,7 +206,8 @@ package final class TreeWriter: @unchecked Sendable {
             let other = try localPath(target)
             let otherParent = try openDirectory(other.dropLast())
             defer { close(otherParent) }
-            // A link may lead out when it stands elsewhere, so only files get second names.
+            // Create hard links only to regular files. A symbolic link could lead out of the copy from its new
+            // location.
             guard let file = other.last, fileKind(of: file, in: otherParent) == S_IFREG else {
                 return try leaveOut(
                     entry, "it is a second name of \(target.debugDescription), which is no file of the copy")
@@ -261,13 +271,15 @@ package final class TreeWriter: @unchecked Sendable {
         return directory
     }
 
-    /// Makes room for a new version. Anything else that has the name stays, and then the new one cannot be written.
+    /// Removes an existing entry of one of these kinds, so that a new version can be written. An entry of another kind
+    /// stays, and the write then fails.
     private static func remove(_ name: String, from directory: Int32, ifOneOf kinds: [mode_t]) {
         if let kind = fileKind(of: name, in: directory), kinds.contains(kind) { unlinkat(directory, name, 0) }
     }
 
-    /// Whether a link leads to a place inside of the copy. It stands `depth` directories below the top. All of these are real
-    /// directories, so a link can climb so far. Behind a name, which may be that of another link, it must not climb again.
+    /// Whether a link that is `depth` directories below the top leads to a place inside the copy. Those directories are
+    /// real ones, so the target may begin with up to `depth` times `..`. It must not have `..` after a name, because
+    /// that name may be another link.
     static func staysInside(_ target: String, depth: Int) -> Bool {
         let parts = target.pathComponents().filter { $0 != "." }
         let climbs = parts.prefix { $0 == ".." }.count
@@ -276,7 +288,7 @@ package final class TreeWriter: @unchecked Sendable {
 }
 
 extension TarEntry {
-    /// The bytes that follow its header in an archive.
+    /// The number of bytes that follow the entry's header in an archive: its content and padding.
     package var paddedBytes: Int {
         guard case .file(let size) = kind else { return 0 }
         return Int(clamping: size) &+ TarEntry.padding(after: size)

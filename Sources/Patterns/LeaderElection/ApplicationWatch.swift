@@ -11,8 +11,9 @@ struct ApplicationState: Equatable {
     /// Whether any process is left that could rely on the lease.
     var isAnyRunning: Bool
 
-    /// - Parameter wasAsked: the elector has had a request. A failing init container may then be polling for the
-    ///   leadership by exiting until its pod leads.
+    /// Reads the state from the node's JSON description of the pod. `wasAsked` is true if a container has sent the
+    /// elector an HTTP request. A failing init container then does not count as down: it may be waiting for the
+    /// leadership by asking the elector, exiting with an error, and being restarted.
     init(_ document: JSONValue, elector: String?, wasAsked: Bool) {
         let others = (document["containers"]?.arrayValue ?? []).filter { $0["name"]?.stringValue != elector }
         isAnyRunning = others.contains { $0["running"] == true && $0["mayRely"] != false }
@@ -25,7 +26,8 @@ struct ApplicationState: Equatable {
 public typealias OwnPodQuery = (_ done: @escaping (Result<JSONValue, CoterieError>) -> Void) -> Void
 
 final class ApplicationWatch {
-    /// While containers are replaced, the pod's successor waits for the next answers.
+    /// The polling interval while the pod's containers are being replaced. It is short, because the pod's successor
+    /// waits for this elector to notice the change.
     private static let updateInterval: TimeSpan = .milliseconds(25)
 
     private let timer: LoopTimer

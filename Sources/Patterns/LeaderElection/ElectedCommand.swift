@@ -4,8 +4,9 @@
 //     request sent ──────────── 3/4 ttl ──── 7/8 ttl ──────── ttl
 //                              SIGTERM       SIGKILL           the cluster may grant the lease to another
 //
-// If this process is killed, its ``TreeGuard`` kills the command's processes at once and releases the lease. If this
-// process is frozen, the guard kills them at 7/8 of the TTL.
+// A watchdog process, the guard (``TreeGuard``), covers failures of this process. If this process is killed, the guard
+// kills the command's processes at once and releases the lease. If this process is frozen, the guard kills them at 7/8
+// of the TTL.
 import PatternKit
 import Client
 import EventLoop
@@ -20,12 +21,13 @@ public struct ElectedCommandOptions: Sendable {
     public var identity: ProgramIdentity = .current
     /// When this process is asked to stop, the command gets SIGTERM and this long to end. The lease is held until then.
     public var grace: TimeSpan = .seconds(10)
-    /// How the guard releases the lease when this process was killed; nil to leave that to the lease's end.
+    /// The command with which the guard releases the lease if this process is killed. If nil, the lease is left to
+    /// expire.
     public var ifKilled: ReturnCommand?
     /// How long to wait for another holder; nil for no limit.
     public var waitLimit: TimeSpan?
-    /// How long after ``waitLimit`` the cluster's answer may come.
-    public var answerPatience: TimeSpan = .seconds(5)
+    /// Extra time after ``waitLimit`` for the cluster's answer to arrive. After that, the wait fails without an answer.
+    public var answerTimeout: TimeSpan = .seconds(5)
     /// The exit code if the wait limit passes and the command never ran.
     public var busyCode = ExitCode.deadline.rawValue
     /// Never start the command a second time.
@@ -70,7 +72,8 @@ public final class ElectedCommand: SuppliedContainer {
     /// Replaces the command's exit code.
     private var ownCode: Int32?
 
-    /// The signal for which ``stop(_:)`` is called. It decides the exit code while the command does not run.
+    /// The signal that caused the call of ``stop(_:)``. If the command is not running then, the exit code is 128 plus
+    /// this signal.
     public var stopSignal = SIGTERM
 
     public var onExit: ((Int32) -> Void)?
@@ -86,7 +89,8 @@ public final class ElectedCommand: SuppliedContainer {
         self.report = report
         var system = SystemRandomNumberGenerator()
         generator = SeededGenerator(seed: system.next())
-        // Two commands in one container are two candidates.
+        // Do not use the container's holder id, so that two `coterie elect` commands in one container compete as
+        // separate candidates.
         var identity = options.identity
         identity.holder = nil
         campaign = ElectionCampaign(
@@ -116,13 +120,13 @@ public final class ElectedCommand: SuppliedContainer {
         campaign.start()
     }
 
-    /// The campaign ends a wait only when the cluster answers.
+    /// Starts a local timeout for the wait, because the campaign notices its wait limit only when the cluster answers.
     private func limitWait() {
         guard let limit = options.waitLimit else { return }
-        let patience = limit + options.answerPatience
-        waitTimer.start(after: patience) { [weak self] in
+        let timeout = limit + options.answerTimeout
+        waitTimer.start(after: timeout) { [weak self] in
             guard let self else { return }
-            fail("the cluster did not grant \(options.election) within \(patience) (see: coterie status)")
+            fail("the cluster did not grant \(options.election) within \(timeout) (see: coterie status)")
         }
     }
 
@@ -235,7 +239,7 @@ public final class ElectedCommand: SuppliedContainer {
         }
         waitTimer.close()
         guard let child else {
-            // The lease is being released, and that ends this process with the right code.
+            // A stop is already releasing the lease, and will end this process with the right exit code.
             if isStopping { return }
             isStopping = true
             campaign.stop { [self] in

@@ -1,15 +1,16 @@
 // Takes part in an election on behalf of one pod: tries to acquire the election's lease, and renews it while it leads.
-// The end of a term counts from the time at which the request was *sent* (``LeaseLimits/relianceEnd(sent:ttl:)``). So a slow answer
-// or a frozen process can only shorten the term that this process believes in, never lengthen it.
+// A term is the time during which this process may act as the leader. Its end is computed from the time at which the
+// last successful request was *sent* (``LeaseLimits/relianceEnd(sent:ttl:)``). So a slow answer or a frozen process can
+// only shorten the term that this process believes in, never lengthen it.
 //
 //      ┌────────── lost, term over ◀─────────┐
 //      ▼                                     │
-//   standing ──granted──▶ leading ──renew every ttl/3──┘
-//      ▲  │ held: told who leads, stand again          │
+// campaigning ─granted─▶ leading ──renew every ttl/3──┘
+//      ▲  │ held: told who leads, asks again           │
 //      │  └── waits at the cluster up to ttl/3         │
 //      └────── after a pause ◀── resigned ◀────────────┘
 //
-// While the pod's application is down, the campaign is suspended: it neither stands nor renews.
+// While the pod's application is down, the campaign is suspended: it neither acquires nor renews.
 import PatternKit
 import Client
 import EventLoop
@@ -19,7 +20,7 @@ import Model
 public final class ElectionCampaign: Candidate {
     private enum State {
         case idle
-        case standing
+        case campaigning
         case leading(token: UInt64)
         /// Has released the lease, and waits so that others can get it.
         case resting
@@ -39,29 +40,32 @@ public final class ElectionCampaign: Candidate {
     private var state = State.idle
     /// Grows with each change of state. Answers to requests from an earlier state are ignored.
     private var era: UInt64 = 0
-    /// Identifies this attempt to lead. Repeated acquires carry the same text, so the cluster does not take them for
-    /// different holders. A container keeps its text: started anew after a crash, it leads on with the same token.
+    /// The holder id of this attempt to lead. Repeated acquires carry the same id, so the cluster does not take them
+    /// for different holders. A container always has the same id, so after a crash and restart it keeps leading with
+    /// the same token.
     private var holder = ""
     /// Number of renewals without an answer, and when the first of them was sent.
     private var outstanding = 0
     private var outstandingSince = MonotonicTime.zero
     private var backOff: BackOff
     private var outage = Outage()
-    private var standingSince = MonotonicTime.zero
+    private var campaignStart = MonotonicTime.zero
     private var refusedSince: MonotonicTime?
     private var isEligible = true
     /// The token of a lease that a suspended campaign may still hold.
     private var abandoned: UInt64?
-    /// The next campaign must wait: it has the same holder, so a late release would end its term.
+    /// True while the `abandoned` lease is being released. The next campaign must wait for that. It has the same holder
+    /// id and could get the same lease back, which a late release would then end.
     private var isReleasing = false
 
     public private(set) var current: ElectionView?
     public var onChange: (() -> Void)?
-    public var obstacle: CoterieError? { outage.error(now: loop.now) }
+    public var blocker: CoterieError? { outage.error(now: loop.now) }
     /// Called when our term has ended although we did not give it up. Another pod may get the lease soon after.
     public var onTermOver: (() -> Void)?
-    /// Whether all work under the lease has stopped. If so, a revoked lease is released early. Otherwise it expires,
-    /// because an app may rely on the deadline that it was told.
+    /// Returns whether all work under the lease has stopped. If so, a lease that the cluster has revoked is released at
+    /// once, so that another candidate can lead. Otherwise the lease is left to expire, because an app may rely on the
+    /// deadline that it was told.
     var hasWorkStopped: () -> Bool = { false }
     /// How long each campaign waits for another holder; nil for no limit.
     var waitLimit: TimeSpan?
@@ -101,15 +105,15 @@ public final class ElectionCampaign: Candidate {
         if case .leading(let token) = state {
             enter(.stopped)
             show(nil)
-            let patience = LoopTimer(loop: loop)
+            let timeout = LoopTimer(loop: loop)
             var once: (() -> Void)? = done
             func end() {
-                patience.close()
+                timeout.close()
                 let done = once
                 once = nil
                 done?()
             }
-            patience.start(after: .seconds(2)) { end() }
+            timeout.start(after: .seconds(2)) { end() }
             service.lease(.release(key: key, token: token), wait: nil) { _ in end() }
         } else {
             enter(.stopped)
@@ -151,7 +155,8 @@ public final class ElectionCampaign: Candidate {
 
     // MARK: - The pod's application
 
-    /// Suspends or resumes the campaign. `application` must have been read after the previous call.
+    /// Suspends or resumes the campaign, depending on whether the pod's application is down. `application` must be
+    /// fresh: it must have been requested from the node after the previous call of this method.
     func follow(_ application: ApplicationState) {
         let wasEligible = isEligible
         isEligible = application.down == nil
@@ -162,14 +167,14 @@ public final class ElectionCampaign: Candidate {
             return
         }
         guard wasEligible else {
-            // No process is left of those that were told that this pod leads.
+            // Release the lease once every process that may have been told that this pod leads has ended.
             if !application.isAnyRunning, !isReleasing { releaseAbandoned() }
             return
         }
         report("elector: the container \(container) is down, so this pod does not lead")
         switch state {
         case .leading(let token): abandoned = token
-        case .standing: break
+        case .campaigning: break
         case .idle, .resting, .suspended, .stopped: return
         }
         enter(.suspended)
@@ -190,7 +195,7 @@ public final class ElectionCampaign: Candidate {
         }
     }
 
-    // MARK: - Standing for election
+    // MARK: - Campaigning
 
     private func enter(_ next: State) {
         state = next
@@ -203,19 +208,19 @@ public final class ElectionCampaign: Candidate {
         if case .stopped = state { return }
         guard isEligible else { return enter(.suspended) }
         abandoned = nil
-        standingSince = loop.now
+        campaignStart = loop.now
         holder =
             identity.holder.map(LeaseHolder.id(ofContainer:))
             ?? "\(identity.name)/\(String(generator.next(), radix: 16))"
-        enter(.standing)
+        enter(.campaigning)
         stand()
     }
 
     private func stand() {
-        guard case .standing = state else { return }
+        guard case .campaigning = state else { return }
         let era = era
         let sent = loop.now
-        let info = LeaseHolder.info(identity.info, waited: sent - standingSince)
+        let info = LeaseHolder.info(identity.info, waited: sent - campaignStart)
         service.lease(
             .acquire(key: key, holder: holder, info: info, ttlMilliseconds: UInt64(max(ttl.milliseconds, 0))),
             wait: min(ttl / 3, waitLeft)
@@ -226,7 +231,7 @@ public final class ElectionCampaign: Candidate {
         }
     }
 
-    private var waitLeft: TimeSpan { waitLimit.map { max(standingSince + $0 - loop.now, .zero) } ?? ttl }
+    private var waitLeft: TimeSpan { waitLimit.map { max(campaignStart + $0 - loop.now, .zero) } ?? ttl }
 
     private func stood(_ result: Result<LeaseResult, CoterieError>, sent: MonotonicTime) {
         switch result {
@@ -275,7 +280,9 @@ public final class ElectionCampaign: Candidate {
         refusedSince = nil
     }
 
-    /// Tells the owner of a refusal that will last. A pod is refused for a moment while its node replays the log.
+    /// Calls `onRefused` and returns true if the cluster permanently denies this program access. Inside a pod, the
+    /// denial must last 10 s to count as permanent, because a node briefly denies its pods access while it replays its
+    /// Raft log.
     private func endsCampaign(_ error: CoterieError) -> Bool {
         guard error.code == .notAllowed, let onRefused else { return false }
         let since = refusedSince ?? loop.now
@@ -325,7 +332,7 @@ public final class ElectionCampaign: Candidate {
         case .success(.lost):
             report("elector: the lease with token \(token) is lost")
             let wasLeading = current?.isSelf ?? false
-            enter(.standing)
+            enter(.campaigning)
             show(nil)
             if wasLeading { onTermOver?() }
             guard hasWorkStopped() else { return newCampaign() }

@@ -6,10 +6,12 @@ import Model
 
 /// Takes part in an election on behalf of one pod.
 public protocol Candidate: ElectionSource {
-    /// Why the keeper of the lease does not answer or refuses; nil if it serves this candidate.
-    var obstacle: CoterieError? { get }
+    /// The current error from the server that manages the lease, such as a timeout or a refusal. Nil if requests
+    /// succeed.
+    var blocker: CoterieError? { get }
     func start()
-    /// Releases the lease if this pod holds it. `done` is called when that is known, or soon after.
+    /// Releases the lease if this pod holds it. `done` is called when the release is confirmed, or after a short
+    /// timeout.
     func stop(_ done: @escaping () -> Void)
 }
 
@@ -20,7 +22,7 @@ public final class Elector: SuppliedContainer, ProgressSource {
     private var application: (watch: ApplicationWatch, campaign: ElectionCampaign)?
     private var exitCode: Int32 = 0
     public var onExit: ((Int32) -> Void)?
-    public var hindrances: Hindrances { candidate.obstacle.map { [.cannotCampaign: $0.message] } ?? [:] }
+    public var activeNotices: ActiveNotices { candidate.blocker.map { [.cannotCampaign: $0.message] } ?? [:] }
 
     public init(
         loop: EventLoop, options: ElectorOptions, candidate: any Candidate,

@@ -16,8 +16,8 @@ public struct ElectionView: Hashable, Sendable {
     public var isSelf: Bool
     /// The fencing token of the leader's lease.
     public var token: UInt64
-    /// Do not rely on this view from this moment on: 7/8 of the TTL after the last request was sent that renewed or
-    /// confirmed the lease.
+    /// The view is invalid from this time on. If this pod leads, that is 7/8 of the TTL after it sent the last request
+    /// that acquired or renewed the lease.
     public var deadline: MonotonicTime
 
     public init(holder: String, isSelf: Bool, token: UInt64, deadline: MonotonicTime) {
@@ -123,10 +123,10 @@ public final class ElectorEndpoint {
     private let source: any ElectionSource
     private let report: Report
     private var server: HTTPServer?
-    /// Who asked for `/v1/watch`, by order of arrival.
+    /// The open `/v1/watch` requests, numbered in order of arrival.
     private var watchers: [UInt64: HTTPExchange] = [:]
     private var nextWatcher: UInt64 = 0
-    /// Fires when the view that watchers were told last runs out.
+    /// Fires at the deadline of `told`, the view that was last reported to the watchers.
     private let expiry: LoopTimer
     private var told: ElectionView?
     /// Whether any request has arrived.
@@ -201,7 +201,8 @@ public final class ElectorEndpoint {
     private func changed() {
         let now = loop.now
         let valid = ElectorAnswer.state(source.current, now).valid
-        // Watchers hear of a new leader, a new token and of doubt, but not of every renewal.
+        // Notify the watchers when the leader or the token changes, or the leader becomes unknown. A mere renewal is
+        // not reported.
         let news = valid?.holder != told?.holder || valid?.isSelf != told?.isSelf || valid?.token != told?.token
         told = valid
         if let valid {

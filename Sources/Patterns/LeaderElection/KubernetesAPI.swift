@@ -1,5 +1,5 @@
-// The API server of Kubernetes, as a pod finds it: its address in the environment, and in a directory the token of the pod's account and
-// the certificate of the authority that vouches for the server.
+// The API server of Kubernetes, as a pod finds it: its address in the environment, and in a directory the token of the
+// pod's account and the certificate of the authority that signed the server's certificate.
 import PatternKit
 import Client
 import EventLoop
@@ -9,7 +9,7 @@ import Wire
 
 public struct KubernetesAccess: Sendable {
     public var server: Endpoint
-    /// Has the files `token`, `ca.crt` and `namespace`.
+    /// The directory with the files `token`, `ca.crt` and `namespace`.
     public var directory: String
     public var namespace: String
 
@@ -55,14 +55,14 @@ final class KubernetesAPI {
         client = HTTPClient(loop: loop, server: access.server, tls: tls)
     }
 
-    /// Sends a request, when there is none open. Calls back once, and never after ``close()``.
+    /// Sends a request. No other request may be in progress. Calls back once, and never after ``close()``.
     func send(
         _ method: String, _ path: String, type: String = "application/json", body: JSONValue? = nil, timeout: TimeSpan,
         then: @escaping (Result<Answer, CoterieError>) -> Void
     ) {
         let token: [UInt8]
         do throws(CoterieError) {
-            // Kubernetes replaces the token while the pod runs.
+            // Read the token for each request, because Kubernetes replaces it while the pod runs.
             token = try readFile(access.directory + "/token", limit: 65_536).filter { $0 > 32 }
         } catch {
             return loop.beforeWaiting { then(.failure(error)) }

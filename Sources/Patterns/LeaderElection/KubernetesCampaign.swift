@@ -25,9 +25,10 @@ public final class KubernetesCampaign: Candidate {
 
     public private(set) var current: ElectionView?
     public var onChange: (() -> Void)?
-    public var obstacle: CoterieError? { outage.error(now: loop.now) }
+    public var blocker: CoterieError? { outage.error(now: loop.now) }
 
-    /// `unique` tells this pod from an earlier one of the same name, which may still believe that it leads.
+    /// `unique` is added to the holder's name. It distinguishes this pod from an earlier pod with the same name, which
+    /// may still believe that it leads.
     public init(
         loop: EventLoop, access: KubernetesAccess, name: String, identity: ProgramIdentity, unique: String,
         ttl: TimeSpan,
@@ -52,15 +53,15 @@ public final class KubernetesCampaign: Candidate {
 
     /// Gives the lease back if this pod has it. `done` is called when the server has answered, or after two seconds.
     public func stop(_ done: @escaping () -> Void) {
-        let patience = LoopTimer(loop: loop)
+        let leaveTimer = LoopTimer(loop: loop)
         leftHandler = { [self] in
             leftHandler = nil
-            patience.close()
+            leaveTimer.close()
             for timer in [timer, expiry] { timer.close() }
             api.close()
             done()
         }
-        patience.start(after: .seconds(2)) { [weak self] in self?.leftHandler?() }
+        leaveTimer.start(after: .seconds(2)) { [weak self] in self?.leftHandler?() }
         election.leave(now: loop.now)
         show()
         advance()
@@ -75,10 +76,10 @@ public final class KubernetesCampaign: Candidate {
     }
 
     public func check(token: UInt64, _ done: @escaping (Result<Bool, CoterieError>) -> Void) {
-        // A connection of its own: applications may ask while a renewal is under way.
-        let question = KubernetesAPI(loop: loop, access: access)
-        question.send("GET", path, timeout: max(ttl / 2, .seconds(1))) { result in
-            defer { question.close() }
+        // Use a separate connection, because applications may ask while a renewal is in progress on the main one.
+        let connection = KubernetesAPI(loop: loop, access: access)
+        connection.send("GET", path, timeout: max(ttl / 2, .seconds(1))) { result in
+            defer { connection.close() }
             switch result {
             case .success(let answer) where answer.status == 200:
                 let record = KubernetesElection.Record(specification: answer.body["spec"])
@@ -107,7 +108,7 @@ public final class KubernetesCampaign: Candidate {
                 "spec": record.specification,
             ]
         }
-        // Two requests must fit between the first renewal and the end of the lease.
+        // Keep the timeout short enough that a renewal which times out can be retried before the lease ends.
         let timeout = max(ttl / 4, .milliseconds(250))
         let then: (Result<KubernetesAPI.Answer, CoterieError>) -> Void = { [weak self] in self?.answered($0) }
         switch request {
@@ -164,7 +165,7 @@ public final class KubernetesCampaign: Candidate {
         let now = loop.now
         let led = current?.isSelf == true
         current = election.view(now: now).map { view in
-            // Applications know pods by their names.
+            // Remove the unique suffix from the holder, because applications know pods by their plain names.
             let holder = view.holder.lastIndex(of: "_").map { String(view.holder[..<$0]) } ?? view.holder
             return ElectionView(holder: holder, isSelf: view.isSelf, token: view.token, deadline: view.deadline)
         }

@@ -27,7 +27,8 @@ package struct Checkpoint: Equatable {
     package var file: FileIdentity
     /// Bytes before this offset need not be read again.
     package var offset: UInt64
-    /// Length and CRC32C of the file's first bytes. For an empty log, `headChecksum` is the second of its last change.
+    /// The length and the CRC32C of the file's first bytes (its head). If the file is an empty log, `headChecksum`
+    /// holds the file's modification time in seconds instead.
     package var headLength: UInt32
     package var headChecksum: UInt32
     /// Number of lines before `offset`.
@@ -35,10 +36,11 @@ package struct Checkpoint: Equatable {
     /// The output that this input goes to, and the output's length when `offset` was reached.
     package var output = FileIdentity(device: 0, inode: 0)
     package var outputOffset: UInt64 = 0
-    /// For `--convert`, which processes whole files, the modification time in nanoseconds. Otherwise this field of the
-    /// stored format holds ``tailChecksum`` and the checksum of ``setContentChecksum(_:)``.
+    /// This field has two uses. When the adapter converts whole files (`--convert`), it is the file's modification time
+    /// in nanoseconds. Otherwise it packs two checksums: ``tailChecksum``, and the one that ``setContentChecksum(_:)``
+    /// stores.
     package var modified: UInt64 = 0
-    /// Name of the output, or of the log.
+    /// The name of the adapter's output, or of the sidecar's log, that the file belongs to.
     package var name: String
 
     package init(
@@ -119,7 +121,8 @@ package struct Checkpoint: Equatable {
         return n == length ? CRC32C.checksum(bytes) : nil
     }
 
-    /// The checksum of the last bytes before `offset`, if it is known. The highest bit tells it from a time.
+    /// The checksum of the last bytes before `offset`, if it is known. It is stored in `modified`, with the highest bit
+    /// set to distinguish it from a time.
     var tailChecksum: UInt32? {
         get { modified >> 63 == 1 ? UInt32(truncatingIfNeeded: modified) : nil }
         set { modified = newValue.map { 1 << 63 | UInt64($0) } ?? 0 }
@@ -129,7 +132,8 @@ package struct Checkpoint: Equatable {
     /// Call it after setting ``tailChecksum``.
     package mutating func setContentChecksum(_ checksum: UInt32) { modified |= Checkpoint.contentBits(checksum) << 32 }
 
-    /// False if the checkpoint was made for bytes with another checksum.
+    /// Compares `checksum` with the one that ``setContentChecksum(_:)`` stored. Returns true if they match, or if none
+    /// was stored.
     package func fits(contentChecksum checksum: UInt32) -> Bool {
         let isTime: Bool = tailChecksum == nil && UInt32(truncatingIfNeeded: modified) != 0
         let stored: UInt64 = (modified >> 32) & 0x7FFF_FFFF
@@ -148,7 +152,8 @@ package struct Checkpoint: Equatable {
             && (tailChecksum == nil || Checkpoint.tailChecksum(descriptor, before: offset) == tailChecksum)
     }
 
-    /// A file that cannot be opened keeps its checkpoint, so that it is reported and continued later.
+    /// True if the file at `path` has the content that this checkpoint was made for. A file that cannot be opened
+    /// matches by its identity alone, so that it keeps its checkpoint, is reported, and is continued later.
     package func describes(_ path: String) -> Bool {
         let descriptor = open(path, O_RDONLY | O_CLOEXEC | O_NONBLOCK)
         guard descriptor >= 0 else { return fileIdentity(path) == file }
@@ -156,11 +161,13 @@ package struct Checkpoint: Equatable {
         return describes(descriptor)
     }
 
-    /// True if the checkpoint was made for an earlier content of the log at `path`.
+    /// True if the checkpoint belongs to the log named by `path`, but the file there no longer has the checkpoint's
+    /// content.
     package func isOutdated(by path: String) -> Bool { name == lastComponent(path) && !describes(path) }
 }
 
-/// The checkpoints of one log target or one adapter: in memory and, if there is a path, on disk.
+/// The checkpoints of one adapter, or of one server to which the log sidecar sends. They are kept in memory and, if
+/// there is a path, on disk.
 package final class CheckpointFile {
     private static let magic: [UInt8] = Array("CTCP".utf8) + [1, 0, 0, 0] + Array(repeating: 0, count: 8)
     private static let slotBytes = 512

@@ -46,7 +46,7 @@ package final class ChildCommand {
         self.input?.onClose = { _ in }
     }
 
-    /// The options of such a command, for callers that drive the process in another way.
+    /// The process options that the initializer uses, for callers that start and drive the process themselves.
     package static func options(
         words: [String], environment: [String: String], without: Set<String>, directory: String?
     )

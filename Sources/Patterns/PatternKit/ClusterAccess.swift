@@ -1,4 +1,5 @@
-// Connects the supplied containers to a cluster through the client library.
+// Gives Coterie's built-in containers, such as the worker and the elector, access to a cluster through the client
+// library.
 import Client
 import Leases
 import Model

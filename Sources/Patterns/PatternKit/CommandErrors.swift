@@ -1,5 +1,5 @@
-// The standard error of a command that runs for a job. It goes to the log of the pod as it comes, and its end is kept: a failure is
-// told with the reason that the command gave.
+// Captures the standard error of a command that runs for a job. The output is copied to the pod's log as it arrives,
+// and its last bytes are kept, so that a failure can be reported with the command's own message.
 import EventLoop
 import Glibc
 import Model
@@ -9,7 +9,7 @@ package final class CommandErrors {
     private let loop: EventLoop
     private var timer: LoopTimer?
     package private(set) var tail: OutputTail
-    /// On its way to the log.
+    /// Bytes that were read from the command and are not yet written to the log.
     private var pending: [UInt8] = []
     private let log: Int32
 
@@ -34,13 +34,14 @@ package final class CommandErrors {
         writeLog()
     }
 
-    /// Writes as much as the log takes without waiting, since a log that is stuck must stop the command and not our loop.
+    /// Writes as many bytes as the log accepts without blocking. A stuck log must block the command, not this event
+    /// loop.
     private func writeLog() {
         var written = 0
         while written < pending.count {
             var entry = pollfd(fd: log, events: Int16(POLLOUT), revents: 0)
             guard poll(&entry, 1, 0) > 0 else { break }
-            // A pipe that can be written to takes so much at once.
+            // A pipe that polls as writable accepts `PIPE_BUF` bytes without blocking.
             let count = pending[written...].prefix(Int(PIPE_BUF)).withUnsafeBytes {
                 write(log, $0.baseAddress, $0.count)
             }
@@ -58,13 +59,14 @@ package final class CommandErrors {
             stream?.pauseReading()
             let timer = timer ?? LoopTimer(loop: loop)
             self.timer = timer
-            // Kept until all is written, also after the command's end.
+            // The closure keeps this object alive until everything is written, even after the command has ended.
             timer.start(after: .milliseconds(20)) { self.writeLog() }
         }
     }
 
-    /// The command has ended: the end of what it wrote. Something that it left behind may hold the pipe open; that is not waited for.
-    /// With `logsMore`, what it writes later still goes to the log.
+    /// Call this when the command has ended. Returns the last bytes of its standard error. A background process of the
+    /// command may still hold the pipe open, and is not waited for. With `logsMore`, that process's later output still
+    /// goes to the log.
     package func finish(logsMore: Bool = false) -> [UInt8] {
         stream?.readRemaining { take($0) }
         if logsMore { stream?.onBytes = { self.take($0) } } else { stream?.close() }

@@ -1,11 +1,12 @@
-// Network addresses of the supplied containers: connecting, and listeners that the node passes on. A host
-// name is resolved at each connect (on the loop's thread pool), so a change of its address takes effect.
+// Network addresses for Coterie's built-in containers: connecting to a server, and using the listening sockets that the
+// node passes to a container. A host name is resolved for each connection (on the loop's thread pool), so a change of
+// its address takes effect.
 import Client
 import EventLoop
 import Glibc
 import Model
 
-/// Receives a line of text for people. The supplied containers report their work through it, by default on standard
+/// Receives a line of text for people. The built-in containers report their work through it, by default on standard
 /// error.
 public typealias Report = (String) -> Void
 
@@ -159,8 +160,8 @@ private func resolveName(_ host: String, _ port: UInt16) -> Result<[SocketAddres
     return addresses.isEmpty ? .failure(CoterieError(.unavailable, "\(host) has no address")) : .success(addresses)
 }
 
-/// Opens a listener. If the node has passed a listening socket for this port to the container (`LISTEN_FDS` as systemd
-/// does it, with ports as names), that socket is used.
+/// Opens a listener. If the node has passed a listening socket for this port to the container, that socket is used. The
+/// node passes sockets as systemd does, through `LISTEN_FDS`, and names each socket after its port.
 public func openListener(loop: EventLoop, at address: SocketAddress, environment: InheritedListeners)
     throws(CoterieError) -> Listener
 {

@@ -1,6 +1,7 @@
 // Finds the files that the log sidecar and the adapter follow: those that their globs match, and the rotated files that
-// still have unread content. A rotated file is recognized by its checkpoint, so it may have been renamed or copied while
-// nothing was running.
+// still have unread content. A rotated file is recognized by its checkpoint (the saved read position, with checksums of
+// the content), so it may have been renamed or copied while nothing was running.
+import EventLoop
 import Glibc
 import Model
 
@@ -27,10 +28,11 @@ package struct FoundFile: Equatable {
     package var stamp: FileStamp
     /// The name under which the file is written, or was before its rotation.
     package var name: String
-    /// True if the search saw that the file was truncated or rewritten, and so has looked for a copy. Until then, a reader
-    /// must not read the file from its start: only its old checkpoint can identify the copy.
+    /// True if the search saw that the file was truncated or rewritten, and so has looked for a copy made by log
+    /// rotation. A reader must wait for this flag before it reads the file from the start again. Starting over replaces
+    /// the old checkpoint, which the search needs to recognize the copy.
     package var isRewritten: Bool = false
-    /// The copy to which the search has passed the checkpoint.
+    /// The rotated copy of this file, if the search found one and moved this file's checkpoint to it.
     package var copy: FileIdentity?
 
     /// Nil if there is no regular file at this path.
@@ -51,12 +53,14 @@ package struct FoundFile: Equatable {
 package struct FileSearch {
     private let patterns: [String]
     private var listings: [String: [String]] = [:]
-    /// The checkpoints as an attempt would leave them, and the files whose checkpoints it has changed, in order.
+    /// The checkpoints as the current search attempt would leave them, and the files whose checkpoints the attempt has
+    /// changed, in order. The changes are saved only after the last attempt.
     private var known: [FileIdentity: Checkpoint] = [:]
     private var changed: [FileIdentity] = []
     /// The files that were found truncated or rewritten, each with its copy.
     private var copies: [FileIdentity: FileIdentity?] = [:]
-    /// What an attempt relies on: the file at each path, its relatives, and the files that had not been truncated.
+    /// The observations that a search attempt relies on: the file at each path, the possible rotated files of each
+    /// path, and the files that had not been truncated. If any of them changes, the search is repeated.
     private var occupants: [String: FileIdentity?] = [:]
     private var examined: [String: [FoundFile]] = [:]
     private var continued: [(path: String, checkpoint: Checkpoint)] = []
@@ -80,9 +84,9 @@ package struct FileSearch {
         }
     }
 
-    /// The matching files, preceded by their rotated files, oldest first. A file that was copied and truncated passes its
-    /// checkpoint to the copy. `isUnchanged` spares reading files that the caller knows to be as they were, and `rewritten`
-    /// names those that it knows not to be.
+    /// The matching files, preceded by their rotated files, oldest first. A file that was copied and truncated passes
+    /// its checkpoint to the copy. Files for which `isUnchanged` returns true are not read to check their content.
+    /// `rewritten` names the files that the caller knows to have been rewritten.
     package mutating func filesWithRotated(
         _ checkpoints: CheckpointFile, rewritten: Set<FileIdentity> = [],
         isUnchanged: (FoundFile) -> Bool = { _ in false }
@@ -90,8 +94,12 @@ package struct FileSearch {
         var found: [FoundFile] = []
         // A rotation during the search can hide a file or show it twice. The search is then repeated.
         for _ in 0..<FileSearch.attempts {
-            (known, changed, examined, continued) = (checkpoints.checkpoints, [], [:], [])
-            (copies, occupants) = ([:], [:])
+            known = checkpoints.checkpoints
+            changed = []
+            examined = [:]
+            continued = []
+            copies = [:]
+            occupants = [:]
             found = attempt(rewritten: rewritten, isUnchanged: isUnchanged)
             if isStillValid() { break }
         }
@@ -146,7 +154,8 @@ package struct FileSearch {
             occupants[file.path] = file.identity
             rotated += predecessors(of: file.path, matched: matched, rewritten: rewritten, emptySince: emptySince)
         }
-        // A writer may create its next file long after the rotation.
+        // Also search for the rotated files of logs that have no current file, because a writer may create its next
+        // file long after the rotation.
         let missing = Set(owners.keys).subtracting(current.lazy.map(\.name)).sorted()
         for pattern in patterns where !missing.isEmpty {
             let names = missing.filter { fnmatch(lastComponent(pattern), $0, 0) == 0 }
@@ -163,7 +172,8 @@ package struct FileSearch {
 
     private func isKnown(_ file: FoundFile) -> Bool { known[file.identity]?.describes(file.path) == true }
 
-    /// Returns the copy, if there is one.
+    /// Moves the checkpoint of a truncated file to the copy that log rotation made of it. Returns that copy, if there
+    /// is one.
     private mutating func passToCopy(_ checkpoint: Checkpoint, of path: String) -> FileIdentity? {
         let files: [FoundFile] = relatives(of: path)
         var moved: Checkpoint = checkpoint
@@ -173,22 +183,27 @@ package struct FileSearch {
         }) {
             moved.file = copy.identity
         } else {
-            // Lines that were written between the copying and the truncation may have been read, so the copy is shorter.
-            (moved.offset, moved.tailChecksum) = (0, nil)
+            // No file matches the checkpoint exactly. The copy may be shorter than the checkpoint's offset, because
+            // lines that were written between the copying and the truncation may have been read.
+            moved.offset = 0
+            moved.tailChecksum = nil
             let next: FoundFile? = files.lastIndex(where: isKnown).map { files.dropFirst($0 + 1).first } ?? files.last
             guard let copy = next, copy.identity != checkpoint.file, copy.stamp.size < checkpoint.offset,
                 moved.describes(copy.path)
             else { return nil }
-            (moved.file, moved.offset) = (copy.identity, copy.stamp.size)
+            moved.file = copy.identity
+            moved.offset = copy.stamp.size
         }
         stage(moved, for: moved.file)
         stage(nil, for: checkpoint.file)
         return moved.file
     }
 
-    /// The rotated files of `path` from the oldest unfinished one on. The newest is always among them, because its writer
-    /// may still have it open. Files without a checkpoint came and went between two scans if they follow one that has a
-    /// checkpoint. If none has, they did if they are not older than `emptySince`, the second in which the log was empty.
+    /// Returns the rotated files of `path`, starting at the oldest one that is not completely read. The newest is
+    /// always included, because its writer may still have it open. A file that was created and rotated between two
+    /// scans has no checkpoint, but must be read too. Such a file is recognized by being newer than a file with a
+    /// checkpoint. If no file has a checkpoint, it is recognized by being modified at or after `emptySince`, the time
+    /// in seconds at which the log was known to be empty.
     private mutating func predecessors(
         of path: String, matched: Set<FileIdentity>, rewritten: Set<FileIdentity>, emptySince: UInt32?
     ) -> [FoundFile] {
@@ -216,7 +231,8 @@ package struct FileSearch {
                 guard !matched.contains(file.identity), isRecent || shapes.contains(FileSearch.shape(file.path)) else {
                     continue
                 }
-                // A copy whose original is not truncated yet gets the original's checkpoint later.
+                // Skip a copy that log rotation has made but whose original it has not truncated yet. After the
+                // truncation, a later scan moves the original's checkpoint to the copy.
                 let isNewest: Bool = files.last { FileSearch.shape($0.path) == FileSearch.shape(file.path) } == file
                 if isNewest && FileSearch.isBeginning(file, of: path) { continue }
                 stage(
@@ -238,7 +254,8 @@ package struct FileSearch {
             && shape(String(name.dropFirst(file.name.count))).allSatisfy(".-_".utf8.contains)
     }
 
-    /// True if the first and last bytes of `copy` are at the same places in the file at `path`.
+    /// True if the file at `path` seems to begin with the content of `copy`. Only the first and the last bytes of
+    /// `copy` are compared.
     private static func isBeginning(_ copy: FoundFile, of path: String) -> Bool {
         guard let original = fileIdentity(path),
             let file = try? TailedFile(path: copy.path, name: copy.name, identity: copy.identity, checkpoint: nil)
@@ -257,7 +274,8 @@ package struct FileSearch {
     /// The files beside `path` that may be its rotations, oldest first: for app.log, names such as app.log.1,
     /// app.log-20261217 and app-2026-12-17.log.
     private mutating func listRelatives(of path: String) -> [FoundFile] {
-        let (directory, name) = (parentDirectory(path), lastComponent(path))
+        let directory = parentDirectory(path)
+        let name = lastComponent(path)
         let names = listings[directory] ?? directoryEntries(directory)
         listings[directory] = names
         let stem = name.dropFirst().lastIndex(of: ".").map { String(name[..<$0]) } ?? name
@@ -274,10 +292,18 @@ package struct FileSearch {
                 files.append((number.flatMap { (0..<1_000).contains($0) ? $0 : nil }, file))
             }
         }
-        // A number counts rotations, and is more reliable than a time.
-        return files.sorted {
-            ($1.number ?? .max, $0.file.stamp.modified, $0.file.path)
-                < ($0.number ?? .max, $1.file.stamp.modified, $1.file.path)
+        // Sort by the rotation number (as in app.log.1) where there is one, because it is more reliable than the file's
+        // time. Usually the highest number is the oldest, but some programs count up. Then the times rise with the
+        // numbers. A late write to an old file can make two times rise, so with two files the higher one must also have
+        // been renamed last.
+        let stamps: [FileStamp] = files.filter { $0.number != nil }.sorted { $0.number ?? 0 < $1.number ?? 0 }
+            .map(\.file.stamp)
+        var countsUp: Bool =
+            stamps.count > 1 && zip(stamps, stamps.dropFirst()).allSatisfy { $0.modified < $1.modified }
+        if stamps.count == 2, stamps[1].changed <= max(stamps[0].changed, stamps[1].modified) { countsUp = false }
+        let sign: Int = countsUp ? 1 : -1
+        return files.map { (rank: $0.number.map { $0 * sign } ?? Int.min, file: $0.file) }.sorted {
+            ($0.rank, $0.file.stamp.modified, $0.file.path) < ($1.rank, $1.file.stamp.modified, $1.file.path)
         }.map(\.file)
     }
 
@@ -299,7 +325,7 @@ package func cannotRead(_ path: String, _ code: Int32) -> String {
     return "cannot read \(path): \(String(cString: strerror(code)))\(remedy)"
 }
 
-/// Problems that every scan finds again. Each is reported when it appears, and again only after it was gone.
+/// Tracks problems that every scan finds again, so that each is reported only once, unless it disappears and returns.
 package struct LastingProblems {
     private var earlier = Set<String>()
     private var present = Set<String>()

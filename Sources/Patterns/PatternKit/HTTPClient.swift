@@ -10,14 +10,14 @@ package final class HTTPClient {
         package var status: Int
         /// Names are in lower case.
         package var headers: [(name: String, value: String)]
-        /// At most the first MiB, unless the client has a limit of its own.
+        /// The body, cut off after 1 MiB. A client that was created with a `bodyLimit` uses that limit instead.
         package var body: [UInt8]
 
         package subscript(header: String) -> String? { headers.first { $0.name == header.lowercased() }?.value }
     }
 
     private let loop: EventLoop
-    /// Nil if the client has only the connection that it was given.
+    /// The server to connect to; nil if the client uses only the connection that it was given.
     private let server: Endpoint?
     private let host: String
     private let tls: ClientTLS?
@@ -49,8 +49,8 @@ package final class HTTPClient {
 
     package var isConnected: Bool { stream != nil }
 
-    /// Sends a request, when there is none open. Calls back once, and never after ``close()``. The caller has checked
-    /// that path and headers contain no line breaks.
+    /// Sends a request. No other request may be in progress. Calls back once, and never after ``close()``. The caller
+    /// has checked that path and headers contain no line breaks.
     package func send(
         _ method: String, _ path: String, headers: [(name: String, value: String)], body: [UInt8], timeout: TimeSpan,
         then: @escaping (Result<Response, CoterieError>) -> Void
@@ -60,7 +60,8 @@ package final class HTTPClient {
         for header in headers { head += "\(header.name): \(header.value)\r\n" }
         let request = Array((head + "\r\n").utf8) + body
         self.then = then
-        (hasSent, hasTimedOut) = (stream != nil, false)
+        hasSent = stream != nil
+        hasTimedOut = false
         timer.start(after: timeout) { [weak self] in
             self?.hasTimedOut = true
             self?.fail("no answer within \(timeout)")
@@ -90,7 +91,8 @@ package final class HTTPClient {
     }
 
     private func use(_ stream: SecureStream, _ parser: HTTPResponseParser) {
-        (self.stream, self.parser) = (stream, parser)
+        self.stream = stream
+        self.parser = parser
         stream.onBytes = { [weak self] bytes in self?.received(bytes) }
         stream.onEnd = { [weak self] in self?.ended(nil) }
         stream.onClose = { [weak self] error in self?.ended(error) }
@@ -109,7 +111,7 @@ package final class HTTPClient {
     }
 
     private func answered(_ status: Int) {
-        // A server that refuses a request early may not read the rest of it.
+        // Close the connection after a 413 too: a server that refuses a request early may not read the rest of it.
         if !parser.keepAlive || then == nil || status == 413 { drop() }
         finish(.success(Response(status: status, headers: parser.headers, body: parser.body)))
     }

@@ -1,18 +1,21 @@
-// Tells a command that waits for input from one that is slow, by the system calls in which /proc shows its threads.
+// Distinguishes a command that waits for input from one that is slow, using the system calls that /proc shows for its
+// threads.
+import EventLoop
 import Glibc
 
 package enum InputState: Sendable {
     /// No thread of the command waits for its input, or a later stage of its pipeline is busy.
     case working
-    /// One does or may, but others may have something else to do. Also if /proc hides the system calls.
+    /// A thread waits, or may be waiting, for input, but the command may also have other work. This is also the result
+    /// if /proc hides the system calls.
     case listening
-    /// A thread waits for the input, and none has anything else to do.
+    /// A thread waits for the input, and no thread has anything else to do.
     case blocked
 }
 
 struct InputWait {
     private enum Activity {
-        /// Waits for the pipe.
+        /// Waits for the pipe that is the command's standard input.
         case reading
         /// Waits for another thread or process of the command.
         case idle
@@ -22,16 +25,18 @@ struct InputWait {
         case polling
         /// Computes, sleeps, or waits for a disk or the network.
         case working
-        /// Waits for the pipe or for something else.
+        /// Waits for several events at once, one of which may be data on the command's standard input.
         case listening
     }
 
     #if arch(x86_64)
         private static let reads: Set<Int> = [0, 19]  // read, readv
         private static let waits: Set<Int> = [61, 130, 202, 247]  // wait4, rt_sigsuspend, futex, waitid
-        /// poll, epoll_wait and epoll_pwait, with the position of their timeout in milliseconds.
+        /// Maps the system call numbers of poll, epoll_wait and epoll_pwait to the index of their timeout argument,
+        /// which is in milliseconds.
         private static let polls: [Int: Int] = [7: 2, 232: 3, 281: 3]
-        /// select, pselect6 and ppoll, with the position of the pointer to their timeout.
+        /// Maps the system call numbers of select, pselect6 and ppoll to the index of their timeout argument, which is
+        /// a pointer.
         private static let selects: [Int: Int] = [23: 4, 270: 4, 271: 2]
     #else
         private static let reads: Set<Int> = [63, 65]
@@ -49,10 +54,11 @@ struct InputWait {
         inode = info.st_ino
     }
 
-    /// Of a process and its descendants.
+    /// The input state of a process and its descendants.
     func state(ofTree leader: Int32) -> InputState {
         guard !readPrefix(ofFile: "/proc/\(leader)/syscall", limit: 1).isEmpty else { return .listening }
-        // By the pipe that is the processes' standard input, if one is.
+        // The activities of each pipeline stage, keyed by the inode of the stage's standard input, or nil if that is no
+        // pipe.
         var stages: [ino_t?: Set<Activity>] = [:]
         for process in ProcessTree(leader: leader, mark: "").members() {
             let input: ino_t? = status(of: "0", in: process).flatMap {
@@ -88,7 +94,7 @@ struct InputWait {
             ?? InputWait.selects[call].map { arguments[$0] == 0 }
         // A select without descriptors is a sleep.
         guard let hasNoTimeout, InputWait.selects[call] == nil || arguments[0] != 0 else { return .working }
-        // An event loop. It may be waiting for any of the process's descriptors.
+        // The thread runs an event loop, which may be waiting for any of the process's descriptors.
         let files: [stat] = directoryEntries("/proc/\(process)/fd").filter { $0 != "2" }
             .compactMap { status(of: $0, in: process) }
         let hasPipe: Bool = files.contains { $0.st_mode & S_IFMT == S_IFIFO && $0.st_ino == inode }

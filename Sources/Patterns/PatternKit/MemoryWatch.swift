@@ -1,4 +1,5 @@
-// Notices that a command lacked memory. Its exit code shows only SIGKILL, and that of a pipeline not even that.
+// Detects that a command was killed for lack of memory. Its exit code shows only SIGKILL, and the exit code of a
+// pipeline may not even show that.
 import EventLoop
 import Glibc
 import Model
@@ -6,7 +7,7 @@ import Transport
 
 /// Counts the processes that the kernel kills in this process's control group for lack of memory.
 package struct MemoryWatch {
-    /// -1 if there is no memory controller.
+    /// The descriptor of the cgroup file that counts out-of-memory kills; -1 if there is no memory controller.
     private static let events: Int32 = {
         let groups: [UInt8] = (try? readFile("/proc/self/cgroup", limit: 1 << 16)) ?? []
         let paths: [String] = eventFiles(groups: String(decoding: groups, as: UTF8.self))
@@ -20,7 +21,8 @@ package struct MemoryWatch {
     /// Whether a process was killed since the watch was made.
     package var hasKilled: Bool { MemoryWatch.kills() > before }
 
-    /// Where the count may be, given the text of `/proc/self/cgroup`. Some container runtimes mount the own group at the top.
+    /// The files that may hold the kill count, given the text of `/proc/self/cgroup`. Some container runtimes mount the
+    /// process's own cgroup as the root of the hierarchy, so the root is tried too.
     static func eventFiles(groups: String) -> [String] {
         let lines: [[Substring]] = groups.split(separator: "\n").map {
             $0.split(separator: ":", maxSplits: 2, omittingEmptySubsequences: false)
@@ -46,7 +48,8 @@ package struct MemoryWatch {
         return kills(in: text.prefix(max(count, 0)))
     }
 
-    /// Asks the kernel to kill this process and its later children before their supervisor, which can then report it.
+    /// Makes `process` and its later children the out-of-memory killer's first choice, so that their supervisor
+    /// survives to report the kill.
     package static func prefer(_ process: Int32) {
         let file: Int32 = open("/proc/\(process)/oom_score_adj", O_WRONLY | O_CLOEXEC)
         guard file >= 0 else { return }

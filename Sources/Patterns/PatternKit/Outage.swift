@@ -6,7 +6,7 @@ import Model
 package struct Outage {
     private var reported: Set<CoterieError.Code> = []
     private var last: (error: CoterieError, at: MonotonicTime)?
-    /// Longer than any pause between two attempts.
+    /// How long the last error counts as current. This is longer than any pause between two attempts.
     private static let memory: TimeSpan = .seconds(15)
 
     package init() {}
@@ -17,7 +17,8 @@ package struct Outage {
         return reported.insert(error.code).inserted
     }
 
-    /// The last error, unless it is old: the request that followed it may have been accepted, and wait for its turn.
+    /// The last error, or nil if it is older than `memory`. An old error is ignored because the next request may have
+    /// been accepted and may simply be waiting at the server.
     package func error(now: MonotonicTime) -> CoterieError? {
         last.flatMap { now - $0.at < Outage.memory ? $0.error : nil }
     }

@@ -1,6 +1,7 @@
 // Finds and kills all processes that a command has started. /proc shows them by process group and session, by their
 // parents, and by a mark in the environment, which descendants inherit. A process escapes only if it clears its
 // environment, starts a session of its own and outlives its parent.
+import EventLoop
 import Glibc
 
 /// The tree of a command that this process has started.
@@ -12,13 +13,16 @@ package struct ProcessTree {
     package let leader: Int32
     /// A random text that no other tree has.
     package let mark: String
-    /// When the command was started. With it, the search for a quick command's processes is quick too.
+    /// When the command was started. If that was under a second ago, only the newest process ids need to be searched.
     private let began: ContinuousClock.Instant?
-    /// Whether a marked process that has left the session and lost its parent counts.
+    /// Decides whether a process belongs to the tree when only its mark links it to the command, because it has left
+    /// the command's session and lost its parent.
     package var claimsDetached: (Int32) -> Bool = { _ in true }
 
     package init(leader: Int32, mark: String, began: ContinuousClock.Instant? = nil) {
-        (self.leader, self.mark, self.began) = (leader, mark, began)
+        self.leader = leader
+        self.mark = mark
+        self.began = began
     }
 
     private struct Process {
@@ -26,7 +30,7 @@ package struct ProcessTree {
         var parent: Int32
         var group: Int32
         var session: Int32
-        /// In clock ticks since the boot.
+        /// The process's start time, in clock ticks since the boot.
         var start: UInt64
     }
 
@@ -58,7 +62,8 @@ package struct ProcessTree {
         let own = getpid()
         let processes: [Process] = (successors() ?? ProcessTree.allProcesses()).filter { $0.id != own }
         guard !processes.isEmpty else { return [] }
-        // Reading environments is slow, and may wait for their processes. One that is older than this one has no mark.
+        // Reading a process's environment is slow and may block. Skip processes older than this process, which cannot
+        // have the mark.
         let ownStart: UInt64 = ProcessTree.process(own)?.start ?? 0
         var found = Set<Int32>()
         for process in processes
@@ -92,12 +97,12 @@ package struct ProcessTree {
         directoryEntries("/proc").compactMap { Int32($0).flatMap(process) }
     }
 
-    /// The leader and the processes with later ids, which the kernel gives out in order. Nil if they are many, or the ids
-    /// may have started over.
+    /// The leader and all processes with higher ids, which the kernel assigns in order. Nil if there are too many ids
+    /// to check, or if the ids may have wrapped around.
     private func successors() -> [Process]? {
         guard leader > 1, let began, .now - began < .seconds(1) else { return nil }
         var (found, next): ([Process], Int32) = ([], leader)
-        // Again until no id is new, since a process may start another and end during the search.
+        // Repeat until no new id appears, because a process may start another one and exit during the search.
         while true {
             let digits: [UInt8] = readPrefix(ofFile: "/proc/sys/kernel/ns_last_pid", limit: 16)
             guard let last = Int32(String(decoding: digits.dropLast(), as: UTF8.self)), last >= max(leader, next - 1),
@@ -109,11 +114,13 @@ package struct ProcessTree {
         }
     }
 
-    /// Rules out ended processes and those of this process's other commands, which is much cheaper than reading `/proc`.
+    /// False for a process that has ended or belongs to another command of this process. This check is much cheaper
+    /// than reading `/proc`.
     private func mayBelong(_ id: Int32) -> Bool {
         let session: Int32 = getsid(id)
         guard session >= 0 else { return errno != ESRCH }
-        // The children of process 1 include orphans, which may be of this tree.
+        // The last check excludes the sessions of this process's other children. Skip it if this process has id 1: it
+        // then adopts orphans, so such a child may belong to this tree.
         guard session != leader, session > 0, getpid() != 1 else { return true }
         var status: siginfo_t = siginfo_t()
         return waitid(P_PID, id_t(session), &status, WEXITED | WNOHANG | WNOWAIT) != 0

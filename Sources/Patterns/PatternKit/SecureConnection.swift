@@ -4,7 +4,7 @@ import Model
 import Security
 import Transport
 
-/// Whom a TLS client trusts, and how it identifies itself. All files are in PEM form.
+/// Which certificates a TLS client trusts, and how it identifies itself. All files are in PEM form.
 public struct ClientTLSOptions: Hashable, Sendable {
     /// The certificate authorities. Nil: those of the system.
     public var authorities: String?
@@ -84,7 +84,9 @@ package final class SecureConnectAttempt {
         attempt?.cancel()
         timer?.close()
         stream?.close()
-        (attempt, timer, stream) = (nil, nil, nil)
+        attempt = nil
+        timer = nil
+        stream = nil
     }
 
     private func shakeHands(

@@ -43,8 +43,9 @@ struct StreamAnswers {
     /// Forgets and returns the requests that have no answer.
     mutating func abandon() -> [UInt64] { pending.takeAll().map(\.id) }
 
-    /// Returns the answers that `bytes` complete. If the bytes break the protocol, none of them counts as an answer.
-    /// - Parameter inputConsumed: the child has read at most so much. It cannot be answering a request that starts later.
+    /// Returns the answers that `bytes` complete. If the bytes break the protocol, this throws and returns no answer.
+    /// `inputConsumed` is an upper bound on the input bytes that the child has read: the child cannot be answering a
+    /// request that starts beyond it.
     mutating func take(_ bytes: UnsafeRawBufferPointer, inputConsumed: UInt64) throws(CoterieError) -> [Answer] {
         var complete: [Answer] = []
         var offset = 0
@@ -57,7 +58,10 @@ struct StreamAnswers {
                 guard isWhole else { break }
             }
             complete.append(Answer(id: request.id, bytes: partial))
-            (partial, partialLines, frameLength, lengthBytes) = ([], 0, 0, 0)
+            partial = []
+            partialLines = 0
+            frameLength = 0
+            lengthBytes = 0
         }
         guard offset == bytes.count else {
             let unit: String = framing == .lines ? "line" : "frame"
@@ -101,7 +105,8 @@ struct StreamAnswers {
         return partial.count == frameLength
     }
 
-    /// Passes up to `limit` newlines. `end` is the offset after the last of them, or the end of the bytes if there are fewer.
+    /// Skips up to `limit` newlines. `end` is the offset after the last of them, or the end of the bytes if there are
+    /// fewer.
     static func skipLines(_ limit: Int, in bytes: UnsafeRawBufferPointer, from start: Int) -> (lines: Int, end: Int) {
         guard let base = bytes.baseAddress else { return (0, start) }
         var (lines, end) = (0, start)

@@ -30,14 +30,17 @@ package final class StreamProcess {
         package var fault: CoterieError?
     }
 
-    /// An answer, with its newlines or without its length prefix.
+    /// Receives a request's id and its answer. An answer in lines includes its newlines; a frame comes without its
+    /// length prefix.
     package var onAnswer: ((UInt64, [UInt8]) -> Void)?
-    /// Output was read, and its answers come next, unless the callback kills the child.
+    /// Called when output was read, before its answers are delivered. If the callback kills the child, they are not
+    /// delivered.
     package var onOutput: (() -> Void)?
-    /// Called only if the options ask for a pipe as standard error, and for tagged lines that answer nothing.
+    /// Receives the child's standard error, if the options make that a pipe. With tagged framing, it also receives the
+    /// output lines that answer no request.
     package var onStandardError: (([UInt8]) -> Void)?
-    /// The child waits for more input although answers are missing. Called once per stall. The child keeps running:
-    /// ``closeInput()`` makes most programs flush.
+    /// Reports a stall: the child waits for more input although it has not answered all requests. Called once per
+    /// stall. The child keeps running; ``closeInput()`` makes most programs flush their output.
     package var onStall: ((CoterieError) -> Void)?
     /// ``isCongested`` has become false.
     package var onDrain: (() -> Void)?
@@ -49,7 +52,7 @@ package final class StreamProcess {
     private let sizeLimit: Int
     private let watchdog: LoopTimer
     private var answers: StreamAnswers
-    /// Takes the place of ``answers``.
+    /// With tagged framing, this matches answers to requests instead of ``answers``.
     private var tagged: TaggedLines?
     /// Requests of this turn, not yet written.
     private var outgoing: [UInt8] = []
@@ -65,16 +68,16 @@ package final class StreamProcess {
     private var stalledChecks = 0
 
     private static let highWater = 1 << 20
-    /// So many checks in a row make a stall.
+    /// A stall is reported after this many consecutive checks have found the child stalled.
     private static let checksPerStall = 4
 
     /// - Parameters:
     ///   - options: standard input and output become pipes, and the child leads a process group, which ends with it.
-    ///   - sizeLimit: the largest answer, and the largest request in frames.
-    ///   - patience: how long a stall lasts before it is reported.
+    ///   - sizeLimit: the maximum size in bytes of an answer. With ``Framing/frames``, it also limits a request.
+    ///   - timeout: how long a stall lasts before it is reported.
     package init(
         loop: EventLoop, options: ChildProcess.Options, framing: Framing, sizeLimit: Int = 64 << 20,
-        patience: TimeSpan = .seconds(3)
+        timeout: TimeSpan = .seconds(3)
     ) throws(CoterieError) {
         var options = options
         options.input = .pipe
@@ -96,7 +99,7 @@ package final class StreamProcess {
         child.error?.onBytes = { [self] in onStandardError?(Array($0)) }
         child.output?.resumeReading()
         child.error?.resumeReading()
-        let interval = TimeSpan(nanoseconds: patience.nanoseconds / Int64(StreamProcess.checksPerStall))
+        let interval = TimeSpan(nanoseconds: timeout.nanoseconds / Int64(StreamProcess.checksPerStall))
         watchdog.start(every: interval) { [self] in checkForStall() }
     }
 
@@ -163,7 +166,7 @@ package final class StreamProcess {
         writtenBytes += UInt64(outgoing.count)
         outgoing.removeAll(keepingCapacity: outgoing.capacity <= 2 * StreamProcess.highWater)
         if isInputClosed { child.input?.shutdown() }
-        // Empty requests need no output.
+        // Parse an empty buffer to complete empty requests, which are answered without any output from the child.
         received(UnsafeRawBufferPointer(start: nil, count: 0))
         reportDrain()
     }
@@ -201,10 +204,11 @@ package final class StreamProcess {
         return try answers.take(bytes, inputConsumed: writtenBytes - unread)
     }
 
-    /// What the child is doing after its last answer. If it has written more by then, that is a fault, and ``onExit`` follows.
+    /// Returns whether the child is waiting for input. Call it after the last answer. If the child has written further
+    /// output by then, that is a protocol error: the child is killed, and ``onExit`` follows.
     package func inputState() -> InputState {
         let state: InputState = inputWait?.state(ofTree: child.pid) ?? .working
-        // It has written everything before it began to wait.
+        // A waiting child has already written all its output, so read the rest now to detect surplus output.
         if state != .working { child.output?.readRemaining { received($0) } }
         return isKilled || child.hasEnded ? .working : state
     }
@@ -221,7 +225,8 @@ package final class StreamProcess {
     }
 
     private func ended(_ status: ChildProcess.ExitStatus) {
-        // Also what `timeout` or job control have put into other groups of its session.
+        // Kill the child's whole session, including processes that `timeout` or job control moved to other process
+        // groups.
         _ = ProcessTree(leader: child.pid, mark: "none").kill()
         watchdog.close()
         child.output?.readRemaining { received($0) }
@@ -233,7 +238,11 @@ package final class StreamProcess {
         for stream in [child.input, child.output, child.error] { stream?.close() }
         isInputClosed = true
         let report: ((Exit) -> Void)? = onExit
-        (onAnswer, onStandardError, onStall, onDrain, onExit) = (nil, nil, nil, nil, nil)
+        onAnswer = nil
+        onStandardError = nil
+        onStall = nil
+        onDrain = nil
+        onExit = nil
         onOutput = nil
         report?(Exit(status: status, unanswered: undelivered + (tagged?.abandon() ?? answers.abandon()), fault: fault))
     }
@@ -266,7 +275,7 @@ package final class StreamProcess {
                     + "stdbuf -oL; it must write one \(unit) for each \(unit) that it reads\(start)"))
     }
 
-    /// Nil while the child has input to read.
+    /// An inspector for the child's wait on its input pipe. Nil while the child still has input to read.
     private var inputWait: InputWait? {
         guard let input = child.input, let descriptor = input.descriptor else { return nil }
         guard outgoing.isEmpty, input.queuedBytes == 0, unreadBytes == 0 else { return nil }

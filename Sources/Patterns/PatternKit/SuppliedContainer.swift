@@ -5,7 +5,8 @@ import Model
 public protocol SuppliedContainer: AnyObject {
     /// Starts the container. If this throws, nothing runs.
     func start() throws(CoterieError)
-    /// Ends the container within its own grace period. A second call ends it at once, where that makes a difference.
+    /// Ends the container within its own grace period. If the container is still stopping, a second call ends it at
+    /// once.
     func stop(_ done: @escaping () -> Void)
     /// Called once when the container has ended, by itself or through ``stop(_:)`` (then before `done`), with the exit
     /// code for the process.

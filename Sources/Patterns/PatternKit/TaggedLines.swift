@@ -14,15 +14,15 @@ struct TaggedLines {
 
     private static let newline: UInt8 = 10
     private static let separators: [UInt8] = Array(" \t".utf8)
-    /// More than the length of an id with its separator.
+    /// An upper bound on the length of an id with its separator.
     private static let idBytes: Int = 40
 
-    /// Begins every id. It is random, so that no message of the program passes for an answer.
+    /// The prefix of every id. It is random, so that the program's other output cannot be mistaken for an answer.
     private let prefix: [UInt8]
     private let sizeLimit: Int
     private var next: UInt64 = 1
     private var pending: [Request] = []
-    /// The line that has begun.
+    /// The bytes of an output line whose newline has not arrived yet.
     private var partial: [UInt8] = []
 
     init(seed: UInt32, sizeLimit: Int) {
@@ -47,7 +47,7 @@ struct TaggedLines {
             rest = rest.dropFirst(line.count + 1)
             next += 1
         }
-        let count: Int = Int(next - first)
+        let count = Int(next - first)
         pending.append(Request(id: id, first: first, answers: Array(repeating: nil, count: count), missing: count))
         return tagged
     }
@@ -77,7 +77,8 @@ struct TaggedLines {
         return pending.prefix(count).map { StreamAnswers.Answer(id: $0.id, bytes: $0.answers.flatMap { $0 ?? [] }) }
     }
 
-    /// False if the line has no id of ours.
+    /// Stores an output line as the answer to the request line with its id. Returns false if the line has no id that
+    /// was sent.
     private mutating func file(_ line: [UInt8]) throws(CoterieError) -> Bool {
         guard line.starts(with: prefix) else { return false }
         let digits: ArraySlice<UInt8> = line.dropFirst(prefix.count).prefix { (48...57).contains($0) }

@@ -1,5 +1,7 @@
 // Reads a growing file from a given position. The file stays open when it is renamed or removed, so nothing written to
-// it is missed. An incomplete line stays in the buffer until the rest has come.
+// it is missed. An incomplete line stays in the buffer until the rest has come. A periodic scan of the directory, which
+// the caller makes, finds the file again after log rotation. Positions are saved as checkpoints, so that reading can
+// continue after a restart.
 import Glibc
 import Model
 import Wire
@@ -23,24 +25,25 @@ package final class TailedFile {
     package var line: UInt64
     /// Everything before this position was processed and acknowledged.
     package var acknowledged: UInt64
-    /// The last position that was passed on to be acknowledged.
+    /// The position up to which the content has been sent on. It may not be acknowledged yet.
     package var reported: UInt64
-    /// Grows when the file begins anew under the same inode, so that late acknowledgements for its old content can be
+    /// Grows when the file starts over under the same inode, so that late acknowledgements for its old content can be
     /// ignored.
     package private(set) var generation = 0
     /// When the file was last found to have grown.
     package var grown = MonotonicTime.zero
     private var headLength: UInt32
     private var headChecksum: UInt32
-    /// The checksum of the bytes before an offset that was read. It reveals a file that was rewritten with the same head.
+    /// The checksum of the last bytes that were read, and the offset at which they end. It reveals a rewritten file
+    /// even if the file's first bytes are the same as before.
     private var tail: (offset: UInt64, checksum: UInt32?) = (0, nil)
 
     package enum Step: Equatable {
         /// Bytes were appended to the buffer.
         case read(Int)
         case end
-        /// The file was truncated or rewritten. Nothing is read until ``TailedFile/restart()``, so that the next scan can
-        /// look for a copy first.
+        /// The file was truncated or rewritten. Nothing is read until ``TailedFile/restart()``, so that the next scan
+        /// can first look for a copy that log rotation made of the old content.
         case truncated
         case failed(String)
     }
@@ -82,11 +85,13 @@ package final class TailedFile {
 
     package var size: UInt64 { stamp.size }
 
-    /// Nil if the kernel does not tell.
+    /// Whether a process has the file open for writing; nil if the kernel does not say.
     package var hasWriter: Bool? { isOpenForWriting(descriptor) }
 
     /// The offset after the last byte read.
     package var readOffset: UInt64 { bufferOffset + UInt64(buffer.count) }
+
+    package var unreadBytes: Int { Int(clamping: max(size, readOffset) - readOffset) }
 
     /// Reads up to `limit` bytes more.
     package func read(limit: Int) -> Step {
@@ -194,7 +199,8 @@ package final class TailedFile {
 /// answers only the file's owner and root, and not on all file systems.
 package func isOpenForWriting(_ descriptor: Int32) -> Bool? {
     let (setSignal, setLease): (Int32, Int32) = (10, 1_024)
-    // A writer that comes during the lease raises a signal. SIGURG is ignored, while the default would end us.
+    // A writer that opens the file during the lease triggers a signal. Use SIGURG, which is ignored, because the
+    // default signal would end this process.
     guard fcntl(descriptor, setSignal, SIGURG) == 0 else { return nil }
     guard fcntl(descriptor, setLease, F_RDLCK) == 0 else { return errno == EAGAIN ? true : nil }
     _ = fcntl(descriptor, setLease, F_UNLCK)
@@ -203,21 +209,6 @@ package func isOpenForWriting(_ descriptor: Int32) -> Bool? {
 
 extension FileIdentity {
     package init(_ info: stat) { self.init(device: UInt64(info.st_dev), inode: UInt64(info.st_ino)) }
-}
-
-/// Names in a directory, sorted. Empty if the directory cannot be read.
-package func directoryEntries(_ path: String) -> [String] {
-    guard let directory = opendir(path) else { return [] }
-    defer { closedir(directory) }
-    var names: [String] = []
-    while let entry = readdir(directory) {
-        // Read the name in place. The kernel's record is only as long as the name, so a copy of the whole `dirent`
-        // would read past its end.
-        let start = UnsafeRawPointer(entry) + (MemoryLayout<dirent>.offset(of: \dirent.d_name) ?? 19)
-        let name = String(cString: start.assumingMemoryBound(to: CChar.self))
-        if name != "." && name != ".." { names.append(name) }
-    }
-    return names.sorted()
 }
 
 /// Paths that a shell pattern matches, sorted.

@@ -1,6 +1,6 @@
-// The guard of the commands that this process runs: a shell script, so that it costs little memory, in a process of its
-// own. It kills the commands when this process can not, and then gives back what this process held, so that others need
-// not wait until a lease has ended.
+// A watchdog (the "guard") for the commands that this process runs. It is a separate process, and a shell script so
+// that it costs little memory. It kills the commands if this process is killed or frozen. After a kill, it also
+// releases this process's leases or jobs, so that others need not wait for them to expire.
 //
 //     this process is killed ─▶ its pipe to the guard ends ─▶ all commands are killed ─▶ none is left ─▶ `ifKilled`
 //     this process is frozen ─▶ no new line in time ────────▶ all commands are killed
@@ -11,8 +11,8 @@ import Model
 package final class TreeGuard {
     package let process: ChildCommand
 
-    /// Starts the guard of all processes that carry the mark (see ``ProcessTree/variable``). `ifKilled` are arguments
-    /// for this program. The guard runs it when this process was killed and none of the marked ones is left.
+    /// Starts the guard for all processes whose environment has `mark` (see ``ProcessTree/variable``). If this process
+    /// is killed, the guard runs the command `ifKilled` once no marked process is left.
     package init(loop: EventLoop, mark: String, ifKilled: ReturnCommand?) throws(CoterieError) {
         process = try ChildCommand(
             loop: loop,
@@ -21,8 +21,8 @@ package final class TreeGuard {
         ) { _ in }
     }
 
-    /// Names the first process of a command, whose whole group the guard kills. Must be the first call, with nil if the
-    /// marks are enough.
+    /// Gives the guard the id of a command's first process, so that it can kill that whole process group. This must be
+    /// the first call. With nil, the guard finds the processes only by the mark in their environment.
     package func watch(leader: Int32?) { write(leader.map { "\($0)" } ?? "") }
 
     /// Tells the guard how long the commands may run without another message from this process.
@@ -34,7 +34,7 @@ package final class TreeGuard {
     /// Cancels the last ``expectNews(within:)``, because no command runs.
     package func expectNothing() { write("idle") }
 
-    /// No command runs any more, and this process holds nothing.
+    /// Tells the guard to exit, because no command runs any more and this process holds no lease or job.
     package func dismiss() {
         write("over")
         process.input?.shutdown()
@@ -42,8 +42,9 @@ package final class TreeGuard {
 
     private func write(_ line: String) { process.input?.write(Array("\(line)\n".utf8)) }
 
-    /// The arguments are the mark and the command for the end. Each line of input is the leader's process id at first,
-    /// then a number of seconds, `idle`, or `over`. Marks of the form `MARK/…` count too.
+    /// The guard's shell script. Its arguments are the mark and the words of the `ifKilled` command. The first line of
+    /// its input is the process id from ``watch(leader:)``. Each later line is a timeout in seconds, `idle` or `over`.
+    /// The script also kills processes whose mark has the form `MARK/…`.
     package static let script = """
         trap '' HUP INT TERM
         mark=$1
@@ -77,7 +78,7 @@ package final class TreeGuard {
         """
 }
 
-/// A command that gives back what a killed process held.
+/// A command that releases the lease or the jobs that a killed process held.
 public struct ReturnCommand: Sendable {
     package var words: [String]
     package var environment: [String: String]

@@ -1,26 +1,29 @@
-// Cuts a tar archive into blobs, so that an edit changes only the blobs around it. Most cuts are between two entries, and the names
-// of the entries choose them, so they stay when an earlier file grows. Jobs then share the other blobs, and a node unpacks only the
-// changed ones. The content of a large file gets blobs of its own, which stay the same even if its time changes.
+// Cuts a tar archive into blobs, so that an edit changes only the blobs around it. Most cuts are between two entries,
+// and are chosen by a hash of the entry's name, so they stay in place when an earlier file grows. Jobs then share the
+// unchanged blobs, and a node unpacks only the changed ones. The content of a large file gets its own blobs, which stay
+// the same even if the file's modification time changes.
 import Model
 import ScatterJobs
 import Wire
 
 struct ArchiveCutter {
-    /// A stretch of whole entries has at least so many bytes, and then ends after so many more on average.
+    /// A *stretch* is a run of whole entries between two cuts. Its minimum length is `stretchBytes`, and its average
+    /// length is `stretchBytes` plus `meanGap`.
     private static let stretchBytes: Int = 512 << 10
     private static let meanGap: UInt64 = 384 << 10
-    /// Between large files each cut costs two small blobs, so they are rarer.
+    /// The minimum length of a stretch that consists of large files. It is longer than `stretchBytes`, because each cut
+    /// between large files creates two small blobs.
     private static let largeStretchBytes: Int = 4 * Blob.largestBytes
 
     private var cutter: PieceCutter = PieceCutter(.archive)
-    /// What is in no blob yet.
+    /// The bytes that have not been put into a blob yet.
     private var bytes: [UInt8] = []
     private var blobCount: Int = 0
     private var isInLargeFile: Bool = false
     private var stretchStart: Int = 0
     private var lastEntry: (start: Int, isLarge: Bool) = (0, false)
 
-    /// Takes the first of these bytes, and returns the blobs that they complete.
+    /// Consumes a prefix of `input`, and returns the blobs that these bytes complete.
     mutating func take(_ input: inout ArraySlice<UInt8>) -> [OutgoingBlob] {
         let count: Int = cutter.take(input)
         bytes += input.prefix(count)

@@ -1,4 +1,5 @@
-// Stores a tar archive of shipped files while it is read, in the blobs that ``ArchiveCutter`` makes.
+// Stores a tar archive of the files that are shipped with a job. The archive is uploaded while it is being read, in the
+// blobs that ``ArchiveCutter`` makes.
 import EventLoop
 import Model
 import ScatterJobs
@@ -12,7 +13,7 @@ package final class ArchiveUpload {
 
     package init(to handle: JobHandle) { self.handle = handle }
 
-    /// Waits while too much is on its way.
+    /// Adds the next bytes of the archive. Waits while too many blobs are being stored.
     package func write(_ input: [UInt8]) async throws(CoterieError) {
         var rest: ArraySlice<UInt8> = input[...]
         while !rest.isEmpty { for blob in cutter.take(&rest) { try await store(blob) } }

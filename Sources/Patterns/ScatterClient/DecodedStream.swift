@@ -8,19 +8,21 @@ import ScatterCore
 package final class DecodedStream {
     package enum Decoding {
         case never
-        /// If the first bytes are those of a compressed format.
+        /// Decompress only if the first bytes are those of a compressed format.
         case ifCompressed
-        /// Anything else is an error, except an empty stream.
+        /// The stream must have this format, unless it is empty.
         case always(Compression)
     }
 
     /// A decoder of xz or zstd can take 128 MiB, so only this many run at a time.
     private static let largeDecoderLimit = 8
-    /// Only the console makes these streams, on its one loop.
+    /// The number of running xz and zstd decoders. Access is not synchronised, because a process uses these streams on
+    /// only one event loop.
     nonisolated(unsafe) private static var largeDecoders = 0
     private static let pieceBytes = 1 << 20
 
-    /// The format of a compressed stream that is passed on unchanged. Known after the first ``read()``.
+    /// The stream's compression format if the stream is compressed but is passed on without decompression; otherwise
+    /// nil. Known after the first ``read()``.
     package private(set) var remainingCompression: Compression?
 
     private let decoding: Decoding
@@ -38,7 +40,9 @@ package final class DecodedStream {
     package init(
         _ decoding: Decoding, name: String, loop: EventLoop, source: @escaping () async throws(CoterieError) -> [UInt8]
     ) {
-        (self.decoding, self.name, self.loop) = (decoding, name, loop)
+        self.decoding = decoding
+        self.name = name
+        self.loop = loop
         self.source = source
     }
 
@@ -68,7 +72,8 @@ package final class DecodedStream {
         return bytes
     }
 
-    /// Returns the first piece, unless it has gone to a decoder.
+    /// Detects the stream's format. Returns the first piece if the stream is passed on unchanged, and nil if it is
+    /// decompressed.
     private func begin() async throws(CoterieError) -> [UInt8]? {
         hasBegun = true
         var beginning: [UInt8] = []

@@ -23,13 +23,13 @@ extension StoredResult {
 }
 
 extension ScatterJob {
-    /// In ascending order, those that timed out or were cancelled included.
+    /// The numbers of the failed shards in ascending order, including those that timed out or were cancelled.
     package var failedShards: [Int] { (failed.ranges + timedOut.ranges).joined().sorted() }
 }
 
 extension JobHandle {
     /// Writes the files of each failed shard's last attempt into a folder of its own, `failed-N`.
-    /// - Parameter shard: only this one.
+    /// - Parameter shard: if set, only this shard's files are written.
     /// - Returns: the shards that had files, and their folders.
     package func saveFailedFiles(below directory: String, shard: Int? = nil, onWarning: (String) -> Void)
         async throws(CoterieError) -> [(shard: Int, folder: String)]

@@ -1,7 +1,10 @@
-// Requests of a leaf or a merge to the file cache of its node, on a stream of ``StoreProtocol``. The node knows the job by the pod, so a
-// request names no content and can reach none of another job.
+// Requests that a leaf or a merge command sends to its node's file cache, on a stream of ``StoreProtocol``. The cache
+// mounts the job's files into the pod as an overlay file system. It can also keep the *setup's result*, the files that
+// the job's setup command produced, for other leaves. The node derives the job from the requesting pod, so a request
+// names no content and cannot reach another job's files.
 import Protocol
 import ScatterJobs
+import Wire
 
 package enum FileCacheService {
     package static let name = "@files"
@@ -12,20 +15,21 @@ package enum FileCacheService {
     package static let copyDirectory = "/tmp/coterie-job"
 }
 
-/// The error `unavailable` means that the request should be repeated. After any other, the pod does without the cache.
+/// A request to the file cache. After the error `unavailable`, the pod should repeat the request. After any other
+/// error, the pod works without the cache.
 package struct FileCacheRequest: TaggedRecord, Sendable {
     package enum Kind: String, TaggedName, Sendable {
         /// Mounts the job's files.
         case files
-        /// Mounts them with the result of the setup, or asks this leaf to run the setup.
+        /// Mounts the job's files together with the cached result of the setup, or asks this leaf to run the setup.
         case cachedSetup
         /// Announces the archive of the setup's result, which has about `bytes` bytes.
         case beginResult
-        /// The attachment is the archive's next piece, or empty at its end.
+        /// The request's attachment is the next piece of that archive. An empty attachment ends the archive.
         case resultPiece
-        /// The result cannot be shared, so the other leaves need not wait for it.
+        /// The setup's result cannot be shared, so the other leaves need not wait for it.
         case withholdResult
-        /// The disk was too full for the leaf's own copies.
+        /// Reports that the disk was too full for the leaf to make its own copy of the files.
         case lacksRoom
         /// Replaces the mounted overlay with a link to ``FileCacheService/copyDirectory``, which the pod then fills.
         case useCopy
@@ -53,9 +57,10 @@ package struct FileCacheRequest: TaggedRecord, Sendable {
 /// What the node has mounted.
 package struct MountedFiles: TaggedRecord, Sendable {
     package enum Setup: String, TaggedName, Sendable {
-        /// The leaf runs the setup for itself.
+        /// The leaf runs the setup command, and does not share the result.
         case own
-        /// The leaf runs the setup, and sends its result. Only the files that a cached setup sees are mounted.
+        /// The leaf runs the setup command, and sends the result to the cache. The mount contains only those of the
+        /// job's files that the cached setup may depend on.
         case wanted
         case included
 
@@ -63,7 +68,7 @@ package struct MountedFiles: TaggedRecord, Sendable {
     }
 
     package var setup: Setup = .own
-    /// See ``ArrivalTimes/moved``.
+    /// The modification times that the node changed when it unpacked the files. See ``ArrivalTimes/moved``.
     package var movedTimes: [UInt64] = []
 
     package init() {}

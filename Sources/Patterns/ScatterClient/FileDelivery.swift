@@ -1,12 +1,12 @@
-// Installs the files of many results in an output folder. Small archives are collected, so that they share a staging directory and a
-// change of threads.
+// Installs the files of many results in an output folder. Small archives are installed in batches, so that they share
+// one staging directory and one switch to a worker thread.
 import EventLoop
 import JobFiles
 import Model
 
 /// Confined to its loop.
 package final class FileDelivery {
-    /// A larger archive is installed while it is read.
+    /// Archives up to this size are batched. A larger archive is installed while it is read.
     private static let smallBytes: Int = 256 << 10
     private static let batchBytes: Int = 4 << 20
     private static let batchArchives: Int = 256

@@ -1,11 +1,12 @@
-// Reads the input of shards from the content store, for the root.
+// Reads the input of shards from the content store, for the root. The input is stored as a series of *segments*. Each
+// is one blob with a part of the input and the list of the shards that end in that part.
 import EventLoop
 import Model
 import ScatterCore
 import ScatterJobs
 
 public final class InputReader {
-    /// From this size on, a shard is worth a request of its own, and its leaf fetches it.
+    /// A shard of at least this size is worth a separate request, so its leaf fetches it from the content store itself.
     public static let largeShardBytes = 128 << 10
     private static let listLimit = 256
 
@@ -13,13 +14,13 @@ public final class InputReader {
     /// The segments that were used last, the latest last.
     private var recent: [(number: Int, blob: InputBlob)] = []
     private var header: [UInt8]?
-    /// The shards of the segments whose lists were fetched last, by the number of the segment.
+    /// The byte ranges of the shards in recently used segments, by segment number.
     private var lists: [Int: LoopFuture<[ShardRange]>] = [:]
     private lazy var shardsPerInput: Int = handle.job.spec.shardsPerInput
 
     public init(_ handle: JobHandle) { self.handle = handle }
 
-    /// What precedes every shard.
+    /// The input's header, which is sent before every shard.
     public func headerBytes() async throws(CoterieError) -> [UInt8] {
         if header == nil, let blob = handle.job.header.first { header = try await handle.fetch(blob) }
         return header ?? []
@@ -27,7 +28,8 @@ public final class InputReader {
 
     public func range(of shard: Int) async throws(CoterieError) -> ShardRange {
         guard Sharder.readsInput(handle.job.spec.sharder) else { return ShardRange(0, 0) }
-        // The combinations of a grid share the input of the first.
+        // In a job with a parameter grid, each input runs once for every combination of parameters. These shards are
+        // consecutive, and only the first of them has the input.
         let shard: Int = shard - shard % shardsPerInput
         let number: Int = handle.job.input.partitioningIndex { $0.endShard > shard }
         if let range = await largeRange(of: shard, in: number) { return range }
@@ -36,7 +38,7 @@ public final class InputReader {
         return blob.shards[shard - blob.firstShard]
     }
 
-    /// Enough of a range that is not empty to name it.
+    /// The first bytes of a non-empty range, enough to make the shard's label.
     public func beginning(of range: ShardRange) async throws(CoterieError) -> ArraySlice<UInt8> {
         if range.count >= InputReader.largeShardBytes,
             let first = parts(of: ShardRange(range.start, range.start + UInt64(ShardResult.labelBytes))).first,
@@ -49,12 +51,15 @@ public final class InputReader {
 
     /// Where the bytes of a range are stored.
     public func parts(of range: ShardRange) -> [BlobPart] {
-        let (start, end, input) = (Int(range.start), Int(range.end), handle.job.input)
+        let start = Int(range.start)
+        let end = Int(range.end)
+        let input = handle.job.input
         var parts: [BlobPart] = []
         for number in input.partitioningIndex(where: { $0.endByte > start })..<input.count {
             let (before, body) = layout(number)
             guard before.endByte < end else { break }
-            let (from, to) = (max(start, before.endByte), min(end, input[number].endByte))
+            let from = max(start, before.endByte)
+            let to = min(end, input[number].endByte)
             if to > from {
                 parts.append(BlobPart(body.blob, offset: body.offset + from - before.endByte, count: to - from))
             }
@@ -63,16 +68,18 @@ public final class InputReader {
     }
 
     private func layout(_ number: Int) -> (before: InputSegment, body: BlobPart) {
-        let (segment, before) = (handle.job.input[number], number > 0 ? handle.job.input[number - 1] : .absent)
+        let segment = handle.job.input[number]
+        let before = number > 0 ? handle.job.input[number - 1] : .absent
         let count: Int = segment.endByte - before.endByte
         let offset: Int = InputBlob.offset(firstByte: before.endByte, firstShard: before.endShard, count: count)
         return (before, BlobPart(segment.blob, offset: offset, count: count))
     }
 
-    /// Of a segment whose shards are large, only the list of shards is fetched. Nil for other segments, and after a failure.
+    /// The byte range of a shard, found by fetching only the segment's list of shards and not its data. Nil if the
+    /// segment's shards are not large, if the whole segment is already in memory, or if the fetch fails.
     private func largeRange(of shard: Int, in number: Int) async -> ShardRange? {
         guard number < handle.job.input.count, !recent.contains(where: { $0.number == number }) else { return nil }
-        // Shards are mostly given out in order, and each list costs a round trip.
+        // Prefetch the next lists, because shards are mostly assigned in order and each list costs a round trip.
         for next in handle.job.input.indices[number...].prefix(4) where lists[next] == nil {
             lists[next] = list(of: next)
         }
@@ -89,7 +96,8 @@ public final class InputReader {
 
     private func list(of number: Int) -> LoopFuture<[ShardRange]>? {
         let (segment, (before, body)) = (handle.job.input[number], layout(number))
-        let (end, count): (Int, Int) = (body.offset + body.count, segment.endShard - before.endShard)
+        let end: Int = body.offset + body.count
+        let count: Int = segment.endShard - before.endShard
         guard count > 0, segment.cutByte - before.cutByte >= count * InputReader.largeShardBytes, end < body.blob.size
         else { return nil }
         return LoopFuture(on: handle.loop) { [handle] () throws(CoterieError) in
@@ -106,6 +114,15 @@ public final class InputReader {
         return blob.bytes.dropFirst(Int(range.start) - blob.firstByte).prefix(Int(range.count))
     }
 
+    /// All bytes of a range.
+    public func allBytes(in range: ShardRange) async throws(CoterieError) -> [UInt8] {
+        var all: [UInt8] = []
+        while all.count < range.count {
+            all += try await bytes(in: ShardRange(range.start + UInt64(all.count), range.end))
+        }
+        return all
+    }
+
     private var damaged: CoterieError {
         CoterieError(.failed, "the stored input of gather \(handle.id) cannot be read")
     }
@@ -118,7 +135,7 @@ public final class InputReader {
         let bytes = try await handle.fetch(wanted)
         if let known = recent.last(where: { $0.number == number }) { return known.blob }
         guard let blob = try? InputBlob(decoding: bytes) else { throw damaged }
-        // A segment that does not continue the one before would lose or repeat input.
+        // Check that the segment starts where the previous one ends. Otherwise input would be lost or repeated.
         let (before, body): (InputSegment, BlobPart) = layout(number)
         guard blob.firstByte == before.endByte, blob.firstShard == before.endShard, blob.bytes.count == body.count
         else { throw damaged }

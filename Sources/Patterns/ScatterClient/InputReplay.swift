@@ -1,14 +1,15 @@
-// Lets an input be sent again, also while an earlier attempt is still under way. The same bytes always give the same
-// segments, so a segment that the job already has is compared by its digest instead of being stored.
+// Lets a job's input be uploaded again, even while an earlier upload is still under way. The same bytes are always cut
+// into the same segments (stored parts of the input). So a segment that the job already has is only compared by its
+// digest, and is not stored again.
 import Model
 import ScatterJobs
 import Security
 
 struct InputReplay {
-    /// Of the segments that have been cut, in order.
+    /// The digests of the segments that have been cut so far, in order.
     private(set) var digests: [ContentDigest] = []
 
-    /// Takes the next segment. False if the job has it already.
+    /// Records the next segment. Returns false if the job already has it.
     mutating func isNew(_ segment: [UInt8], for job: ScatterJob) throws(CoterieError) -> Bool {
         digests.append(try InputReplay.digest(of: segment))
         try check(job, from: digests.count - 1, isComplete: false)
@@ -26,7 +27,8 @@ struct InputReplay {
         if isComplete, digests.count < job.input.count { throw InputReplay.conflict(job, "is longer") }
     }
 
-    /// Throws unless an open job has this header.
+    /// Throws unless the job's stored input header equals `header`. The job must be open, which means that its header
+    /// has been committed.
     static func check(header: [UInt8], of job: ScatterJob) throws(CoterieError) {
         guard job.header.map(\.digest) == (header.isEmpty ? [] : [try digest(of: header)]) else {
             throw conflict(job, "has another header")

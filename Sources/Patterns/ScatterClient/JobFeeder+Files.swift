@@ -4,16 +4,17 @@ import JobFiles
 import Model
 import ScatterCore
 
-/// Changing threads costs more than reading a small file, so many are read at a time.
+/// The first bytes of a file that is a shard. Switching threads costs more than reading a small file, so many files are
+/// read in one batch.
 private struct FileBeginning: Sendable {
     private static let batchFiles: Int = 256
     private static let batchBytes: Int = 1 << 20
 
     var bytes: [UInt8] = []
-    /// Nil if that is the whole file.
+    /// The source of the file's remaining bytes; nil if `bytes` is the whole file.
     var rest: InputSource?
 
-    /// Blocks. Reads the files with which these shards begin, as far as one batch goes.
+    /// Reads one batch of the leading shards that are single files. Blocks.
     static func read(_ shards: ArraySlice<LocalShard>) throws(CoterieError) -> [FileBeginning] {
         var batch: [FileBeginning] = []
         var room: Int = batchBytes
@@ -32,7 +33,8 @@ private struct FileBeginning: Sendable {
 }
 
 extension JobFeeder {
-    /// Ends one file, folder or row. With a grid it is stored once, and empty shards stand for its further combinations.
+    /// Ends the shard of one file, folder or row. In a job with a parameter grid, that input runs `count` times, once
+    /// for each combination of parameters. The data is stored only once, and is followed by `count - 1` empty shards.
     package func cut(times count: Int) async throws(CoterieError) { for _ in 0..<count { try await cut() } }
 
     package func write(_ shards: [LocalShard], for spec: ScatterGatherSpec, on loop: EventLoop)
@@ -78,7 +80,8 @@ extension JobFeeder {
         }
     }
 
-    /// Adds the whole input of a job, which may be a sample sheet without file columns.
+    /// Adds the whole input of a job. If the job's shards are rows, the input is a sample sheet (a table with one row
+    /// for each shard), which must not have columns that name files.
     package func write(whole input: [UInt8], for spec: ScatterGatherSpec) async throws(CoterieError) {
         guard spec.shardsAreRows else { return try await write(input) }
         let sheet = try SampleSheet(input, for: spec)

@@ -1,4 +1,6 @@
-// Cuts a job's input into shards, stores it in segments, and commits them in order. Several segments are on their way at a time.
+// Cuts a job's input into shards, stores it in segments, and commits them in order. A segment is one blob with a part
+// of the input and the list of the shards that end in that part. To *seal* a segment is to end it and start its upload.
+// Several segments are uploaded concurrently.
 import EventLoop
 import JobFiles
 import Model
@@ -7,40 +9,44 @@ import ScatterCore
 import ScatterJobs
 
 public final class JobFeeder {
-    /// Enough to keep a link busy while segments pass from node to node.
+    /// How many segments are uploaded at a time. That is enough to keep the connection busy while nodes replicate
+    /// earlier segments.
     static let segmentsInFlight = 8
     static let headerLimit = 1 << 20
     /// The first segment waits this long for the end of the input, so that the leaves of a small job know the number of shards.
     static let firstDelay = TimeSpan.milliseconds(100)
-    /// Input that flows in bulk waits this long for a segment to fill, so that the same input gives the same segments.
+    /// While input arrives in bulk, a partial segment waits this long to fill up. Full segments do not depend on
+    /// timing, so a later upload of the same input can reuse them.
     private static let bulkDelay = TimeSpan.milliseconds(400)
-    /// The segments of a shard go to the same nodes, up to this size.
+    /// Consecutive segments of one shard are stored on the same nodes, until they total this many bytes.
     private static let stripeBytes = 16 << 20
 
     private let handle: JobHandle
     private let format: RecordFormat
     private let files: [Blob]
-    /// The first part of each command, if the root feeds its job from a source.
+    /// Set if the feeder runs in the job's root, which passes on another job's output as input. Each feed command
+    /// starts as a copy of this value. Nil in a client.
     private let fromRoot: ScatterJobCommand.Feed?
-    /// A source gives the job its input, so its client sends only the files.
+    /// Whether the client sends only the job's files, because another job's output provides the input.
     private let sendsOnlyFiles: Bool
-    /// Nil if no other feeder can have had this job.
+    /// Compares the input with the segments that the job already has; nil if no other feeder can have fed this job.
     private var replay: InputReplay?
     private var sharder: Sharder
     private var cutter: PieceCutter
     private var stripe = (number: 1, firstByte: 0)
-    /// The last segment was full.
+    /// Whether the last segment was large, which means that input is arriving in bulk.
     private var isFlowing = false
     /// The beginning of the input, for its header and byte order mark.
     private var head: [UInt8] = []
     private var bytes: [UInt8] = []
     private var shards: [ShardRange] = []
-    /// The end of what has been sealed into segments.
+    /// The byte and shard positions up to which the input has been packed into segments.
     private var sealed = InputSegment()
     private var sealedCount = 0
     private var lastByte: UInt8 = 0
     private var storing = FIFO<(number: Int, segment: InputSegment, blob: LoopFuture<Blob>)>()
-    /// With the cache, until an argument has been reported as a path of the host.
+    /// Whether arguments are checked for paths on the host, whose files the result cache cannot track. True in a job
+    /// that uses the cache, until one such path has been reported.
     private var checksArguments: Bool
     private var isCommitting = false
     private var isFinished = false
@@ -49,8 +55,9 @@ public final class JobFeeder {
     private var committer: LoopFuture<Void>?
     private var failure: CoterieError?
 
-    /// - Parameter isReplay: the same input may have been fed before, in part. Other input is refused with `conflict`.
-    /// - Parameter fromRoot: has the epoch of the root that feeds the job, and the size of the shards if that has chosen it.
+    /// - Parameter isReplay: if true, the input is compared with what an earlier upload has already committed, and only
+    ///   the rest is stored. Input that differs is refused with `conflict`.
+    /// - Parameter fromRoot: the epoch of the root that feeds the job, and the shard size if the root has chosen it.
     public init(
         _ handle: JobHandle, format: RecordFormat = .lines, files: [Blob] = [], isReplay: Bool = false,
         fromRoot: ScatterJobCommand.Feed? = nil
@@ -76,13 +83,17 @@ public final class JobFeeder {
         }
     }
 
-    /// Warnings of whoever cuts the shards instead of the sharder.
+    /// Warnings about the input that do not come from the sharder, such as those about a sample sheet.
     package var notes: [InputWarning] = []
+    /// Collects the rows of shards that are files. Set it before the first write, if the cluster can store rows.
+    package var rows: RowList?
+    /// Says which nodes store the data to which a range of shards refers.
+    package var homes: (Range<Int>) -> [ShardHome] = { _ in [] }
     public var warnings: [InputWarning] { sharder.warnings + notes }
     private var hasRoom: Bool { storing.count < JobFeeder.segmentsInFlight }
     private var position: Int { sealed.endByte + bytes.count }
 
-    /// Adds input. Waits while too much is on its way.
+    /// Adds input. Waits while too many segments are being uploaded.
     public func write(_ input: [UInt8]) async throws(CoterieError) {
         guard !sendsOnlyFiles || input.isEmpty else {
             throw CoterieError(
@@ -91,9 +102,11 @@ public final class JobFeeder {
         if head.count < (format.headerLines > 0 ? JobFeeder.headerLimit : 3) {
             head += input.prefix(JobFeeder.headerLimit)
         }
+        rows?.take(input)
         var rest: ArraySlice<UInt8> = input[...]
         while !rest.isEmpty {
-            let (start, part): (Int, ArraySlice<UInt8>) = (position, rest.prefix(cutter.take(rest)))
+            let start: Int = position
+            let part: ArraySlice<UInt8> = rest.prefix(cutter.take(rest))
             rest = rest.dropFirst(part.count)
             bytes += part
             if !handle.job.spec.shardsAreFiles {
@@ -126,6 +139,7 @@ public final class JobFeeder {
     /// Makes a shard of what was written since the last call. For jobs whose shards are files.
     public func cut() async throws(CoterieError) {
         cutter.begin(.fileShard)
+        rows?.endShard()
         shards.append(ShardRange(shards.last?.end ?? UInt64(sealed.cutByte), UInt64(position)))
         try await sealIfFull()
         try sealSoon()
@@ -143,15 +157,25 @@ public final class JobFeeder {
                 shards = [ShardRange(header.end, header.end)]
             }
         }
-        // The cluster checks the position only of a command with segments, so the end of a replay needs one.
+        // The cluster checks a feed command's position only if the command has segments. A replay therefore ends with
+        // an empty segment, so that the cluster checks that both uploads have the same length.
         if replay != nil, sealedCount > 0, bytes.isEmpty, shards.isEmpty { try seal(upTo: position) }
         while !bytes.isEmpty || !shards.isEmpty { try await sealWhenThereIsRoom() }
         try replay?.check(handle.job, isComplete: true)
+        if fromRoot == nil {
+            var forLaterStages = JobNotes()
+            forLaterStages.warnings = warnings.map {
+                // The text may quote the input, which the job's public document must not.
+                StageWarning("its input or files caused a warning", labelled: $0.description)
+            }
+            try await handle.record(forLaterStages)
+        }
+        try await rows?.store(in: handle, inputBytes: position)
         isFinished = true
         progressed.signal()
         try await committer?.value()
         guard fromRoot == nil, !handle.job.chain.sources.isEmpty else { return }
-        notes += ((try? await handle.outline().chain.warnings) ?? []).map(InputWarning.source)
+        notes += ((try? await handle.outline().sourceWarnings()) ?? []).map(InputWarning.source)
     }
 
     private func add(_ range: ShardRange, _ input: ArraySlice<UInt8>, at start: Int) {
@@ -165,7 +189,8 @@ public final class JobFeeder {
         shards.append(range)
     }
 
-    /// Passes over an argument whose beginning has been sealed already.
+    /// Warns if an argument is a host path that the cache cannot track. Skips an argument that begins in an earlier
+    /// segment.
     private func checkArgument(_ range: ShardRange) {
         let offset: Int = Int(range.start) - sealed.endByte
         guard bytes.indices.contains(offset), bytes[offset] == UInt8(ascii: "/") else { return }
@@ -177,12 +202,13 @@ public final class JobFeeder {
         checksArguments = false
     }
 
-    /// Called only at the boundaries of pieces, so a full segment does not depend on how its bytes have arrived.
+    /// Seals the segment if it is full. Called only at the boundaries that ``PieceCutter`` finds, so that a full
+    /// segment does not depend on how its bytes arrived.
     private func sealIfFull() async throws(CoterieError) {
         while bytes.count >= Blob.usualBytes || shards.count >= InputBlob.shardLimit { try await sealWhenThereIsRoom() }
     }
 
-    /// Shards must not wait for input that is slow to come.
+    /// Schedules the sealing of a segment that is not full, so that complete shards do not wait for slow input.
     private func sealSoon() throws(CoterieError) {
         if let failure { throw failure }
         guard !shards.isEmpty, !timer.isActive, replay == nil else { return }
@@ -201,7 +227,7 @@ public final class JobFeeder {
             guard hasRoom, !isBulk || now - since >= JobFeeder.bulkDelay else {
                 return sealLate(after: .milliseconds(10), since: since)
             }
-            // Only a replay can fail here, and it has no timer.
+            // `seal` throws only during a replay, and a replay never starts this timer.
             try? seal(upTo: isBulk && cutter.boundary > sealed.endByte ? cutter.boundary : position)
             if !shards.isEmpty { sealLate(after: .milliseconds(10), since: now) }
         }
@@ -231,6 +257,7 @@ public final class JobFeeder {
         isFlowing = size >= ContentPiece.largestBytes
         bytes.removeFirst(size)
         shards.removeFirst(cut.count)
+        sealed.homes = homes(sealed.endShard..<sealed.endShard + cut.count)
         (sealed.endByte, sealed.endShard) = (end, sealed.endShard + cut.count)
         sealed.cutByte = cut.last.map { Int($0.end) } ?? sealed.cutByte
         sealedCount += 1
@@ -243,8 +270,9 @@ public final class JobFeeder {
         progressed.signal()
     }
 
-    /// While room is short, segments go one at a time. One that was stored before its turn could take the room of an earlier one,
-    /// and never be released.
+    /// While storage is short, waits until all earlier segments are committed. Otherwise a later segment could take the
+    /// space that an earlier one needs. Segments are committed in order, so neither could then be committed, processed
+    /// and freed.
     private func awaitTurn(of number: Int) async throws(CoterieError) {
         while let refused = handle.refusedAt, handle.loop.now - refused < JobHandle.quietWait,
             isCommitting || storing.first?.number ?? number < number
@@ -273,6 +301,7 @@ public final class JobFeeder {
                 storing.popFirst()
             }
             feed.isLast = isFinished && storing.isEmpty
+            if feed.isLast { feed.rows = rows?.blobs ?? [] }
             if feed.isLast, fromRoot != nil { feed.warnings = warnings.map(\.description) }
             isCommitting = true
             progressed.signal()
@@ -283,7 +312,8 @@ public final class JobFeeder {
         }
     }
 
-    /// Another attempt may have committed some of these segments, or different ones, since the last look.
+    /// Sends a feed command during a replay. Another upload may meanwhile have committed some of these segments, or
+    /// different ones, so the command is compared with the record and trimmed.
     private func sendComparing(_ whole: ScatterJobCommand.Feed) async throws(CoterieError) {
         var feed: ScatterJobCommand.Feed = whole
         while true {
@@ -329,11 +359,12 @@ public final class JobFeeder {
 }
 
 extension JobHandle {
-    /// Shows the cluster that this client is still there, until the job has all its input.
+    /// Sends empty feed commands as a heartbeat until the job has all its input, so that the cluster knows that this
+    /// client is alive.
     public func keepFeeding() {
         loop.spawn { [self] in
             repeat {
-                await loop.sleep(ScatterJobMachine.clientPatience / 6)
+                await loop.sleep(ScatterJobMachine.clientTimeout / 6)
             } while (try? await send(.feed(.absent))) == .done
         }
     }

@@ -5,18 +5,20 @@ import Model
 import ScatterCore
 import ScatterJobs
 import Security
+import Wire
 
 extension JobHandle {
     package func store(files: [TreeFile]) async throws(CoterieError) -> [Blob] {
         guard !files.isEmpty else { return [] }
-        let (reader, upload): (TreeReader, ArchiveUpload) = (TreeReader(files), ArchiveUpload(to: self))
+        let reader: TreeReader = TreeReader(files)
+        let upload: ArchiveUpload = ArchiveUpload(to: self)
         while case let bytes = try await loop.blocking({ reader.next(atLeast: 1 << 20) }).get(), !bytes.isEmpty {
             try await upload.write(bytes)
         }
         return try await upload.finish()
     }
 
-    /// Whether the job was given exactly these files, wherever its client has cut the archive.
+    /// Whether the job was given exactly these files, regardless of where its client split the archive into blobs.
     package func has(files: [TreeFile]) async throws(CoterieError) -> Bool {
         guard !files.isEmpty else { return job.files.isEmpty }
         let reader = TreeReader(files)
@@ -38,10 +40,12 @@ extension JobHandle {
         return try await unpack(blobs, into: directory, over: nil).times
     }
 
-    /// - Parameter earlier: what the directory has. Only the blobs that differ from it are read.
+    /// - Parameter earlier: the listing of the archive version that the directory already holds. Only the blobs that
+    ///   differ from that version are read.
     package func unpack(_ blobs: [Blob], into directory: String, over earlier: TreeListing?) async throws(CoterieError)
         -> TreeRevision.Outcome
     {
+        guard !blobs.holdReferences else { return try await unpack(references: blobs, into: directory) }
         let revision: TreeRevision = try await loop.blocking {
             Result { () throws(CoterieError) in try TreeRevision(of: directory, to: blobs.map(\.digest), from: earlier)
             }
@@ -52,6 +56,21 @@ extension JobHandle {
             let bytes = try await fetch(blob)
             try await loop.blocking { Result { () throws(CoterieError) in try revision.take(bytes) } }.get()
         }
+        return try await loop.blocking { Result { () throws(CoterieError) in try revision.finish() } }.get()
+    }
+
+    /// Unpacks an archive of references into an empty directory.
+    private func unpack(references blobs: [Blob], into directory: String) async throws(CoterieError)
+        -> TreeRevision.Outcome
+    {
+        let revision = try TreeRevision(of: directory, to: [], from: nil)
+        func write(_ bytes: [UInt8]) async throws(CoterieError) {
+            try await loop.blocking { Result { () throws(CoterieError) in try revision.take(unlisted: bytes) } }.get()
+        }
+        for blob in blobs {
+            try await ReferenceReader(self).read(files(listedIn: blob).lazy.flatMap(\.archived), write)
+        }
+        try await write(TarEntry.end)
         return try await loop.blocking { Result { () throws(CoterieError) in try revision.finish() } }.get()
     }
 }
@@ -75,7 +94,7 @@ extension StoredResult {
 }
 
 extension TreeReader {
-    /// Returns less only at the end.
+    /// The next bytes of the archive. Returns fewer than `count` only at the archive's end.
     fileprivate func next(atLeast count: Int) -> Result<[UInt8], CoterieError> {
         Result { () throws(CoterieError) in
             var bytes: [UInt8] = []

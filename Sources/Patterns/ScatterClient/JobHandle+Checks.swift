@@ -1,4 +1,4 @@
-// Whether the data of an ended job is still there, asked before a client promises or prints anything.
+// Checks that the data of an ended job is still stored. A client does this before it promises or prints any result.
 import Model
 import ScatterJobs
 
@@ -8,8 +8,9 @@ extension JobHandle {
         try await checkStored { $0.end.merged?.blobs ?? $0.finishedResults }
     }
 
-    /// Throws `notFound` if data is lost that a retry of this ended job needs, and `conflict` if it has been released.
-    /// - Parameter replacesFiles: the retry ships other files.
+    /// Checks that the data that a retry of this ended job needs still exists. Throws `notFound` if it is lost, and
+    /// `conflict` if it was released (deleted on purpose).
+    /// - Parameter replacesFiles: if true, the job's files are not checked, because the retry ships new ones.
     public func checkRetry(replacesFiles: Bool = false) async throws(CoterieError) {
         try await refresh(whole: true)
         if let refusal = job.retryRefusal { throw refusal }

@@ -1,4 +1,6 @@
-// Stores data without sending what the jobs of the same owner have stored before.
+// Stores data without uploading what earlier jobs of the same owner have already stored. The client first *offers* a
+// blob: it sends the digests of the blob and of its pieces (byte ranges), and then uploads only the pieces that the
+// cluster lacks.
 import EventLoop
 import Model
 import Protocol
@@ -7,17 +9,19 @@ import Security
 
 /// A blob of input or of shipped files, ready to be stored.
 struct OutgoingBlob: Sendable {
-    /// For a smaller one, asking takes as long as sending.
+    /// A blob smaller than this is sent without first asking whether the cluster has it, because asking takes as long
+    /// as sending.
     static let offeredBytes = 32 << 10
-    /// A smaller one stays on the node that receives it, which is quicker.
+    /// A blob smaller than this ignores its `stripe` and stays on the node that receives it, because that is quicker
+    /// than forwarding it.
     static let spreadBytes = 256 << 10
 
     var bytes: [UInt8]
     var pieces: [Range<Int>]
-    /// Blobs with the same number go to the same nodes. From 1.
+    /// A number from 1 that selects the nodes that store the blob. Blobs with the same number go to the same nodes.
     var stripe: Int
 
-    /// Blocks. The `put` of all bytes, with their digest and those of the pieces.
+    /// The `put` request with all bytes, their digest, and the digests of the pieces. Blocks while it hashes.
     fileprivate func request() throws(SecurityError) -> ContentRequest {
         let digest: ContentDigest = try ContentHasher.digest(of: bytes)
         var put = ContentRequest(.put, Blob(digest: digest, size: bytes.count, holders: []), bytes: bytes)
@@ -34,7 +38,7 @@ struct OutgoingBlob: Sendable {
 }
 
 extension JobHandle {
-    /// - Parameter turn: awaited before each write.
+    /// - Parameter turn: called before each write, so that the caller can delay the write.
     func store(_ blob: OutgoingBlob, turn: () async throws(CoterieError) -> Void = {}) async throws(CoterieError)
         -> Blob
     {
@@ -44,7 +48,8 @@ extension JobHandle {
         guard let put = await loop.blocking({ try? blob.request() }) else {
             throw CoterieError(.failed, "cannot compute hashes")
         }
-        // Behind a blob that was known, the next one usually is too, and the digests of its pieces would be sent in vain.
+        // After a blob that the cluster already had, the next one is usually known too, so first offer it without the
+        // digests of its pieces.
         if wasLastBlobKnown, let stored = try await adopt(put.blob) { return stored }
         let answer: OfferAnswer = try await offer(put.blob, pieces: put.pieces)
         wasLastBlobKnown = answer.blob != nil
@@ -54,7 +59,8 @@ extension JobHandle {
             for number in rest.pieces.indices { rest.pieces[number].isOmitted = answer.known[number] }
             rest.bytes = rest.pieces.remainder(of: put.bytes)
             do { return try await store(rest, turn: turn) } catch {
-                // A piece has been removed meanwhile, or another node has taken over.
+                // Fall back to sending all bytes: a piece has been removed meanwhile, or the client now talks to
+                // another node.
                 guard error.code == .notFound || error.code == .badInput else { throw error }
             }
         }
@@ -70,7 +76,8 @@ extension JobHandle {
         return known.count == digests.count ? known : digests.map { _ in false }
     }
 
-    /// The bytes of these pieces, one after another: at most those of a blob. Throws `notFound` if one is not stored.
+    /// The concatenated bytes of these pieces, which must not exceed the size of a blob. Throws `notFound` if a piece
+    /// is not stored.
     package func recall(_ pieces: [ContentPiece]) async throws(CoterieError) -> [UInt8] {
         var request = ContentRequest(.recall)
         request.pieces = pieces
@@ -81,7 +88,8 @@ extension JobHandle {
         return bytes
     }
 
-    /// If the cluster cannot tell, the answer is that it has nothing.
+    /// Asks the cluster whether it already has a blob or some of its pieces. If the cluster cannot tell, the answer is
+    /// that it has nothing.
     private func offer(_ blob: Blob, pieces: [ContentPiece]) async throws(CoterieError) -> OfferAnswer {
         var request = ContentRequest(.offer, blob)
         request.pieces = pieces

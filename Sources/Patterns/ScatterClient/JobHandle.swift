@@ -1,5 +1,6 @@
-// One scatter job as its client, root or leaf uses it: a copy of the record that follows the original, and commands, reads
-// and writes that are repeated while the cluster is unavailable. Use it from tasks on its loop.
+// Gives a client, root or leaf access to one scatter job. The handle keeps a local copy of the job's replicated record
+// up to date, and retries commands, reads and writes while the cluster is unavailable. A job's data is stored in blobs;
+// a blob is *released* when the cluster deletes it on purpose. Use the handle only from tasks on its loop.
 import EventLoop
 import Model
 import Protocol
@@ -9,9 +10,10 @@ import Scheduling
 import Wire
 
 public final class JobHandle {
-    /// Fetched blobs are kept up to this size.
+    /// The maximum total size of the fetched blobs that are kept in memory.
     static let cacheBytes = 16 << 20
-    /// A node sends the whole record at most so many times, and only while its lists have at most so many items.
+    /// A watch starts by sending the whole record with each change. It switches to sending only revision numbers after
+    /// this many updates, or once the record lists this many blobs of input and batches of results.
     private static let sentRecordLimit: Int = 32
 
     public let loop: EventLoop
@@ -20,48 +22,56 @@ public final class JobHandle {
     /// ``job`` has everything that was committed before this time.
     public private(set) var confirmedAt = MonotonicTime.zero
     /// Why data cannot be stored or fetched at present.
-    public private(set) var obstacle: CoterieError?
-    /// Called when ``obstacle`` has changed.
-    public var onObstacle: (() -> Void)?
-    /// How long stored data may be unavailable; nil for no limit.
+    public private(set) var blocker: CoterieError?
+    /// Called when ``blocker`` has changed.
+    public var onBlocker: (() -> Void)?
+    /// How long a read keeps retrying while stored data is unavailable; nil for no limit.
     public var dataTimeout: TimeSpan?
     /// Set when a check or a read has found that no node has a part of the job's data.
     public private(set) var loss: CoterieError?
     /// Called when data that was asked for is lost, before the read throws.
     public var onLoss: ((CoterieError) -> Void)?
-    /// Set before the job's own client deletes it. Calls then throw this instead of reporting an unknown job.
+    /// Set before the job's own client deletes the job. Calls then throw this error instead of reporting an unknown
+    /// job.
     public var deletionReason: CoterieError?
-    /// Ends when the nodes have shown that they have room for this new job. Until then no input is committed, and no write is repeated.
+    /// Completes when the nodes have confirmed that they have room for this new job. Until then no input is committed,
+    /// and no write is retried.
     package var admission: LoopFuture<Void>?
     /// Signalled when ``job`` has changed, or the handle has failed.
     public let changed = LoopCondition()
 
     private let backend: any ScatterBackend
-    private let patience: TimeSpan?
-    /// The log time of the last update, and when that arrived.
+    private let timeout: TimeSpan?
+    /// The time on the replicated log's clock at the last update, and the local time at which that update arrived.
     private var clock: (log: UInt64, at: MonotonicTime) = (0, .zero)
     private var failure: CoterieError?
     private let isStale = LoopCondition()
     private var announced = 0
-    /// The node has refused a request that only nodes of feature level 3 can read.
+    /// Whether the node is older than feature level 3. Set when it refuses a request that needs that level.
     private(set) var hasOldNode = false
-    /// The owner's jobs had the last blob that was offered with its pieces.
+    /// Whether the cluster already had the last blob that this client asked about before uploading it.
     var wasLastBlobKnown: Bool = false
-    /// When a write has last found no room.
+    /// When a write was last refused for lack of space.
     private(set) var refusedAt: MonotonicTime?
     private var cache: [(blob: Blob, bytes: LoopFuture<[UInt8]>)] = []
 
-    /// - Parameter patience: how long the cluster, or stored data, may be unavailable; nil for no limit.
-    public init(loop: EventLoop, id: String, backend: any ScatterBackend, patience: TimeSpan?) {
-        (self.loop, self.id, self.backend, self.patience) = (loop, id, backend, patience)
-        dataTimeout = patience
+    /// - Parameter timeout: how long the cluster, or stored data, may be unavailable; nil for no limit.
+    public init(loop: EventLoop, id: String, backend: any ScatterBackend, timeout: TimeSpan?) {
+        self.loop = loop
+        self.id = id
+        self.backend = backend
+        self.timeout = timeout
+        dataTimeout = timeout
         reuseLargeBuffers()
     }
 
     /// Every call in progress, and every later one, throws this error.
     public func close(_ error: CoterieError = CoterieError(.failed, "the job was closed")) {
         guard failure == nil else { return }
-        (failure, cache, onObstacle, onLoss) = (error, [], nil, nil)
+        failure = error
+        cache = []
+        onBlocker = nil
+        onLoss = nil
         backend.close()
         changed.signal()
         isStale.signal()
@@ -69,11 +79,12 @@ public final class JobHandle {
 
     public func checkOpen() throws(CoterieError) { if let failure { throw failure } }
 
-    /// An estimate of the cluster's log time.
+    /// An estimate of the cluster's log time: the clock that stamps Raft entries, in milliseconds, which advances only
+    /// while there is a leader.
     public var logTime: UInt64 { clock.log + UInt64(clamping: (loop.now - clock.at).milliseconds) }
 
     func repeating<Value>(
-        within patience: TimeSpan?, _ attempt: () async throws(CoterieError) -> Value,
+        within timeout: TimeSpan?, _ attempt: () async throws(CoterieError) -> Value,
         onFailure: (CoterieError) async throws(CoterieError) -> Void = { _ in }
     ) async throws(CoterieError) -> Value {
         let began = loop.now
@@ -82,7 +93,7 @@ public final class JobHandle {
             do { return try await attempt() } catch {
                 try checkOpen()
                 guard error.isTransient else { throw error.code == .notFound ? deletionReason ?? error : error }
-                if let patience, loop.now - began > patience {
+                if let timeout, loop.now - began > timeout {
                     throw CoterieError(.deadline, error.message, hint: error.hint)
                 }
                 try await onFailure(error)
@@ -107,7 +118,7 @@ public final class JobHandle {
     @discardableResult
     public func send(_ action: ScatterJobCommand.Action) async throws(CoterieError) -> SchedulingResult {
         if case .feed = action { try await admission?.value() }
-        let result = try await repeating(within: patience) { () throws(CoterieError) in
+        let result = try await repeating(within: timeout) { () throws(CoterieError) in
             try await backend.command(ScatterJobCommand(id, key: job.key, action))
         }
         guard let error = result.error else { return result }
@@ -118,7 +129,8 @@ public final class JobHandle {
         throw error
     }
 
-    /// The record without its lists, which is cheap however large the job is. Does not change ``job``.
+    /// Reads the job's record without its lists of input and results, which is cheap however large the job is. Does not
+    /// change ``job``.
     public func outline() async throws(CoterieError) -> ScatterJob {
         var outline = ScatterJob.absent
         try await update(segments: Int(UInt32.max), batches: Int(UInt32.max)).apply(to: &outline)
@@ -126,7 +138,7 @@ public final class JobHandle {
     }
 
     private func update(segments: Int, batches: Int) async throws(CoterieError) -> ScatterJobUpdate {
-        let update = try await repeating(within: patience) { () throws(CoterieError) in
+        let update = try await repeating(within: timeout) { () throws(CoterieError) in
             try await backend.update(segments: segments, batches: batches)
         }
         guard job.key == 0 || update.key == job.key else { throw CoterieError(.notFound, "gather \(id) was deleted") }
@@ -135,10 +147,12 @@ public final class JobHandle {
     }
 
     /// Brings ``job`` up to date. It then has everything that was committed before the call.
-    /// - Parameter whole: also read again what is known, to learn which blobs have been released.
+    /// - Parameter whole: if true, reads the whole record instead of only the new list entries. That shows which
+    ///   earlier blobs have been released.
     public func refresh(whole: Bool = false) async throws(CoterieError) {
         while true {
-            let (revision, began) = (job.revision, loop.now)
+            let revision = job.revision
+            let began = loop.now
             var (segments, batches) = whole ? (0, 0) : (job.input.count, job.results.count)
             var pages: [ScatterJobUpdate] = []
             repeat {
@@ -159,7 +173,8 @@ public final class JobHandle {
     }
 
     /// Keeps ``job`` up to date from now on. If that fails, the handle closes with the reason.
-    /// - Parameter beginsWithRecords: while the job is small and young, the node sends its record instead of announcing a change.
+    /// - Parameter beginsWithRecords: if true, the node sends the whole record with each of the first changes, instead
+    ///   of only the new revision.
     public func follow(beginsWithRecords: Bool = false) {
         if beginsWithRecords { watchRecord() } else { watchRevision() }
         loop.spawn { [self] in
@@ -184,7 +199,7 @@ public final class JobHandle {
         var count: Int = 0
         backend.watchRecord { [weak self] update in
             guard let self, update.key == job.key, !update.isPartial else { return false }
-            // The node may be behind what a read has returned.
+            // Ignore an older update, because the watching node may lag behind what a read has already returned.
             if update.revision > job.revision {
                 job = .absent
                 update.apply(to: &job)
@@ -207,17 +222,19 @@ public final class JobHandle {
 
     // MARK: - Data
 
-    public func note(_ obstacle: CoterieError?) {
-        guard obstacle?.message != self.obstacle?.message else { return }
-        // Each attempt may name another full node, or another figure.
-        if obstacle?.code == .tooLarge, self.obstacle?.code == .tooLarge, obstacle?.hint == self.obstacle?.hint {
+    public func note(_ blocker: CoterieError?) {
+        guard blocker?.message != self.blocker?.message else { return }
+        // Treat repeated shortages of space as unchanged, because each attempt may name another full node or another
+        // size.
+        if blocker?.code == .tooLarge, self.blocker?.code == .tooLarge, blocker?.hint == self.blocker?.hint {
             return
         }
-        self.obstacle = obstacle
-        onObstacle?()
+        self.blocker = blocker
+        onBlocker?()
     }
 
-    /// One attempt, which a node of an earlier release gets without hints.
+    /// Sends a request to the content store once. Hints, the optional fields that a node of an earlier release cannot
+    /// read, are removed for such a node.
     func content(_ request: ContentRequest) async throws(CoterieError) -> [UInt8] {
         if hasOldNode, let plain = request.withoutHints { return try await backend.content(plain) }
         do { return try await backend.content(request) } catch {
@@ -228,7 +245,8 @@ public final class JobHandle {
         }
     }
 
-    /// One attempt. Throws `tooLarge` if there is no room, and a transient error if there are too few nodes.
+    /// Tries once to store a blob. Throws `tooLarge` if there is no room, and a transient error if there are too few
+    /// nodes.
     public func tryToStore(_ request: ContentRequest) async throws(CoterieError) -> Blob? {
         try checkOpen()
         let answer = try await content(request)
@@ -237,15 +255,16 @@ public final class JobHandle {
         return blob
     }
 
-    /// Returns when enough nodes have synced the bytes, however long that takes; ``obstacle`` says why it waits.
+    /// Returns when enough nodes have synced the bytes, however long that takes; ``blocker`` says why it waits.
     public func store(_ bytes: [UInt8], as contentClass: ContentClass) async throws(CoterieError) -> Blob {
         try await store(ContentRequest(.put, bytes: bytes, as: contentClass)) {}
     }
 
-    /// - Parameter turn: awaited before each attempt.
+    /// - Parameter turn: called before each attempt, so that the caller can delay the write.
     func store(_ put: ContentRequest, turn: () async throws(CoterieError) -> Void) async throws(CoterieError) -> Blob {
         try await turn()
-        let (began, wasRunning): (MonotonicTime, Bool) = (loop.now, !job.state.isTerminal)
+        let began: MonotonicTime = loop.now
+        let wasRunning: Bool = !job.state.isTerminal
         var checked: MonotonicTime = began
         while true {
             do {
@@ -270,7 +289,8 @@ public final class JobHandle {
         }
     }
 
-    /// A job that does not fit is failed by the full node, and its input must not wait on.
+    /// Throws if the job has ended. A full node fails a job that cannot fit, and the upload must then stop waiting for
+    /// space.
     private func requireRunning() async throws(CoterieError) {
         let end: JobEnd = try await outline().end
         guard end.state.isTerminal else { return }
@@ -278,11 +298,13 @@ public final class JobHandle {
         throw CoterieError(.conflict, "gather \(id) has ended (\(end.state.rawValue))\(reason)")
     }
 
-    /// A stream that is larger than the budget often waits this long for room, which is no reason to alarm anyone.
+    /// Waits shorter than this are not reported. A job whose data exceeds the storage budget routinely waits this long
+    /// for space.
     public static let quietWait = TimeSpan.seconds(3)
 
     /// The bytes of a blob. Throws `notFound` if it has been released, or is lost.
-    /// - Parameter keeps: false if the blob will not be needed again, so that it displaces no prefetched one.
+    /// - Parameter keeps: if false, the blob is not kept in the handle's cache, where it could displace a prefetched
+    ///   blob.
     public func fetch(_ blob: Blob, keeps: Bool = true) async throws(CoterieError) -> [UInt8] {
         let bytes = future(of: blob)
         if !keeps { cache.removeAll { $0.bytes === bytes } }
@@ -293,7 +315,8 @@ public final class JobHandle {
         }
     }
 
-    /// The first blob of a batch, past the cache. It may lack the results of other shards than these.
+    /// Fetches the first blob of a batch, bypassing the handle's cache. The answer may omit the results of shards
+    /// outside `shards`.
     func fetch(_ shards: Range<Int>, of batch: ResultBatch) async throws(CoterieError) -> [UInt8] {
         guard let blob = batch.blobs.first else { return [] }
         var request = ContentRequest(.get, blob)
@@ -307,13 +330,14 @@ public final class JobHandle {
         }
     }
 
-    /// One attempt, past the cache.
+    /// Tries once to fetch a part of a blob, bypassing the handle's cache.
     public func tryToFetch(_ part: BlobPart) async throws(CoterieError) -> ArraySlice<UInt8> {
         try checkOpen()
-        // Cutting costs the node a copy.
+        // Request the whole blob if most of it is needed, because extracting a part costs the node a copy.
         let isMost: Bool = part.count > part.blob.size / 4 * 3
         var request = ContentRequest(part)
-        // What is left beside the framing belongs to another shard.
+        // If more than 32 bytes lie outside the part, they are not just the blob's framing but data of another shard.
+        // That shard will be fetched too, so ask the node to keep the blob cached.
         if isMost { (request.offset, request.count, request.staysCached) = (0, 0, part.blob.size - part.count > 32) }
         let answer = try await backend.content(request)
         let bytes: ArraySlice<UInt8> = answer.dropFirst(isMost ? part.offset : 0).prefix(part.count)
@@ -364,7 +388,8 @@ public final class JobHandle {
         func digests() -> [ContentDigest] { blobs(job).filter { !$0.isReleased }.map(\.digest) }
         var wanted: [ContentDigest] = digests()
         while let verdict = await lossAmong(wanted) {
-            // A release is committed before its files go, so the record tells it from a loss.
+            // The blob may be missing because it was released. A release is committed before its files are deleted, so
+            // read the record again: a missing blob that is not released there is lost.
             try await refresh(whole: true)
             let remaining: Set<ContentDigest> = Set(digests())
             if remaining.isSuperset(of: wanted) {

@@ -1,5 +1,5 @@
-// The input of a job as its client reads it. A pool forgets its jobs when it is replaced, so for a pool the client keeps a
-// copy of what it has read, and can submit the job again.
+// The input of a job as its client reads it. A pool (a root and leaves that stay up on Kubernetes) forgets its jobs
+// when it is replaced. So for a pool the client keeps a copy of what it has read, and can submit the job again.
 import EventLoop
 import Glibc
 import JobFiles
@@ -9,13 +9,14 @@ import ScatterJobs
 package final class JobInput {
     private let source: InputSource
     private let loop: EventLoop
-    /// A file without a name; -1 if no copy is kept.
+    /// The descriptor of the unlinked file that holds the copy; -1 if no copy is kept.
     private var copy: Int32 = -1
     private var count = 0
     private var reading: LoopFuture<[UInt8]>?
 
     package init(_ source: InputSource, loop: EventLoop, copyIn directory: String?) throws(CoterieError) {
-        (self.source, self.loop) = (source, loop)
+        self.source = source
+        self.loop = loop
         guard let directory else { return }
         var template = Array("\(directory)/.input-XXXXXX".utf8CString)
         copy = mkstemp(&template)
@@ -27,7 +28,7 @@ package final class JobInput {
 
     deinit { if copy >= 0 { close(copy) } }
 
-    /// The next bytes at `offset`; none at the end. Without a copy, the offsets must follow one another.
+    /// The next bytes at `offset`; empty at the end. Without a copy, the input can only be read sequentially.
     package func read(at offset: Int) async throws(CoterieError) -> [UInt8] {
         if offset < count {
             var bytes = [UInt8](repeating: 0, count: min(count - offset, 1 << 20))

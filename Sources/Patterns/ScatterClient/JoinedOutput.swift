@@ -17,11 +17,13 @@ public struct JoinedOutput {
     /// Why the output so far may have too many or too few headers.
     public var warning: String? { filter?.warning }
 
-    /// For an output that continues an earlier one, which has come to `position`.
+    /// Prepares for an output that resumes an earlier one at `position`, by letting the filter see the header that the
+    /// earlier output began with.
     public mutating func skipBeginning(of handle: JobHandle, until position: Int) async throws(CoterieError) {
         let reader = ResultReader(handle, follows: false)
         while filter != nil, let result = try await reader.next() {
-            // If results have been released, the header is taken to have been among them.
+            // Stop once the reader is past `position`, because the earlier output then had no header. But if earlier
+            // results have been deleted, assume that one of them had the header, and learn it from this result.
             guard reader.position <= position || reader.releasedCount > 0 else { return }
             guard result.size(of: .output) > 0 else { continue }
             return _ = try await keptRange(of: result)

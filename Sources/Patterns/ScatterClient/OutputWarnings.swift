@@ -1,12 +1,18 @@
-// What the reader of a job's joined output must know beside it: missing shards, discarded files, killed background processes and missing programs.
+// Collects the warnings that accompany a job's joined output: missing shards, discarded files, killed background
+// processes and missing programs.
 import Model
 import ScatterCore
 import ScatterJobs
 
+extension ShardResult {
+    /// The shard as messages name it.
+    package var name: String { ShardLabel(shard, label).name }
+}
+
 package struct OutputWarnings {
     package private(set) var shardsWithFiles: Int = 0
     private var texts: [String] = []
-    /// The first shard that left files, and the number of such shards.
+    /// The first shard whose files in the working directory were discarded, and the number of such shards.
     private var discarding: (first: ShardResult, count: Int)?
     private var hasComplaint: Bool = false
 
@@ -14,7 +20,7 @@ package struct OutputWarnings {
 
     package var all: [String] {
         guard let (first, count) = discarding else { return texts }
-        let who: String = "shard \(first.shard)" + (count > 1 ? " (\(count) shards left files)" : "")
+        let who: String = first.name + (count > 1 ? " (\(count) shards left files)" : "")
         return [OutputWarnings.discarded(first, by: who)] + texts
     }
 
@@ -27,17 +33,15 @@ package struct OutputWarnings {
 
     /// Adds what is wrong with the headers of the joined output. With `strict`, that is an error.
     package mutating func add(aboutHeaders warning: String?, of job: ScatterJob) throws(CoterieError) {
-        if let warning, job.spec.strict { throw CoterieError(doubt: warning, code: .conflict) }
+        if let doubt = job.doubt(about: warning, code: .conflict) { throw doubt }
         add(warning)
     }
 
-    /// For a job that `minSuccess` or its deadline has let end without some results.
+    /// The warning for a job that has ended without some results, as `minSuccess` or its deadline allows; otherwise
+    /// nil.
     package static func missingShards(of job: ScatterJob) -> String? {
         guard job.state == .partial else { return nil }
-        let first: String =
-            job.failures.first.map { failure in
-                "; " + (failure.shard.map { "shard \($0): " } ?? "") + failure.error
-            } ?? ""
+        let first: String = job.failures.first.map { "; " + job.text(of: $0) } ?? ""
         let missing: Int = job.shardCount - job.done.count
         return "the output is partial: \(missing) of \(job.shardCount) shards failed or did not finish\(first)"
     }
@@ -47,7 +51,7 @@ package struct OutputWarnings {
         guard head.state == .done else { return }
         if head.facts.fileBytes > 0 { shardsWithFiles += 1 }
         if !head.facts.leftover.isEmpty { discarding = (discarding?.first ?? head, (discarding?.count ?? 0) + 1) }
-        if !hasComplaint { hasComplaint = try await addComplaint(of: result, by: "shard \(head.shard)") }
+        if !hasComplaint { hasComplaint = try await addComplaint(of: result, by: head.name) }
     }
 
     package mutating func add(merge result: StoredResult) async throws(CoterieError) {
@@ -56,7 +60,7 @@ package struct OutputWarnings {
         _ = try await addComplaint(of: result, by: "the merge")
     }
 
-    private static func discarded(_ head: ShardResult, by who: String) -> String {
+    package static func discarded(_ head: ShardResult, by who: String) -> String {
         "discarded: \(head.facts.leftover), left by \(who); to keep a file, write it into $COTERIE_OUT"
     }
 

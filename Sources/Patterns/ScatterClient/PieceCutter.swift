@@ -1,5 +1,6 @@
-// Finds the pieces in what a client uploads: see ``Protocol/ContentPiece``. They depend only on the bytes, not on how those arrive.
-// A blob that ends at a boundary has only whole pieces.
+// Splits an upload into pieces, the byte ranges that need not be sent if the cluster already has them: see
+// ``Protocol/ContentPiece``. The pieces depend only on the bytes, not on the chunks in which they arrive. A *boundary*
+// is a position at which no piece is incomplete, so the caller can end a blob there without splitting a piece.
 import JobFiles
 import Model
 import Protocol
@@ -18,7 +19,8 @@ struct PieceCutter {
     private enum State {
         case head(left: Int)
         case plain
-        /// Before the next file of an archive, with the bytes that the present block lacks.
+        /// Reading the header of an archive's next entry. `left` is the number of bytes missing from the current tar
+        /// block.
         case header(TarReader, left: Int)
         case content(left: UInt64, padding: Int)
         case padding(left: Int)
@@ -26,10 +28,10 @@ struct PieceCutter {
 
     private static let block = 512
 
-    /// The number of bytes so far, and the last boundary among them.
+    /// The number of bytes taken so far, and the position of the last boundary.
     private(set) var position = 0
     private(set) var boundary = 0
-    /// In an archive, the entry whose header has been completed by the last bytes, and where that begins.
+    /// In an archive: the entry whose header the last call has completed, and the position at which that entry begins.
     private(set) var begun: (entry: TarEntry, start: Int)?
     /// Where the last entry ends, with its content.
     private var entryEnd: Int = 0
@@ -59,9 +61,10 @@ struct PieceCutter {
             }
     }
 
-    /// Takes the first of these bytes, at most up to the next boundary. Returns their number.
+    /// Consumes a prefix of `bytes`, at most up to the next boundary, and returns its length.
     mutating func take(_ bytes: ArraySlice<UInt8>) -> Int {
-        let (start, room): (Int, Int) = (position, min(bytes.count, pieceStart + ContentPiece.largestBytes - position))
+        let start: Int = position
+        let room: Int = min(bytes.count, pieceStart + ContentPiece.largestBytes - position)
         begun = nil
         switch state {
         case .head(let left):
@@ -79,7 +82,7 @@ struct PieceCutter {
             if count == left { boundary = position }
             state = count < left ? .header(reader, left: left - count) : state(afterBlockOf: &reader)
         case .content(let left, let padding):
-            let count: Int = Int(min(left, UInt64(room)))
+            let count = Int(min(left, UInt64(room)))
             position += count
             if count == left || position - pieceStart == ContentPiece.largestBytes { endPiece() }
             state = count < left ? .content(left: left - UInt64(count), padding: padding) : .padding(left: padding)
@@ -92,7 +95,8 @@ struct PieceCutter {
         return position - start
     }
 
-    /// What is no archive is somebody else's to refuse.
+    /// The state after a complete header block. Invalid tar data is treated as plain bytes, because validating the
+    /// archive is not this type's job.
     private mutating func state(afterBlockOf reader: inout TarReader) -> State {
         do {
             while let event = try reader.next() {
@@ -111,7 +115,8 @@ struct PieceCutter {
         (pieceStart, boundary) = (position, position)
     }
 
-    /// Removes the pieces that end in this part of the bytes, and returns those that lie within it.
+    /// Removes all pieces that end at or before the end of `part`. Returns those that lie wholly within `part`, as
+    /// ranges in the blob that holds `part`.
     /// - Parameter offset: where the part begins in its blob.
     mutating func takePieces(in part: Range<Int>, at offset: Int) -> [Range<Int>] {
         let ended: ArraySlice<Range<Int>> = pieces.prefix { $0.upperBound <= part.upperBound }

@@ -3,6 +3,7 @@ import EventLoop
 import Model
 import ScatterCore
 import ScatterJobs
+import Wire
 
 /// The result of one shard or merge, whose bytes can be fetched.
 public struct StoredResult {
@@ -12,7 +13,8 @@ public struct StoredResult {
     fileprivate let handle: JobHandle
     fileprivate let blobs: [Blob]
     fileprivate let first: [UInt8]
-    /// Where the body begins in the content of the batch.
+    /// The offset of the result's body in its batch (a group of results that are stored together), not counting the
+    /// prefixes of the batch's blobs.
     fileprivate let offset: Int
     fileprivate var failed: (result: ShardResult, offset: Int)?
 
@@ -29,8 +31,8 @@ public struct StoredResult {
         }
     }
 
-    /// Passes the part on in pieces.
-    /// - Parameter range: only these bytes of it.
+    /// Passes one part of the result to `take`, in pieces.
+    /// - Parameter range: if set, only these bytes of the part.
     public func read(
         _ part: Part, range: Range<Int>? = nil, _ take: (ArraySlice<UInt8>) async throws(CoterieError) -> Void
     )
@@ -58,6 +60,16 @@ public struct StoredResult {
         guard left == 0 else { throw CoterieError(.failed, "the stored result of shard \(head.shard) is incomplete") }
     }
 
+    /// The size of the tar archive in the part `files`, without the ``FileList`` that may follow it.
+    public func archiveBytes() async throws(CoterieError) -> Int {
+        let size: Int = size(of: .files)
+        guard size >= FileList.footerBytes else { return size }
+        var footer: [UInt8] = []
+        try await read(.files, range: size - FileList.footerBytes..<size) { footer += $0 }
+        guard let list = FileList.size(endingWith: footer[...]) else { return size }
+        return max(0, size - list - TarEntry.padding(after: UInt64(list)))
+    }
+
     public func standardError() async throws(CoterieError) -> [UInt8] {
         var all: [UInt8] = []
         try await read(.standardError) { all += $0 }
@@ -66,11 +78,12 @@ public struct StoredResult {
 }
 
 public final class ResultReader {
-    /// Beyond two windows, further ones are downloaded while all have fewer bytes than this.
+    /// Results are downloaded in groups called windows. The reader may always have two windows. It may have more while
+    /// all windows together are smaller than this.
     private static let smallWindowBytes: Int = 256 << 10
     private static let smallWindowLimit: Int = 16
 
-    /// The number of results that were passed over because they had been released.
+    /// The number of results that were skipped because the cluster had already deleted them to make room.
     public private(set) var releasedCount = 0
     /// See ``ResultCursor/position``.
     public private(set) var position: Int
@@ -78,23 +91,25 @@ public final class ResultReader {
     private let follows: Bool
     private var cursor: ResultCursor
     private var isOver = false
-    /// One is read while the next arrives.
+    /// The windows of results that are being downloaded. The first is read while the next ones arrive.
     private var windows: [ResultWindow] = []
-    /// Taken from the cursor, and not in a window yet.
+    /// A result that was taken from the cursor, but is not in a window yet.
     private var unplanned: ResultWindow.Step?
     private var isDownloading: Bool = false
     private var plansAhead: Bool = false
-    /// How many batches the job had at the last planning. Within a window, only a new one is a reason to plan again.
+    /// How many batches the job had when windows were last planned. Until the current window is used up, only a new
+    /// batch is a reason to plan again.
     private var plannedBatches: Int = 0
 
     /// - Parameter follows: wait for results while the job runs, instead of passing over what is missing now.
     public init(_ handle: JobHandle, from position: Int = 0, follows: Bool, onlyNotes: Bool = false) {
-        (self.handle, self.follows) = (handle, follows)
+        self.handle = handle
+        self.follows = follows
         cursor = ResultCursor(handle.job, from: position, onlyNotes: onlyNotes)
         self.position = position
     }
 
-    /// Nothing more will be committed, although the job has not ended.
+    /// Tells the reader that no more results will be committed, although the job has not ended.
     public func end() {
         isOver = true
         handle.changed.signal()
@@ -135,7 +150,8 @@ public final class ResultReader {
         }
     }
 
-    /// A batch that is committed during a download need not wait for its end.
+    /// Keeps planning windows in the background, so that a batch that is committed during a download is fetched without
+    /// waiting for that download.
     private func planDuringDownloads() {
         guard !plansAhead else { return }
         plansAhead = true
@@ -169,16 +185,16 @@ public final class ResultReader {
         }
     }
 
-    /// Nil if the shard has no result.
+    /// The result of one shard; nil if the shard has none.
     public func result(of shard: Int) async throws(CoterieError) -> StoredResult? {
         guard let batch = handle.job.batch(ofShard: shard).map({ handle.job.results[$0] }) else { return nil }
-        // The handle keeps a small blob for the neighbours.
+        // Fetch a small blob whole, because the handle caches it for the neighbouring shards.
         guard batch.blobs.first?.size ?? 0 > 256 << 10 else { return try await result(of: shard, in: batch.blobs) }
         let index = ResultIndex(try await handle.fetch(shard..<shard + 1, of: batch))
         return try result(of: shard, in: batch.blobs, index: index)
     }
 
-    /// Nil if no merge has run.
+    /// The result of the merge; nil if no merge has run.
     public func merged() async throws(CoterieError) -> StoredResult? {
         guard let blobs = handle.job.end.merged?.blobs else { return nil }
         return try await result(of: 0, in: blobs)

@@ -1,5 +1,6 @@
-// The next results in a reader's order, and their downloads. Batches hold results in the order in which they were finished, so
-// a window asks for its own shards from each batch, with all requests at the same time. No result is downloaded twice.
+// A window is a group of results that are next in a reader's order, with their downloads. Results are stored in
+// batches, in the order in which they finished, so a window's results may be spread over many batches. The window
+// requests only its own shards from each batch, and sends all requests at once. No result is downloaded twice.
 import EventLoop
 import Model
 import ScatterCore
@@ -8,7 +9,7 @@ import ScatterJobs
 /// The first blob of a batch, or a selection from it.
 struct ResultIndex {
     let bytes: [UInt8]
-    /// Empty if the blob cannot be read.
+    /// The results in the blob, by shard; empty if the blob cannot be decoded.
     let results: [Int: (result: ShardResult, offset: Int)]
 
     init(_ bytes: [UInt8]) { (self.bytes, results) = (bytes, (try? ResultBlob.index(bytes)) ?? [:]) }
@@ -18,11 +19,11 @@ struct ResultWindow {
     struct Step {
         let shard: Int
         let batch: Int
-        /// The cursor's position behind this result.
+        /// The cursor's position after this result.
         let position: Int
     }
 
-    /// The most that the blobs of a window have together, which bounds its memory.
+    /// The maximum total size of a window's blobs, which bounds its memory.
     private static let byteLimit = 8 << 20
     private static let batchLimit = 256
 
@@ -31,7 +32,7 @@ struct ResultWindow {
     private(set) var bytes = 0
     private var downloads: [Int: LoopFuture<ResultIndex>] = [:]
 
-    /// False if the step belongs into the next window.
+    /// Adds a result to the window. Returns false if the window is full, so that the result belongs in the next one.
     mutating func add(_ step: Step, of job: ScatterJob) -> Bool {
         let known: Range<Int> = shards[step.batch] ?? step.shard..<step.shard + 1
         if shards[step.batch] == nil {

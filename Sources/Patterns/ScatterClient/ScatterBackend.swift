@@ -1,4 +1,5 @@
-// Where a job's record and data are: in the cluster, or for tests and jobs of older clients in this process.
+// Access to a job's record and data. They are normally in the cluster. For tests and for jobs of older clients, they
+// are in this process.
 import Client
 import EventLoop
 import Model
@@ -7,15 +8,17 @@ import ScatterJobs
 import Scheduling
 import Wire
 
-/// The record and the content store of one job. Confined to the event loop. Each call is one attempt.
+/// The record and the content store of one job. Confined to the event loop. Calls are not retried.
 public protocol ScatterBackend: AnyObject {
     func command(_ command: ScatterJobCommand) async throws(CoterieError) -> SchedulingResult
-    /// What follows the first `segments` input segments and `batches` result batches.
+    /// The job's record, without the first `segments` input segments and `batches` result batches, which the caller
+    /// has.
     func update(segments: Int, batches: Int) async throws(CoterieError) -> ScatterJobUpdate
     func content(_ request: ContentRequest) async throws(CoterieError) -> [UInt8]
     /// Calls back with the record's revision soon after it changes. Changes may be missed.
     func watch(_ onChange: @escaping (Int?) -> Void)
-    /// Calls back with the whole record soon after it changes, until `onUpdate` returns false or that fails. Then calls `onEnd`.
+    /// Calls `onUpdate` with the whole record soon after each change, until `onUpdate` returns false or the watch
+    /// fails. Then calls `onEnd`.
     func watchRecord(_ onUpdate: @escaping (ScatterJobUpdate) -> Bool, onEnd: @escaping () -> Void)
     func close()
 }
@@ -32,11 +35,14 @@ public final class ClusterBackend: ScatterBackend {
     private let timer: LoopTimer
     private var watching: WatchHandle?
     private var isClosed = false
-    /// The cluster has shown that all its nodes can read causes.
+    /// Whether commands may contain causes (machine-readable failure reasons), because the cluster has shown that all
+    /// its nodes can read them.
     private var sendsCauses: Bool = false
 
     public init(loop: EventLoop, client: ClusterClient, id: String) {
-        (self.loop, self.client, self.id) = (loop, client, id)
+        self.loop = loop
+        self.client = client
+        self.id = id
         store = StoreClient(
             loop: loop, client: client, service: ContentService.jobPrefix + id, speaking: ContentService.streams,
             timeout: .seconds(300))
@@ -85,7 +91,8 @@ public final class ClusterBackend: ScatterBackend {
             }, onEnd: { _ in onEnd() })
     }
 
-    /// Opens the stream for the job's data now. A node of feature level 4 holds it until the job exists.
+    /// Opens the stream for the job's data in advance. A node of feature level 4 keeps the stream waiting until the job
+    /// exists.
     package func dial() { store.open() }
 
     public func close() {

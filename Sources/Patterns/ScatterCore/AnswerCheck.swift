@@ -1,13 +1,15 @@
-// Decides when the answers of a stream leaf may go to the root. Plain lines are matched with requests by position, so one surplus
-// line shifts all later answers. That shows only when the program has answered every request, and prints more instead of waiting for
-// input. So answers are held until then, and now and then no request is sent, to let the program get there.
+// Decides when the answers of a stream leaf may go to the root. A stream leaf keeps one program running, writes each
+// shard to it as a request, and reads one answer for each. Plain lines are matched with requests by position, so one
+// surplus line shifts all later answers. A surplus line can only be detected when the program has answered every
+// request and prints more instead of waiting for input. So the leaf holds the answers until the program waits for
+// input, and periodically stops sending requests so that the program reaches that state.
 import Model
 
 public struct AnswerCheck: Sendable {
     /// What the program is doing when no request is open.
     public enum Sight: Sendable {
         case working
-        /// It waits for input, but other threads may still work.
+        /// The program waits for input, but its other threads may still be working.
         case listening
         case blocked
     }
@@ -19,11 +21,13 @@ public struct AnswerCheck: Sendable {
         case unchecked
     }
 
-    /// Requests are sent for so long between two checks.
+    /// How long the leaf keeps sending requests between two checks.
     static let interval: TimeSpan = .milliseconds(50)
-    /// The least time that a working program gets, and the range of that for a listening one. Either gets twice its slowest answer.
-    static let workingPatience: TimeSpan = .seconds(30)
-    static let listeningPatience: ClosedRange<TimeSpan> = .milliseconds(200) ... .seconds(5)
+    /// A check waits for the program to block for twice the time of the program's slowest answer. If the program is
+    /// `working`, the wait is at least `workingTimeout`. If it is `listening`, the wait is clamped to
+    /// `listeningTimeout`.
+    static let workingTimeout: TimeSpan = .seconds(30)
+    static let listeningTimeout: ClosedRange<TimeSpan> = .milliseconds(200) ... .seconds(5)
     private static let pauses: ClosedRange<TimeSpan> = .milliseconds(1) ... .milliseconds(100)
 
     /// When the first request since the last check was sent.
@@ -31,17 +35,19 @@ public struct AnswerCheck: Sendable {
     private var answeredAt: MonotonicTime = .zero
     private var slowest: TimeSpan = .zero
     private var isListening: Bool = false
-    /// The last check ran out of time. A program that never blocks is not given the long wait again and again.
+    /// Whether the last check timed out. The next check then uses a short timeout, so that a program that never blocks
+    /// does not cost `workingTimeout` every time.
     private var hasTimedOut: Bool = false
 
     public init() {}
 
-    /// False while the program must first finish what it has.
+    /// Whether another request may be sent. False while a check is due and the program must finish its open requests.
     public func allowsRequest(now: MonotonicTime) -> Bool {
         isListening || openedAt.map { now - $0 < AnswerCheck.interval } ?? true
     }
 
-    /// Returns whether the answers so far count as checked: the program was waiting for this request.
+    /// Records that a request was sent. Returns true if the program was already waiting for input, in which case the
+    /// earlier answers count as checked.
     public mutating func sent(now: MonotonicTime) -> Bool {
         let wasListening: Bool = isListening
         isListening = false
@@ -57,11 +63,11 @@ public struct AnswerCheck: Sendable {
     public mutating func look(_ sight: Sight, now: MonotonicTime) -> Verdict {
         let waited: TimeSpan = now - answeredAt
         isListening = sight == .listening
-        let patience: TimeSpan =
+        let timeout: TimeSpan =
             isListening
-            ? AnswerCheck.clamp(slowest * 2, to: AnswerCheck.listeningPatience)
-            : max(hasTimedOut ? AnswerCheck.listeningPatience.lowerBound : AnswerCheck.workingPatience, slowest * 2)
-        guard sight == .blocked || waited >= patience else {
+            ? AnswerCheck.clamp(slowest * 2, to: AnswerCheck.listeningTimeout)
+            : max(hasTimedOut ? AnswerCheck.listeningTimeout.lowerBound : AnswerCheck.workingTimeout, slowest * 2)
+        guard sight == .blocked || waited >= timeout else {
             return .lookAgain(after: AnswerCheck.clamp(waited / 4, to: AnswerCheck.pauses))
         }
         let verdict: Verdict = sight == .blocked || isListening ? .checked : .unchecked

@@ -1,4 +1,4 @@
-// Searches bytes a word at a time, because a pure target cannot call memchr.
+// Searches bytes one 64-bit word at a time. This target must not import the C library, so it cannot call memchr.
 
 extension UnsafeRawBufferPointer {
     /// The first offset from `start` on that holds `byte`.

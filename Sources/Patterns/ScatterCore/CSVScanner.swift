@@ -2,15 +2,18 @@
 
 struct CSVScanner: Sendable {
     private static let quote = UInt8(ascii: "\"")
-    /// In a tie the earlier one wins: a name is more likely to contain a comma than a tab.
+    /// The delimiters that can be detected. In a tie the earlier one wins, because a column name is more likely to
+    /// contain a comma than a tab.
     static let candidates: [UInt8] = [9, UInt8(ascii: ";"), UInt8(ascii: ","), UInt8(ascii: "|")]
 
     private var delimiter: UInt8?
-    /// Rows that are still to be searched for the delimiter, and how often each candidate stood outside quotes.
+    /// How many more rows are searched for the delimiter. `counts` holds how often each candidate has occurred outside
+    /// quotes.
     private var rowsToDetect: Int
     private var counts: [Int] = [0, 0, 0, 0]
     private var isQuoted = false
-    /// Whether a quote as the next byte is syntax: at the start of a field, or as the second of two. Elsewhere it is data.
+    /// Whether a quote in the next byte would be CSV syntax. That is so at the start of a field, and for the second
+    /// quote of an escaped pair (`""`). Elsewhere a quote is data.
     private var quoteOpens = true
     /// A row has ended with CR, and an LF may follow.
     private var isAfterReturn = false
@@ -20,7 +23,8 @@ struct CSVScanner: Sendable {
 
     /// Whether text has followed a closing quote. No CSV writer produces that.
     private(set) var isMalformed = false
-    /// The position of the first quoted field that holds a line feed, unless the input was malformed before its end.
+    /// The position of the first quoted field that contains a line feed. A field is not recorded once `isMalformed` is
+    /// set.
     private(set) var firstMultilineField: UInt64?
 
     init(delimiter: UInt8?, headerRows: Int) {
@@ -47,7 +51,9 @@ struct CSVScanner: Sendable {
                 if bytes[found] == 10 {
                     fieldHasBreak = true
                 } else {
-                    (isQuoted, quoteOpens, hasJustClosed) = (false, true, true)
+                    isQuoted = false
+                    quoteOpens = true
+                    hasJustClosed = true
                 }
                 continue
             }
@@ -62,7 +68,8 @@ struct CSVScanner: Sendable {
             case 13: isAfterReturn = true
             default:
                 if quoteOpens, !hasJustClosed { quoteStart = base + UInt64(found) }
-                (isQuoted, hasJustClosed) = (quoteOpens, false)
+                isQuoted = quoteOpens
+                hasJustClosed = false
             }
         }
         offset = bytes.count
@@ -82,7 +89,8 @@ struct CSVScanner: Sendable {
     private mutating func endQuotedField(before byte: UInt8) {
         if byte != 10, byte != 13, !isDelimiter(byte) { isMalformed = true }
         if fieldHasBreak, !isMalformed, firstMultilineField == nil { firstMultilineField = quoteStart }
-        (hasJustClosed, fieldHasBreak) = (false, false)
+        hasJustClosed = false
+        fieldHasBreak = false
     }
 
     private mutating func endRow() -> Bool {

@@ -1,13 +1,14 @@
-// What a job with the cache seems to use, although no key covers it.
+// Warnings for a cached job that seems to depend on host files or variables that its cache keys do not cover.
 import Model
 
 extension ScatterGatherSpec {
-    /// Their contents are programs and settings, or belong to the pod.
+    /// Top-level folders that cause no warning, because they hold programs and settings or belong to the pod.
     private static let systemFolders: Set<Substring> = [
         "bin", "dev", "etc", "lib", "lib32", "lib64", "opt", "proc", "run", "sbin", "sys", "tmp", "usr",
     ]
 
-    /// A warning if the value is an absolute path outside the system's folders. An image's digest covers its files.
+    /// A warning if the value is an absolute path outside the system's folders. A job that runs in an image gets no
+    /// warning, because the image's digest is in the cache key and covers its files.
     /// - Parameter remedy: the option that ships the file.
     package func cacheWarning(about value: String, in place: String, remedy: String) -> String? {
         guard cache, value.hasPrefix("/"), ImageReference.isHost(image),
@@ -18,7 +19,8 @@ extension ScatterGatherSpec {
             + "host's files and would reuse stale results (ship your data with \(remedy))"
     }
 
-    /// About the first such path in the commands or the grid.
+    /// The warning for the first host path in the leaf command, the setup command or the grid that the cache cannot
+    /// track.
     var hostPathWarning: String? {
         guard cache else { return nil }
         var named: [(place: String, value: String)] = []
@@ -31,7 +33,8 @@ extension ScatterGatherSpec {
         return named.lazy.compactMap { cacheWarning(about: $0.value, in: $0.place, remedy: "--file") }.first
     }
 
-    /// A warning if a shipped text file names a variable that the commands do not get.
+    /// A warning if a text file that is shipped with the job mentions an environment variable that is not set in a
+    /// cached job, such as `COTERIE_SHARD`.
     package func cacheWarning(aboutFile name: String, content: [UInt8]) -> String? {
         guard !content.contains(0) else { return nil }
         let words: [ArraySlice<UInt8>] = content.split { !(65...90).contains($0) && $0 != 95 }
@@ -53,10 +56,10 @@ extension ScatterGatherSpec {
             let parts: [Substring] = path.split(separator: "/")
             let isContinued: Bool =
                 text.dropFirst(start + path.count).drop { $0 == "\"" }.first.map("$*".contains) ?? false
-            // A division in awk, as in `$1 /2`.
+            // A number after a slash is a division in awk, as in `$1 /2`, and not a path.
             if parts.count == 1, Double(parts[0]) != nil { return nil }
             if parts.count == 1, path.hasSuffix("/") ? !isContinued : isQuoted { return nil }
-            // These end a command of sed, as in `/x/d` and `s/,/ /g`.
+            // The letters d, g, p and q end a sed command, as in `/x/d` and `s/,/ /g`, so such a word is not a path.
             return parts.count <= 2 && ["d", "g", "p", "q"].contains(parts.last ?? "") ? nil : path
         }
     }

@@ -11,11 +11,13 @@ struct ColumnNames: Sendable {
         (self.row, all) = (row, Set(ColumnNames.fields(of: row).filter { !$0.isEmpty }))
     }
 
-    /// The fields of a row that can only be a header: the input's own, a selection of its names, or two of its names side
-    /// by side among new ones. Nil for any other row, because `country,DE` and `{"country": "DE"}` are data.
+    /// Returns the fields of `other` if that row can only be a header. That is so if it equals the input's header row,
+    /// if it consists only of the input's column names, or if it has two of those names side by side among new names.
+    /// Nil for any other row: one known name is not enough, because `country,DE` and `{"country": "DE"}` are data.
     func names(in other: [UInt8]) -> [[UInt8]]? {
         let fields: [[UInt8]] = ColumnNames.fields(of: other)
-        // A lone number may be a count, as from `wc -l`.
+        // A copy of the input's header row counts as a header. A row with one field gets the further checks below,
+        // because a lone number may be a count, as from `wc -l`.
         if other == row, fields.count > 1 { return fields }
         guard other.contains(where: ColumnNames.isLetter) else { return nil }
         // A row without a delimiter may be one name with spaces.
@@ -29,8 +31,9 @@ struct ColumnNames: Sendable {
         return hasPair && hasOnlyNames ? fields : nil
     }
 
-    /// The fields of a row of words in which a column of the input has kept its name, as the numbers below that name show:
-    /// `id,length` above `1,17`. Nil otherwise, because `country,count` above `DE,5` has the shape of rows of data.
+    /// Returns the fields of `other` if it looks like a header: all fields contain letters, and one is a column name of
+    /// the input with only numbers below it, as in `id,length` above `1,17`. Nil otherwise, because `country,count`
+    /// above `DE,5` could be two rows of data.
     func names(in other: [UInt8], above rows: [[UInt8]]) -> [[UInt8]]? {
         let fields: [[UInt8]] = ColumnNames.fields(of: other)
         let below: [[[UInt8]]] = rows.map(ColumnNames.fields)

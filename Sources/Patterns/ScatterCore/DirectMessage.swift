@@ -1,5 +1,6 @@
-// Direct shards travel from a client to the root and back, and are neither stored nor committed. They end with their connection, and
-// the client sends those without an answer again.
+// A direct shard is sent by a client straight to the root, which returns the result on the same connection. Neither
+// input nor result is stored or committed. If the connection ends, the root drops its direct shards, and the client
+// sends the unanswered ones again.
 //
 //     client ─ open ─▶ root ─ opened ─▶ client ─ shard… ─▶ root ─ head body… ─▶ client
 import Model
@@ -7,16 +8,17 @@ import ScatterJobs
 import Wire
 
 public enum DirectShards {
-    /// From this level on, the job's record can say how many are open.
+    /// From this feature level on, a job's record can hold the number of its unfinished direct shards.
     public static let featureLevel: Int = 4
-    /// The most input of one.
+    /// The largest input of one direct shard, in bytes.
     public static let inputLimit: Int = 256 << 10
-    /// What a root and its leaves call them. No stored shard has such a number.
+    /// The shard numbers that a root and its leaves use for direct shards. No stored shard has such a number.
     public static let numbers: ClosedRange<Int> = ScatterGatherSpec.shardLimit + 1...GatherProgress.shardLimit
 }
 
 extension ScatterGatherSpec {
-    /// The other jobs have promises that need a record of each shard.
+    /// Whether the job accepts direct shards. The options excluded here give guarantees that need a stored record of
+    /// each shard.
     public var takesDirectShards: Bool {
         streamFrames && sharder.fixedCount == nil && !shardsAreFiles && merge == nil && here == nil && !cache && !strict
             && !failFast
@@ -25,12 +27,13 @@ extension ScatterGatherSpec {
 
 /// The payload of ``GatherMessage/direct(_:)``.
 public enum DirectMessage: Hashable, Sendable {
-    /// The key tells the job from a later one of the same name.
+    /// Opens a connection for direct shards. The job's key distinguishes the job from a later one with the same name.
     case open(key: UInt64)
     case opened(epoch: Int)
-    /// The client chooses the number, which returns in the head.
+    /// A shard's number and input. The client chooses the number, and the root repeats it in the answer's `head`.
     case shard(Int, [UInt8])
-    /// Begins an answer. The state `cancelled` says that the shard must be sent again, as a stored one.
+    /// Begins the answer for a shard. If the state is `cancelled`, the client must send the shard again as ordinary
+    /// stored input.
     case head(ShardResult)
     case body([UInt8])
 

@@ -1,15 +1,16 @@
-// The beginning of a shard that is a file. Its content follows.
+// The header of a shard that is a file. The file's content follows the header.
 //
 //     PATH 0    or, from feature level 3,    PATH // MODE / TIME 0
 //
-// A file that a job has returned has no time. No path has a doubled slash, so a leaf that knows only the first form refuses the second. ``ShardBundle`` is a third form.
+// TIME is empty if the file is the output of another job. No valid path has a doubled slash, so an older leaf that
+// knows only the first form refuses the second instead of misreading it. ``ShardBundle`` is a third form of the header.
 import Model
 
 public struct FileShardHead: Hashable, Sendable {
-    /// The longest head, with its zero.
+    /// The maximum length of the header, including its terminating zero byte.
     public static let byteLimit = GatherLimits.pathBytes + 32
 
-    /// Relative to the working directory.
+    /// The file's path, relative to the working directory.
     public var path: String
     /// The permission bits, and the modification time in nanoseconds since 1970.
     public var mode: UInt32?
@@ -17,8 +18,8 @@ public struct FileShardHead: Hashable, Sendable {
 
     public init(path: String) { self.path = path }
 
-    /// - Parameter beginning: the first bytes of the shard. If they end within the path, so does the result. Of a
-    ///   bundle, the path is its label.
+    /// - Parameter beginning: the first bytes of the shard. If they end within the path, the decoded path is truncated.
+    ///   For a ``ShardBundle``, the path is the bundle's label.
     public init(decoding beginning: ArraySlice<UInt8>) {
         guard beginning.first != 0 else {
             path = String(decoding: beginning.dropFirst().prefix { $0 != 0 }, as: UTF8.self)

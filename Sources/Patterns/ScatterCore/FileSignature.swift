@@ -12,7 +12,9 @@ public enum Compression: String, Hashable, Sendable, CaseIterable {
         case .zstd: return [FileSignature([0x28, 0xB5, 0x2F, 0xFD]), .range(0x50...0x5F) + .init([0x2A, 0x4D, 0x18])]
         case .xz: return [FileSignature([0xFD]) + .text("7zXZ\0")]
         case .bzip2:
-            // The magic number of a block is printable too. After its checksum comes a position below 900,000.
+            // A bzip2 header and the magic number of its first block are both printable, so they could be text. The
+            // signature therefore also covers the block's 4-byte checksum and the byte after it. That byte begins an
+            // offset below 900,000, so it is at most 6 and not printable.
             let header: FileSignature = .text("BZh") + .range(0x31...0x39)
             let block: FileSignature = .text("1AY&SY") + .any(4) + .range(0...6)
             return [header + block, header + FileSignature([0x17, 0x72, 0x45, 0x38, 0x50, 0x90])]
@@ -44,7 +46,8 @@ struct FileSignature: Sendable {
     static func any(_ count: Int) -> FileSignature { FileSignature(ranges: Array(repeating: 0...255, count: count)) }
     static func + (a: FileSignature, b: FileSignature) -> FileSignature { FileSignature(ranges: a.bytes + b.bytes) }
 
-    /// Four ASCII characters of `width` bytes each, of which all but the one at `place` are zero.
+    /// Matches four ASCII characters in an encoding with `width` bytes per character. In each character, the byte at
+    /// index `place` holds the ASCII code and the other bytes are zero.
     fileprivate static func wideText(width: Int, place: Int) -> FileSignature {
         FileSignature(ranges: (0..<4 * width).map { $0 % width == place ? 9...126 : 0...0 })
     }
@@ -55,13 +58,14 @@ struct FileSignature: Sendable {
 }
 
 extension InputWarning {
-    /// Why input that begins so cannot be cut into records; nil if it can.
+    /// The reason why input with these first bytes cannot be split into records; nil if it can be split.
     init?(beginning: [UInt8], records: RecordFormat.Records) {
         if let format = Compression(beginning: beginning) {
             self = .compressed(format)
             return
         }
-        // Items of one letter that end with zero bytes look like UTF-16.
+        // NUL-terminated items of one letter look like UTF-16, so such input is not tested for encodings without a byte
+        // order mark.
         let known: [(FileSignature, InputWarning)] =
             InputWarning.binaryFormats + InputWarning.byteOrderMarks
             + (records == .nulTerminated ? [] : InputWarning.unmarkedEncodings)

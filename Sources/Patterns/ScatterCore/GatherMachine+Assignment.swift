@@ -1,9 +1,9 @@
-// Which leaf gets which shard: what failed before first, then fresh shards in order, then copies of what runs for too long.
-// Idle leaves are served before those that ask ahead.
+// Assigns shards to leaves in this order: retries, then fresh (never started) shards by number, then hedges, which are
+// extra attempts of slow shards. Idle leaves are served before busy leaves that request shards in advance.
 import Model
 
 extension GatherMachine {
-    /// Serves the leaves that wait, as far as there is something for them.
+    /// Gives shards to the waiting leaves, as long as suitable shards are available.
     mutating func assign(_ now: MonotonicTime) {
         guard isOpen, state == .running, !waiting.isEmpty else { return }
         let isLocated: Bool = !holders.isEmpty
@@ -28,11 +28,11 @@ extension GatherMachine {
                 continue
             }
             give(shard, toWaiting: at, isHedge: false, now)
-            // A leaf with more asks has moved to the end; the same place holds the next leaf.
+            // `at` is not advanced: `give` has removed the leaf or moved it to the end, so `at` is now the next leaf.
         }
     }
 
-    /// - Parameter exhausted: the nodes for which a search has found nothing.
+    /// - Parameter exhausted: the nodes for which no shard with local input was found. They are not searched for again.
     private mutating func freshShard(for leaf: LeafID, onlyNear: Bool, _ exhausted: inout Set<NodeID?>) -> Int? {
         while nextFresh < shards.count, !shards[nextFresh].isFresh { nextFresh += 1 }
         guard onlyNear else { return nextFresh < shards.count ? nextFresh : nil }
@@ -57,7 +57,7 @@ extension GatherMachine {
             begin(Attempt(id: id, shard: shard, leaf: leaf, started: now, isHedge: isHedge))
         }
         var deadline = jobDeadline
-        // A leaf that reports its starts applies the limit from then on.
+        // A leaf that reports its starts applies the shard timeout itself, from the moment at which the shard starts.
         if let limit = options.shardTimeout, !leaves[index].reportsStarts {
             deadline = min(deadline ?? .distantFuture, now + limit)
         }
@@ -85,13 +85,14 @@ extension GatherMachine {
 
     // MARK: - Hedges
 
-    /// How long the latest attempt of a shard runs before a copy is due; nil for never.
+    /// How long the latest attempt of a shard runs before a hedge is started; nil if no hedge is to be started.
     var hedgeDelay: TimeSpan? {
         switch options.hedge {
         case .off: return nil
         case .after(let span): return span
         case .automatic:
-            // Near the end only (MapReduce's backup tasks): before, a leaf that is free has fresh shards to run.
+            // Hedge only near the end of the job, like MapReduce's backup tasks. Earlier, a free leaf has fresh shards
+            // to run.
             guard inputEnded, counts.successful * 4 >= shards.count * 3, let median = durations.median else {
                 return nil
             }
@@ -99,7 +100,8 @@ extension GatherMachine {
         }
     }
 
-    /// A bound on all copies of the job, so that a cluster that is slow as a whole is not loaded twice.
+    /// The maximum number of hedges in the job, so that hedging does not double the load on a cluster that is slow as a
+    /// whole.
     private var hedgeBudget: Int { max(8, shards.count / 4) }
 
     private mutating func hedge(_ now: MonotonicTime) {
@@ -109,8 +111,8 @@ extension GatherMachine {
         }
     }
 
-    /// The shard whose latest attempt has run longest, if that is long enough, and an idle leaf that does not run it:
-    /// one on another node, if there is one.
+    /// Finds the shard whose latest attempt has run longest, and for at least `delay`, and an idle leaf that is not
+    /// running that shard. A leaf on another node is preferred.
     private func hedgeCandidate(_ delay: TimeSpan, _ now: MonotonicTime) -> (shard: Int, waiting: Int)? {
         let due: [Attempt] = attempts.filter { $0.started + delay <= now }
         for attempt in due.sorted(by: { ($0.started, $0.id) < ($1.started, $1.id) }) {
@@ -131,12 +133,12 @@ extension GatherMachine {
         shards[attempt.shard].copies <= 1 || !attempts.contains { $0.shard == attempt.shard && $0.id > attempt.id }
     }
 
-    /// When the next copy may be due, for a leaf that waits.
+    /// The earliest time at which an idle leaf may get a hedge.
     var nextHedge: MonotonicTime? {
         guard let delay = hedgeDelay, counts.hedged < hedgeBudget else { return nil }
         let idle: [LeafID] = idleLeaves
         guard !idle.isEmpty else { return nil }
-        // Skip a shard that already runs on every idle leaf: its next copy needs another leaf to ask, not more time.
+        // Skip a shard that already runs on every idle leaf: its next hedge waits for another leaf, not for a timer.
         return attempts.sorted { $0.started < $1.started }.first {
             isLatest($0) && Int(shards[$0.shard].copies) <= options.maxCopies && !isHedged($0, byAll: idle)
         }

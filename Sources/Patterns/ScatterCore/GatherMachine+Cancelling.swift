@@ -1,10 +1,10 @@
-// Shards that end before their time: those that a user cancels, and the rest of a job that stops at its first failure.
+// Cancellation of shards, either by a user or because a fail-fast job has had its first failure.
 import Model
 import ScatterJobs
 
 extension GatherMachine {
-    /// Gives these shards up, without retries. The job continues.
-    /// - Parameter onlyWaiting: spare the shards that a leaf has.
+    /// Cancels the `wanted` shards without retrying them. The job continues.
+    /// - Parameter onlyWaiting: if true, shards that are running or queued at a leaf are spared.
     /// - Returns: the spared shards.
     public mutating func cancel(_ wanted: ShardSet, onlyWaiting: Bool, now: MonotonicTime) -> ShardSet {
         var spared = ShardSet()

@@ -1,9 +1,11 @@
-// Direct shards are dispatched, retried and recalled like the others, but count for nothing in the job's result. Each is forgotten
-// once it is final, and no later root adopts it.
+// Direct shards, which a client sends straight to the root without storing them. They are assigned, retried and taken
+// back from busy leaves like stored shards, but do not count in the job's result. The root forgets a direct shard once
+// it has ended, and a root that replaces this one does not take it over.
 import Model
 
 extension GatherMachine {
-    /// As a collection it has only the stored shards. The subscript also reaches the direct ones.
+    /// The job's shards by number. Iteration covers only the stored shards, but the subscript also reaches direct
+    /// shards.
     struct ShardTable: RandomAccessCollection, Sendable {
         var stored: [Shard] = []
         var direct: [Int: Shard] = [:]
@@ -26,7 +28,8 @@ extension GatherMachine {
         mutating func append(_ shard: Shard) { stored.append(shard) }
     }
 
-    /// Adds a shard that goes before the stored ones which have not been given out. Nil if the job takes no more.
+    /// Adds a direct shard, which is dispatched before the fresh stored shards. Returns its number, or nil if the job
+    /// accepts no more shards.
     public mutating func addDirectShard(now: MonotonicTime) -> Int? {
         let shard: Int = shards.nextDirect
         guard state == .running, !inputEnded, DirectShards.numbers.contains(shard) else { return nil }
@@ -38,7 +41,7 @@ extension GatherMachine {
         return shard
     }
 
-    /// Their client has gone.
+    /// Cancels direct shards whose client has disconnected.
     public mutating func cancelDirectShards(_ numbers: [Int], now: MonotonicTime) {
         guard state == .running else { return }
         for shard in numbers where shards.direct[shard] != nil { cancel(shard: shard) }
@@ -52,8 +55,8 @@ extension GatherMachine {
     }
 }
 
-/// How many direct shards a root reports, so that the job gets leaves for them. It is the recent peak, because the present number
-/// changes with every shard, and each new report is a commit.
+/// The number of open direct shards that a root reports, so that the job gets leaves for them. The root reports the
+/// recent peak, because the current number changes with every shard and each new report costs a commit.
 public struct DirectDemand: Sendable {
     static let memory: TimeSpan = .seconds(2)
 

@@ -3,7 +3,7 @@ import Model
 import Wire
 
 extension GatherMachine {
-    /// The shard has its result; other attempts are cancelled at once, so that their leaves are free.
+    /// Accepts this attempt as the shard's result, and cancels the shard's other attempts at once to free their leaves.
     mutating func accept(_ attempt: Attempt, bytes: UInt64, now: MonotonicTime) {
         durations.add(now - attempt.started)
         longestDuration = max(longestDuration, now - attempt.started)
@@ -28,7 +28,7 @@ extension GatherMachine {
     ) {
         let shard = attempt.shard
         effects.append(.discard(attempt.id))
-        // A leaf that is being stopped cancels by itself what runs there.
+        // A leaf that is being stopped cancels its own attempts. That counts as a lost attempt, not as a failure.
         if outcome == .cancelled { return lose(attempt, node: node(of: attempt.leaf), isRemoved: true, now: now) }
         let verdict = outcome.verdict
         let node = node(of: attempt.leaf)
@@ -37,9 +37,10 @@ extension GatherMachine {
             return
         }
         shards[shard].failures &+= 1
-        avoid(attempt.leaf, for: shard, isUnfit: verdict == .retryElsewhere, now: now)
+        avoidPlace(of: attempt, isUnfit: verdict == .retryElsewhere, now: now)
         if verdict == .final || Int(shards[shard].failures) > options.retries {
-            // A copy that still runs could succeed, but not by the contract: a final code is final, a spent budget is spent.
+            // If the retries are used up but other attempts of the shard still run, wait for those attempts. An exit
+            // code that forbids retries fails the shard at once, even though another attempt might succeed.
             if verdict != .final && shards[shard].copies > 0 { return }
             cancelCopies(of: shard)
             counts.running -= 1
@@ -50,7 +51,7 @@ extension GatherMachine {
         putBack(shard, due: now + backOff(failures: Int(shards[shard].failures)))
     }
 
-    /// The attempt vanished with its leaf.
+    /// Handles an attempt that was lost with its leaf. The shard runs again unless it has exceeded its limits.
     mutating func lose(_ attempt: Attempt, node: String, isRemoved: Bool = false, now: MonotonicTime) {
         let shard = attempt.shard
         if !isRemoved {
@@ -123,7 +124,7 @@ extension GatherMachine {
         return failure
     }
 
-    /// `counts` of the state before are the caller's.
+    /// Moves the shard to a final state and counts it there. The caller must decrement the count of the previous state.
     mutating func settle(_ shard: Int, as state: ShardState, isAnnounced: Bool = true) {
         withdraw(shard)
         if state != .done, !fitness.witnesses.isEmpty { noteEnd(of: shard, doneOn: nil) }
@@ -153,7 +154,7 @@ extension GatherMachine {
         return counts.successful >= options.required(of: shards.count) ? .partial : .failed
     }
 
-    /// Everything that is not final becomes `final`; all attempts are cancelled.
+    /// Cancels all attempts, and moves every unfinished shard to the state `final`.
     mutating func closeRest(as final: ShardState) {
         let unserved = nextAttempt == 1 ? "the deadline passed, and no leaf had come to run it" : "the deadline passed"
         for attempt in attempts {

@@ -1,37 +1,39 @@
-// A missing program or a failed setup may be the fault of one node, or of the job. The node is suspected and gets no shards, and
-// the other nodes decide:
+// Decides whether a missing program or a failed setup is the fault of one node or of the job. At first the node is
+// suspected and gets no shards. The outcome on the other nodes then decides:
 //
 //     suspected ──the same work succeeds elsewhere──▶ left out
 //         ├──────the same shard fails elsewhere─────▶ used again
 //         └──────no other node is left to try───────▶ the shard or the job fails, as it would have at once
 import Model
 import ScatterJobs
-import Wire
 
 struct NodeFitness: Sendable {
-    /// A shard whose program was not found.
+    /// The failure of a shard whose program was not found on a node. The shard's outcome on another node shows whether
+    /// the first node is at fault.
     struct Witness: Sendable {
         var node: String
         var outcome: AttemptOutcome
         var standardError: String
     }
 
-    /// Without retries no shard is tried elsewhere, so a node is suspected only after this many failures without a success.
+    /// A job without retries cannot try a shard elsewhere, so it suspects a node only after this many failures without
+    /// a success on that node.
     static let strikesWithoutRetries: Int = 3
 
     var strikes: [String: Int] = [:]
-    /// In the order of their failures.
+    /// The nodes that are suspected or left out, in the order of their failures.
     var nodes: [UnfitNode] = []
     /// The suspected nodes on which the setup has failed.
     var failedSetups: Set<String> = []
-    /// The shards that wait for another node, and have used no retry for that.
+    /// The shards that wait to be tried on another node, by shard number. Their failed attempts did not use up a retry.
     var witnesses: [Int: Witness] = [:]
-    /// The nodes on which a leaf has got ready.
+    /// The nodes on which a leaf has completed its setup.
     var prepared: Set<String> = []
     /// Leaves that have connected, and are not ready yet.
     var preparing: [LeafID: String] = [:]
     var lastNews: MonotonicTime = .zero
-    /// The program was missing wherever it was tried, so no further shard waits until one has succeeded.
+    /// Whether the program was missing on every node that was tried. While this is true, such a failure counts against
+    /// its shard at once and no node is suspected. The next successful shard resets it.
     var failsEverywhere: Bool = false
 
     var hasSuspects: Bool { nodes.contains { !$0.isProven } }
@@ -39,15 +41,17 @@ struct NodeFitness: Sendable {
 }
 
 extension GatherMachine {
-    /// The leader ends the job's leaves on these nodes, so a node is listed only when its shards have ended.
+    /// The unfit nodes to report. The leader stops the job's leaves on a reported node, so a node is listed only after
+    /// its shards have ended.
     public var unfitNodes: [UnfitNode] {
         fitness.nodes.filter { unfit in !leaves.contains { $0.node == unfit.node && $0.running + $0.queued > 0 } }
     }
 
-    /// While this is true, the driver passes the job's document to ``read(places:now:)`` again and again.
+    /// Whether the machine needs to know which nodes could run the job. While this is true, the root polls the job's
+    /// `PodPlacement` and passes its places to ``read(places:now:)``.
     public var needsPlaces: Bool { state == .running && fitness.hasSuspects }
 
-    /// The reason if shards wait because all leaves are on unfit nodes.
+    /// The wait reason to report if shards are pending and all leaves are on unfit nodes; otherwise nil.
     public var awaitedFitNode: String? {
         guard let unfit = fitness.nodes.first, counts.pending > 0, leaves.allSatisfy({ fitness.shuns($0.node) }) else {
             return nil
@@ -64,7 +68,8 @@ extension GatherMachine {
         if position(of: leaf) == nil { fitness.preparing[leaf] = node }
     }
 
-    /// Returns false if the job must fail at once. Otherwise ``GatherEffect/setupFailed`` may follow.
+    /// Handles a leaf's failed setup. Returns false if the job must fail at once. Otherwise other nodes are tried, and
+    /// ``GatherEffect/setupFailed`` follows if the setup succeeds on none of them.
     public mutating func failedToPrepare(_ leaf: LeafID, why: String, now: MonotonicTime) -> Bool {
         guard state == .running, let node = fitness.preparing.removeValue(forKey: leaf) else { return false }
         if fitness.shuns(node) { return true }
@@ -74,25 +79,25 @@ extension GatherMachine {
         return true
     }
 
-    public mutating func read(places document: JSONValue, now: MonotonicTime) {
+    public mutating func read(places: [String], now: MonotonicTime) {
         guard needsPlaces else { return }
-        let places: [String] = document["places"]?.arrayValue?.compactMap(\.stringValue) ?? []
         let isTrying: Bool =
             leaves.contains { $0.running + $0.queued > 0 && !fitness.shuns($0.node) && !isBlocked($0) }
             || fitness.preparing.values.contains { !fitness.shuns($0) }
         if isTrying { fitness.lastNews = now }
         let others: [String] = places.filter { !fitness.shuns($0) }
-        // If the job has worked on a node, it is worth waiting for, however busy that is.
+        // Wait without a time limit for a node on which the job has already succeeded, however busy that node is.
         let mayCome: Bool =
             others.contains(where: hasSucceeded) && !fitness.witnesses.isEmpty
-            || !others.isEmpty && now - fitness.lastNews < options.strictNodePatience
+            || !others.isEmpty && now - fitness.lastNews < options.strictNodeTimeout
         guard !mayCome, !isTrying || others.isEmpty else { return }
         blameJob(now: now)
     }
 
     // MARK: - For the rest of the machine
 
-    /// Returns true if the shard is to run elsewhere, and this attempt does not count.
+    /// Decides whether a failed attempt is blamed on its node. If so, returns true: the shard runs on another node, and
+    /// the attempt does not count as a failure.
     mutating func spares(
         _ shard: Int, on node: String, _ outcome: AttemptOutcome, standardError: String, now: MonotonicTime
     )
@@ -119,7 +124,7 @@ extension GatherMachine {
         for other in fitness.failedSetups.sorted() { leaveOut(other) }
     }
 
-    /// - Parameter node: where the shard has succeeded; nil if it has ended otherwise.
+    /// - Parameter node: the node on which the shard has succeeded; nil if the shard did not succeed.
     mutating func noteEnd(of shard: Int, doneOn node: String?) {
         if node != nil { fitness.failsEverywhere = false }
         let witness: NodeFitness.Witness? = fitness.witnesses.removeValue(forKey: shard)

@@ -1,4 +1,4 @@
-// What holds for a scatter-gather job between any two inputs.
+// The invariants of ``GatherMachine``, which hold between any two inputs.
 import Model
 
 extension GatherMachine {

@@ -3,17 +3,21 @@ import Model
 import ScatterJobs
 
 extension GatherMachine {
-    /// Smaller shards are not worth a search.
-    private static let locatedBytes = 128 << 10
+    /// The smallest shard, in bytes, for which data locality is worth the cost of a search.
+    static let locatedBytes = 128 << 10
 
-    /// Notes the holders of the input that the job has got since the last call. The record does not say where each shard
-    /// begins, so those of one segment are taken to be equally long.
+    /// Records which nodes store the input that the job has received since the last call. The job's record does not say
+    /// where each shard begins, so the shards of one input segment are assumed to be equally long.
     public mutating func locate(_ input: [InputSegment]) {
         defer { locatedSegments = max(locatedSegments, input.count) }
         for number in input.indices.dropFirst(locatedSegments) {
+            for home in input[number].homes {
+                for shard in home.shards.ranges.joined() { holders[shard, default: []].append(home.node) }
+            }
             let before: InputSegment = number > 0 ? input[number - 1] : .absent
             let count: Int = input[number].endShard - before.endShard
-            guard count > 0, case let size = (input[number].cutByte - before.cutByte) / count,
+            guard input[number].homes.isEmpty, count > 0,
+                case let size = (input[number].cutByte - before.cutByte) / count,
                 size >= GatherMachine.locatedBytes
             else { continue }
             for offset in 0..<count {
@@ -23,7 +27,6 @@ extension GatherMachine {
         }
     }
 
-    /// The nodes that hold most of these bytes, or nearly as many.
     private static func mainHolders(of bytes: Range<Int>, in input: [InputSegment]) -> [NodeID] {
         var held: [NodeID: Int] = [:]
         var start: Int = bytes.lowerBound
@@ -33,20 +36,27 @@ extension GatherMachine {
             for node in segment.blob.holders { held[node, default: 0] += end - start }
             start = end
         }
+        return mainHolders(among: held)
+    }
+
+    /// The node that stores the most bytes, and the nodes that store at least three quarters as much.
+    static func mainHolders(among held: [NodeID: Int]) -> [NodeID] {
         let most: Int = held.values.max() ?? 0
         return held.filter { $0.value >= most / 4 * 3 }.keys.sorted()
     }
 
-    /// How far a shard may overtake the first one that waits, so that ordered output keeps flowing.
+    /// How many shards are searched for one with local input, starting at the first fresh (never started) shard. The
+    /// bound keeps shards roughly in order, so that output in shard order is not held up.
     private var lookahead: Int { max(64, 4 * leaves.count) }
 
-    /// The first fresh shard within reach whose input is on this node, or on none in particular.
+    /// The first fresh shard within ``lookahead`` whose input is stored on this node, or has no preferred node.
     func freshShard(near node: NodeID?) -> Int? {
         (nextFresh..<min(shards.count, nextFresh + lookahead)).first { shard in
             shards[shard].isFresh && holders[shard].map { nodes in node.map(nodes.contains) ?? true } ?? true
         }
     }
 
-    /// Whether a busy leaf should fetch input from another node ahead of time. The last shards are left to their holders.
+    /// Whether a busy leaf should prefetch input from another node. False for the last shards of the job, which are
+    /// left to the nodes that store their input.
     var prefetchesRemotely: Bool { nextFresh + lookahead < shards.count }
 }

@@ -1,12 +1,15 @@
-// Shards that are sent ahead. A leaf that reports its starts may hold several shards. Until one starts it is queued: it counts
-// as pending, has used no attempt, and is neither timed nor hedged. Queued shards are recalled when another leaf is idle.
+// Shards that are sent to a leaf in advance. A leaf that tells the root when each shard starts may hold several shards.
+// A shard that has not started is *queued*: it counts as pending, has used no attempt, and is neither timed nor hedged
+// (run a second time because it is slow). When another leaf is idle, the root *recalls* queued shards: it asks their
+// leaf to give them back.
 import Model
 
 extension GatherMachine {
     /// Leaves that ask for work and hold none.
     var idleLeaves: [LeafID] { waiting.filter(isIdle) }
 
-    /// An older leaf does not say what it holds back, so each of its asks counts as that of an idle leaf.
+    /// Whether the leaf has no shards. A leaf of an older release does not report which of its shards have started, so
+    /// it always counts as idle when it requests a shard.
     func isIdle(_ leaf: LeafID) -> Bool {
         position(of: leaf).map { !leaves[$0].reportsStarts || leaves[$0].queued + leaves[$0].running == 0 } ?? false
     }
@@ -17,19 +20,21 @@ extension GatherMachine {
         begin(Attempt(id: id, shard: entry.shard, leaf: entry.leaf, started: now, isHedge: false))
     }
 
-    /// The attempt that a leaf starts next, if it is not known to run one. The news of its start may be lost with the leaf.
+    /// The queued attempt that the leaf starts next, or nil if the leaf is known to be running an attempt. The returned
+    /// attempt may in fact have started, because a leaf can fail before its `started` message reaches the root.
     public func nextQueued(at leaf: LeafID) -> AttemptID? {
         guard let at = position(of: leaf), leaves[at].running == 0, leaves[at].queued > 0 else { return nil }
         return queued.lazy.filter { $0.value.leaf == leaf }.map(\.key).min()
     }
 
-    /// The leaf runs nothing, and its shards wait for a core. Even its first one may be recalled.
+    /// Records that the leaf runs nothing because it waits for a core. Even its first queued shard may then be
+    /// recalled.
     public mutating func blocked(_ leaf: LeafID) {
         guard let at = position(of: leaf), leaves[at].queued > 0, !leaves[at].isBlocked else { return }
         (leaves[at].isBlocked, leaves[at].isRecalled) = (true, false)
     }
 
-    /// The leaf will not start these attempts, and takes back its open asks.
+    /// Takes back attempts that the leaf will not start, and clears the leaf's open requests for shards.
     public mutating func returned(_ ids: [AttemptID], by leaf: LeafID, now: MonotonicTime) {
         guard state == .running, let at = position(of: leaf) else { return }
         (leaves[at].asks, leaves[at].isBlocked, recallsPausedUntil) = (0, false, .zero)
@@ -46,7 +51,8 @@ extension GatherMachine {
         assign(now)
     }
 
-    /// The leaf starts nothing more. What it runs continues, and the rest moves without costing an attempt.
+    /// Handles a leaf that will start no more shards. Its running attempts continue, and its queued shards go to other
+    /// leaves without using up an attempt.
     public mutating func leaving(_ leaf: LeafID, now: MonotonicTime) {
         returned(queuedAttempts(at: leaf), by: leaf, now: now)
     }
@@ -70,14 +76,15 @@ extension GatherMachine {
         return entry
     }
 
-    /// The shard can be given out again, ahead of later ones.
+    /// Removes a queued attempt from its leaf, so that the shard can be assigned again before later shards.
     mutating func takeBack(_ id: AttemptID, now: MonotonicTime) {
         guard let shard = dequeue(id)?.shard else { return }
         effects.append(.discard(id))
         if shards[shard].isFresh { nextFresh = min(nextFresh, shard) } else { scheduleRetry(shard, due: now) }
     }
 
-    /// Cancels the queued attempt of a shard that is about to be settled or adopted.
+    /// Cancels the shard's queued attempt. Called before the shard gets a final state, or before the root takes over an
+    /// attempt that a leaf began earlier.
     mutating func withdraw(_ shard: Int) {
         guard shards[shard].isQueued, let id = queued.first(where: { $0.value.shard == shard })?.key else { return }
         withdraw(id, because: .superseded)
@@ -89,11 +96,11 @@ extension GatherMachine {
 
     // MARK: - Recalls
 
-    /// Recalls from as many leaves as are idle, first from those with the longest queues.
+    /// Asks busy leaves to return their queued shards: one busy leaf for each idle leaf, longest queue first.
     mutating func recall(_ now: MonotonicTime) {
         guard nextRecall.map({ $0 <= now }) ?? false else { return }
         let due: [Int] = leaves.indices.filter {
-            leaves[$0].canBeRecalled && leaves[$0].filledAt + options.recallPatience <= now
+            leaves[$0].canBeRecalled && leaves[$0].filledAt + options.recallDelay <= now
         }
         for at in due.sorted(by: { (leaves[$1].queued, $0) < (leaves[$0].queued, $1) })
             .prefix(idleLeaves.count)
@@ -108,12 +115,12 @@ extension GatherMachine {
         for at in leaves.indices where leaves[at].queued > 0 { effects.append(.recall(leaves[at].id)) }
     }
 
-    /// When a leaf has kept shards from an idle one for long enough.
+    /// The time of the next recall, when a busy leaf has held queued shards for `recallDelay` and another leaf is idle.
     var nextRecall: MonotonicTime? {
         guard !queued.isEmpty, waiting.contains(where: isIdle),
             let oldest = leaves.lazy.filter(\.canBeRecalled).map(\.filledAt).min()
         else { return nil }
-        return max(oldest + options.recallPatience, recallsPausedUntil)
+        return max(oldest + options.recallDelay, recallsPausedUntil)
     }
 }
 

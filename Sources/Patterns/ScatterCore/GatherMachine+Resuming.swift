@@ -1,25 +1,30 @@
-// How a root continues the work of its predecessors: it starts from what they committed, and adopts what leaves still have.
+// How a new root continues the work of a job's earlier roots. It starts from the results that they committed, and
+// adopts (takes over) the attempts that leaves still have.
 import Model
 import ScatterJobs
 
 extension GatherMachine {
-    /// The plan of the root that has just claimed the job.
-    /// - Parameter elapsed: the time since the job's present run began.
+    /// Creates the machine of a root that has just claimed the job, which means that it has become the job's current
+    /// root.
+    /// - Parameter elapsed: the time since the job began, or since it was last retried.
     public init(claiming job: ScatterJob, elapsed: TimeSpan, observesFitness: Bool = false, now: MonotonicTime) {
         var options = GatherOptions(job.spec)
         options.deadline = options.deadline.map { max($0 - elapsed, .zero) }
         options.observesFitness = observesFitness
         self.init(options: options, now: now)
-        // Leaves offer attempts of earlier roots, whose ids must differ from ours.
+        // Leaves report attempts that earlier roots gave them. To keep the ids of different roots distinct, each id
+        // includes the epoch, which increases with each new root.
         nextAttempt = UInt64(max(job.epoch - 1, 0) & 0xF_FFFF) << 32 + 1
-        (counts.retried, counts.hedged) = (job.status.retried, job.status.hedged)
+        counts.retried = job.status.retried
+        counts.hedged = job.status.hedged
         for share in job.status.nodes { doneByNode[share.node] = share.done }
         fitness.nodes = job.status.unfitNodes.filter(\.isProven)
         follow(job, now: now)
         if job.hasFailedFast { abort() }
     }
 
-    /// Adds the shards that the job has got since the last call. Those that are settled in its record do not run.
+    /// Adds the shards that the job has received since the last call. A shard that already has a final state in the
+    /// job's record does not run again.
     public mutating func follow(_ job: ScatterJob, now: MonotonicTime) {
         guard state == .running, !inputEnded else { return }
         if job.inputEnded { shards.stored.reserveCapacity(job.shardCount) }
@@ -36,8 +41,8 @@ extension GatherMachine {
         if job.hasAllRunnable { endInput(now: now) } else { assign(now) }
     }
 
-    /// Takes over an attempt that a leaf began for an earlier root or connection, and cancels younger ones of its shard.
-    /// Nil if the shard needs no result any more.
+    /// Takes over an attempt that a leaf began for an earlier root or connection, and cancels the shard's other
+    /// attempts. Returns nil if the shard no longer needs a result.
     public mutating func adopt(shard: Int, number: Int, at leaf: LeafID, node: String, now: MonotonicTime)
         -> ShardGrant?
     {

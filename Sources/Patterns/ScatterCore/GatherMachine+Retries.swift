@@ -2,25 +2,31 @@
 import Model
 
 extension GatherMachine {
-    /// Entries of the retry list that one ask looks at.
+    /// The maximum number of entries of the retry list that are examined for one request of a leaf.
     private static let scanLimit: Int = 64
 
-    /// A small job gets leaves on other nodes only after a failure, and quick attempts could all be spent before those
-    /// start. So retries wait for them, except the first, unless that is also the last and has asked for another node.
-    mutating func avoid(_ leaf: LeafID, for shard: Int, isUnfit: Bool, now: MonotonicTime) {
+    /// Keeps a failed shard away from this leaf and its node for a while.
+    ///
+    /// A small job gets leaves on other nodes only after a failure, and quick attempts could use up all retries before
+    /// those leaves start. So a retry waits for the new leaves. The exception is a shard's first retry, which normally
+    /// starts at once. It waits only if the failed attempt was slow, or if the job allows just one retry and the
+    /// attempt asked for another node (`isUnfit`).
+    mutating func avoidPlace(of attempt: Attempt, isUnfit: Bool, now: MonotonicTime) {
+        let (leaf, shard): (LeafID, Int) = (attempt.leaf, attempt.shard)
         let first: MonotonicTime = firstFailure ?? now
         firstFailure = first
-        let waits: Bool = shards[shard].failures > 1 || isUnfit && options.retries == 1
-        let patience: TimeSpan = isUnfit ? options.strictNodePatience : options.nodePatience
+        let wasSlow: Bool = now - attempt.started >= options.slowAttempt
+        let waits: Bool = shards[shard].failures > 1 || wasSlow || isUnfit && options.retries == 1
+        let timeout: TimeSpan = isUnfit ? options.strictNodeTimeout : options.nodeTimeout
         let span: TimeSpan = isUnfit ? options.strictAvoidance : options.avoidance
         shards[shard].avoid.append(
             Place(
-                leaf: leaf, node: node(of: leaf), until: now + span, heldUntil: waits ? first + patience : now,
+                leaf: leaf, node: node(of: leaf), until: now + span, heldUntil: waits ? first + timeout : now,
                 isUnfit: isUnfit))
         if shards[shard].avoid.count > 4 { shards[shard].avoid.removeFirst() }
     }
 
-    /// None after the first failure: the next attempt is elsewhere.
+    /// The delay before a retry. The first retry has no delay, because it prefers another leaf anyway.
     func backOff(failures: Int) -> TimeSpan {
         guard failures > 1 else { return .zero }
         return min(options.firstBackOff * (1 << min(failures - 2, 16)), options.longestBackOff)
@@ -36,7 +42,8 @@ extension GatherMachine {
         return nil
     }
 
-    /// The shard failed at this leaf or node lately, and there is another place, or one may still come.
+    /// Whether the shard must not go to this leaf now: it failed on this leaf or node recently, and another leaf is
+    /// available or may still start.
     private func isKept(_ shard: Int, from leaf: LeafID, _ now: MonotonicTime) -> Bool {
         let own: String = node(of: leaf)
         if shards[shard].avoid.contains(where: { $0.heldUntil > now && $0.node == own }) { return true }
@@ -50,12 +57,13 @@ extension GatherMachine {
         leaves.contains { leaf in !fitness.shuns(leaf.node) && places.allSatisfy { $0.node != leaf.node } }
     }
 
-    /// The first time from which a leaf that waits can take a retry.
+    /// The earliest time at which one of the waiting leaves can take a retry.
     var nextRetry: MonotonicTime? {
         retries.prefix(GatherMachine.scanLimit).map { retry in
             let ends: [MonotonicTime] = shards[retry.shard].avoid.flatMap { [$0.until, $0.heldUntil] }
             let changes: [MonotonicTime] = ends.filter { $0 > retry.due }.sorted(by: >) + [retry.due]
-            // From the latest back, since a time in the past would make ``tick(now:)`` come at once, again and again.
+            // Search from the latest time backwards, because returning a time in the past would make the driver call
+            // ``tick(now:)`` in a busy loop.
             let takeable: ArraySlice<MonotonicTime> = changes.prefix { time in
                 waiting.contains { !isKept(retry.shard, from: $0, time) }
             }
@@ -64,11 +72,14 @@ extension GatherMachine {
         .min()
     }
 
-    /// The reason if a shard has asked for another node, and none has a leaf yet.
+    /// The wait reason to report if a shard has asked for another node, or its first retry waits for one, and no other
+    /// node has a leaf yet.
     public func awaitedNode(now: MonotonicTime) -> String? {
         for retry in retries.prefix(GatherMachine.scanLimit) {
             let avoid: [Place] = shards[retry.shard].avoid
-            guard let last = avoid.last, last.isUnfit, last.heldUntil > now, !hasLeaf(outside: avoid) else { continue }
+            guard let last = avoid.last, last.heldUntil > now, !hasLeaf(outside: avoid),
+                last.isUnfit || shards[retry.shard].failures == 1
+            else { continue }
             return
                 "shard \(retry.shard) could not run on node \(last.node), and gives other nodes a moment to start a leaf"
         }

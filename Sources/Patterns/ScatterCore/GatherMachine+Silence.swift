@@ -1,6 +1,7 @@
-// A silent leaf may only be paused or cut off, so it keeps the shard that it runs. A leaf runs its shards in order, which makes
-// its oldest attempt the only one that can have begun, as far as
-// the root has heard. With ``GatherOptions/isExclusive`` that is not sure enough, and the leaf keeps all.
+// Handles leaves that have stopped responding. Such a leaf may only be paused or partitioned, so it keeps the shard
+// that it is running. A leaf runs its shards in order, so the root assumes that only the oldest attempt has begun, and
+// reassigns the others. If all attempts write into one directory (``GatherOptions/isExclusive``), a wrong assumption
+// would let a shard run twice at once, so the leaf keeps all its attempts.
 import Model
 
 extension GatherMachine {
@@ -11,13 +12,14 @@ extension GatherMachine {
             .map { ($0.id, $0.shard, $0.leaf) }
     }
 
-    /// The shards that a leaf has started and not delivered, and the lowest of those that it holds ahead.
+    /// The shards that a leaf has started and not delivered, and the lowest number among its queued shards.
     public func holdings(of leaf: LeafID) -> (started: [Int], queued: Int?) {
         (attempts.filter { $0.leaf == leaf }.map(\.shard), queued.values.filter { $0.leaf == leaf }.map(\.shard).min())
     }
 
-    /// The leaf gets no more shards, and all but its oldest attempt move. That one can still be hedged, time out or be
-    /// adopted, and moves with ``lost(_:now:)``.
+    /// Stops assigning shards to a silent leaf, and reassigns all its attempts but the oldest. The oldest attempt stays
+    /// with the leaf until ``lost(_:now:)`` reassigns it. Meanwhile it can still time out, get a backup attempt on
+    /// another leaf, or be resumed by the leaf on a new connection.
     public mutating func fellSilent(_ leaf: LeafID, now: MonotonicTime) {
         fitness.preparing[leaf] = nil
         let at = index(of: leaf)

@@ -1,5 +1,6 @@
 // The plan of one scatter-gather job (Burns and Oppenheimer, "Design patterns for container-based distributed systems",
-// 2016) as a state machine: which leaf runs which shard, when it is run again or beside itself, which result counts.
+// 2016) as a state machine: which leaf runs which shard, when a shard is retried or hedged, and which result counts. A
+// hedge is an extra attempt of a slow shard.
 //
 //                 ask, start                  0
 //     pending ─────────────────▶ running ───────────▶ done
@@ -7,9 +8,10 @@
 //        └───────────────────────────┤ the same after a time-out ─────────▶ timedOut
 //                                    └ cancel ──────────────────────────▶ cancelled
 //
-// Only a leaf that asks gets a shard. One that is sent ahead stays pending until it starts, so a lost leaf's queue is not
-// blamed (as it is in Dask, dask/distributed#5234). Exactly one attempt's result is accepted for each shard; what
-// else arrives is dropped and counted (Spark lost files where two attempts could commit, SPARK-4879).
+// Only a leaf that asks gets a shard. A shard that is sent in advance stays pending until it starts. So the loss of a
+// leaf does not count against the shards in its queue, which was a fault in Dask (dask/distributed#5234). Exactly one
+// attempt's result is accepted for each shard, and other results are dropped and counted. Spark lost files because two
+// attempts could commit (SPARK-4879).
 import Model
 import ScatterJobs
 
@@ -19,16 +21,17 @@ public struct GatherMachine: Sendable {
 
     struct Shard: Sendable {
         var state = ShardState.pending
-        /// Live attempts.
+        /// The number of running attempts.
         var copies: UInt8 = 0
-        /// A leaf has it and has not started it.
+        /// Whether a leaf holds the shard but has not started it.
         var isQueued = false
         var attempts: UInt32 = 0
         var failures: UInt16 = 0
         var losses: UInt16 = 0
-        /// Where it failed, latest last; at most four.
+        /// The places where the shard has failed, latest last; at most four.
         var avoid: [Place] = []
-        /// It waits in the list of retries, also for its first attempt.
+        /// Whether a client sent the shard straight to the root. Such a shard waits in `retries` even for its first
+        /// attempt.
         var isDirect: Bool = false
 
         var isFresh: Bool { state == .pending && attempts == 0 && !isQueued && !isDirect }
@@ -38,7 +41,7 @@ public struct GatherMachine: Sendable {
         var leaf: LeafID
         var node: String
         var until: MonotonicTime
-        /// Until then, the node is avoided even if no other has a leaf.
+        /// Until this time, the node is avoided even if no other node has a leaf.
         var heldUntil: MonotonicTime
         /// The attempt asked for another node.
         var isUnfit: Bool
@@ -55,22 +58,26 @@ public struct GatherMachine: Sendable {
     struct Leaf: Sendable {
         var id: LeafID
         var node: String
-        /// Shards that it has asked for and not got.
+        /// The number of shards that the leaf has requested and not yet received.
         var asks = 0
-        /// The node's identity in the content store.
+        /// The id of the leaf's node in the content store, which holds the job's input. Used to prefer shards with
+        /// local input.
         var store: NodeID?
-        /// False for a leaf of an earlier release, whose shards count as started when they are given.
+        /// Whether the leaf tells the root when it starts a shard. False for a leaf of an earlier release, whose shards
+        /// count as started as soon as they are assigned.
         var reportsStarts = false
-        /// Its attempts that have not started, and those that have.
+        /// How many of the leaf's attempts have not started (`queued`), and how many have (`running`).
         var queued = 0
         var running = 0
-        /// When it last returned shards, or got one while it had none.
+        /// When the leaf last returned shards, or received a shard while it had none.
         var filledAt = MonotonicTime.zero
-        /// Since it last started a shard, it was told to return its queue, or said that it waits for a core.
+        /// `isRecalled`: the leaf was told to return its queued shards. `isBlocked`: the leaf has reported that it
+        /// waits for a core. Both are reset when the leaf starts a shard.
         var isRecalled = false
         var isBlocked = false
 
-        /// A leaf runs one shard at a time. Its earlier attempts may still be delivering their results.
+        /// The number of shards that the leaf's program works on. A leaf runs one shard at a time, although its earlier
+        /// attempts count as running while they deliver their results.
         var busyCount: Int { reportsStarts ? min(running, 1) : running }
     }
 
@@ -85,22 +92,23 @@ public struct GatherMachine: Sendable {
     }
 
     var shards: ShardTable = ShardTable()
-    /// No shard before this one is fresh.
+    /// The search for a fresh shard (one that has never been assigned) starts here, because no earlier shard is fresh.
     var nextFresh = 0
-    /// By due time, then in the order of failure.
+    /// The shards that wait for another attempt, sorted by due time and then by the order of failure.
     var retries: [Retry] = []
     var firstFailure: MonotonicTime?
-    /// Those that have started, by id.
+    /// The attempts that have started, sorted by id.
     var attempts: [Attempt] = []
     var queued: [AttemptID: QueuedShard] = [:]
-    /// Until then, idle leaves wait for the answer to the last recalls.
+    /// No recall (a request that a leaf return its queued shards) and no hedge starts before this time, so that leaves
+    /// can first answer the previous recalls.
     var recallsPausedUntil = MonotonicTime.zero
     /// The nodes that store the input of large shards.
     var holders: [Int: [NodeID]] = [:]
     var locatedSegments = 0
-    /// By id.
+    /// The known leaves, sorted by id.
     var leaves: [Leaf] = []
-    /// Leaves with asks, in the order of asking.
+    /// The leaves that have open requests for shards, in the order of their requests.
     var waiting: [LeafID] = []
     var nextAttempt: UInt64 = 1
     var durations = DurationHistogram()
@@ -110,9 +118,9 @@ public struct GatherMachine: Sendable {
     var isOpen = false
     public internal(set) var inputEnded = false
     public internal(set) var state = GatherState.running
-    /// Ended because the job's time was over.
+    /// Whether the job ended because its deadline passed.
     public internal(set) var deadlinePassed = false
-    /// Results that came when the shard had one already.
+    /// The number of results that arrived for attempts that were already cancelled or given up.
     public internal(set) var duplicates = 0
     /// The first shard that is not final.
     public internal(set) var firstOpen = 0
@@ -157,7 +165,8 @@ public struct GatherMachine: Sendable {
 
     // MARK: - Inputs
 
-    /// Adds the next shard, which the next input may dispatch. Shards are numbered from 0 in the order of these calls.
+    /// Adds the next shard, which is dispatched by a later call, not by this one. Shards are numbered from 0 in the
+    /// order of these calls.
     public mutating func addShard() {
         guard state == .running, !inputEnded else { return }
         shards.append(Shard())
@@ -184,8 +193,9 @@ public struct GatherMachine: Sendable {
         if state == .running { recallAll() }
     }
 
-    /// A leaf is ready for a shard more. The first ask makes it known.
-    /// - Parameter reportsStarts: the leaf's shards are queued until ``started(_:now:)``.
+    /// Records a leaf's request for one more shard. The first request registers the leaf.
+    /// - Parameter reportsStarts: if true, a shard that this leaf gets counts as queued, not as running, until
+    ///   ``started(_:now:)`` is called for it.
     public mutating func ask(
         _ leaf: LeafID, node: String, store: NodeID? = nil, reportsStarts: Bool = false, now: MonotonicTime
     ) {
@@ -217,14 +227,16 @@ public struct GatherMachine: Sendable {
         assign(now)
     }
 
-    /// An attempt is over. `bytes` is the length of its result, `standardError` the end of what a failed one wrote there.
+    /// Records the end of an attempt. `bytes` is the length of its result, and `standardError` is the end of a failed
+    /// attempt's standard error.
     public mutating func ended(
         _ id: AttemptID, _ outcome: AttemptOutcome, bytes: UInt64, standardError: String = "", now: MonotonicTime
     ) {
         guard state == .running else { return }
         started(id, now: now)
         guard let attempt = remove(id) else {
-            // Cancelled or given up before; a loser that had finished already is the harmless case of two results.
+            // The attempt was already cancelled or given up. If it succeeded anyway, its result is a harmless
+            // duplicate.
             if outcome.verdict == .done { duplicates += 1 }
             return
         }
@@ -273,7 +285,7 @@ public struct GatherMachine: Sendable {
 
     var jobDeadline: MonotonicTime? { options.deadline.map { began + $0 } }
 
-    /// When ``tick(now:)`` is needed next; nil if nothing waits for time.
+    /// When ``tick(now:)`` must be called next; nil if no timer is pending.
     public var nextDeadline: MonotonicTime? {
         guard state == .running else { return nil }
         var next = jobDeadline
@@ -293,7 +305,7 @@ public struct GatherMachine: Sendable {
 
     // MARK: - Tables
 
-    /// Where `leaf` is or would be.
+    /// The index of `leaf` in `leaves`, or the index at which it would be inserted.
     func index(of leaf: LeafID) -> Int { leaves.partitioningIndex { $0.id >= leaf } }
 
     func position(of leaf: LeafID) -> Int? {

@@ -2,15 +2,18 @@
 //
 //     root ─ durable ─▶ leaf ─ offer… ask… ─▶ root ─ adopted… shard input… inputEnd ─▶ leaf ─ output… finished ─▶ root ─ release ─▶ leaf
 //
-// A leaf asks ahead, and says `started` when a shard reaches its program. The others come back with `returned`.
+// A leaf requests shards in advance, and sends `started` when a shard reaches its program. It gives back shards that it
+// will not start with `returned`.
 //
-// Large input and results go between the leaf and the content store, and the messages only name the blobs. If the store
-// fails the leaf, they pass through the root, which knows how to wait for nodes and room.
+// Large input and results go between the leaf and the content store, and the messages only name the blobs. If the leaf
+// cannot use the store, the data passes through the root, which can wait for nodes and disk space.
 //
 // Frames of a shard carry its attempt, so that late frames of an earlier attempt are recognised.
 //
-// A job of an older client is not replicated. That client exchanges input and result with the root, and the root's leaves
-// may be older too: they get `leafWelcome` and the files instead of `durable`, answer with `ended`, and keep no results.
+// The job of an older client is not replicated: the cluster stores neither its record nor its data. That client
+// exchanges input and result directly with the root. The leaves of such a job may be of an older release too, so the
+// root sends them `leafWelcome` and the job's files instead of `durable`. They end each attempt with `ended` instead of
+// `finished`, and do not keep results after sending them.
 //
 //     client ─ clientHello file… filesEnd input… inputEnd consumed… done ─▶ root
 //     client ◀─ clientWelcome result… resultEnd progress… final ────────── root
@@ -21,8 +24,8 @@ import Wire
 /// Bounds of this protocol.
 public enum GatherLimits {
     public static let version: UInt8 = 1
-    /// Sent in the channel field of every frame, which earlier releases set to 0 and ignore. They close the connection at a
-    /// message that they do not know.
+    /// The protocol revision, sent in the channel field of every frame. Earlier releases set that field to 0 and ignore
+    /// it. A sender needs the peer's revision because earlier releases close the connection on an unknown message.
     public static let revision: UInt32 = 1
     /// Most bytes of input, result or file in one message.
     public static let chunkBytes = 128 << 10
@@ -30,12 +33,13 @@ public enum GatherLimits {
     public static let messageBytes = 512 << 10
     /// Most blobs in one message.
     public static let blobCount = 500
-    /// The service that the leaves of a pool dial.
+    /// The service that the leaves of a pool dial. A pool is a root and leaves that stay up on Kubernetes and run any
+    /// job.
     public static let poolService = "pool/leaf"
     public static let fileCount = 1_000
     public static let pathBytes = 1_024
     public static let errorBytes = 4_096
-    /// Longest shard of the sharder `args`: what Linux takes as one argument.
+    /// The maximum size of a shard that is passed as a command-line argument. This is Linux's limit for one argument.
     public static let argumentBytes = 128 << 10
 }
 
@@ -45,10 +49,10 @@ public struct GatherEnd: Hashable, Sendable {
     public var progress: GatherProgress
     /// Bytes of the whole result.
     public var resultBytes: UInt64
-    /// Exit code of the failed shard of lowest number.
+    /// The exit code of the failed shard with the lowest number.
     public var leafExit: Int32?
     public var deadlinePassed: Bool
-    /// The reason why the job ended, if the shards were not the reason but the merge or the root itself.
+    /// Why the job ended, if the merge or the root itself caused the end. Nil if the shards' outcomes decided it.
     public var message: String?
 
     public init(
@@ -82,13 +86,13 @@ public struct GatherEnd: Hashable, Sendable {
     }
 }
 
-/// An order to run a shard.
+/// The root's instruction to a leaf to run a shard.
 public struct ShardOrder: Hashable, Sendable {
     public var attempt: AttemptID
     public var shard: Int
-    /// Of all shards; nil while it is not known.
+    /// The number of shards in the job; nil while it is not known.
     public var total: Int?
-    /// From 1.
+    /// The attempt's number among the attempts of its shard, from 1.
     public var number: Int
     /// Time that the shard has left.
     public var time: TimeSpan?
@@ -106,56 +110,62 @@ public struct ShardOrder: Hashable, Sendable {
 
 public enum GatherMessage: Hashable, Sendable {
     // Client to root.
-    /// `fetches`: only the result is wanted; nothing will be fed. `detaches`: the client goes when its input is taken.
+    /// With `fetches`, the client only reads the result and sends no input. With `detaches`, the client disconnects
+    /// once the root has all its input.
     case clientHello(fetches: Bool, detaches: Bool, resultOffset: UInt64)
-    /// A part of a file for the leaves' working directory; its parts come in order, the last one says so.
+    /// A part of a file for the leaves' working directory. The parts come in order, and the last has `isLast` set.
     case file(path: String, executable: Bool, bytes: [UInt8], isLast: Bool)
     case filesEnd
     case input([UInt8])
     case inputEnd
-    /// So many bytes of the result have been passed on.
+    /// The number of result bytes that the client has consumed.
     case consumed(UInt64)
-    /// The end was heard.
+    /// The client has received the `final` message.
     case done
 
     // Root to client.
-    /// `instance` is another one in each root: what was fed to one its successor does not have.
+    /// `instance` differs for each root process. A new root does not have the input that was sent to its predecessor.
     case clientWelcome(instance: UInt64, inputTaken: UInt64, filesTaken: Bool, inputEnded: Bool)
-    /// All input is here; a client that detaches may go.
+    /// The root has all input, so a client that detaches may disconnect.
     case inputTaken
     case result([UInt8])
-    /// The result is whole: so many bytes.
+    /// The result is complete, and has this length in bytes.
     case resultEnd(UInt64)
     case progress(GatherProgress)
-    /// What each node does. Only for a client that has asked for it when it created the job: earlier releases do not know it.
+    /// The progress of each node. Sent only to a client that asked for it when it created the job, because earlier
+    /// releases do not know this message.
     case nodes([GatherNodeShare])
     indirect case final(GatherEnd)
 
     // Leaf to root.
     case leafHello(name: String, node: String)
     case ask
-    /// A part of an attempt's result. Of one that fails it is the end of its standard error.
+    /// A part of an attempt's result. For a failed attempt, the bytes are the end of its standard error.
     case output(AttemptID, [UInt8])
     case ended(AttemptID, AttemptOutcome)
-    /// Says that the leaf is there; answered by nothing.
+    /// A heartbeat, which has no reply.
     case alive
-    /// Replaces `alive` while nothing runs at the leaf, and this attempt waits for a slot.
+    /// The heartbeat that replaces `alive` while the leaf runs nothing because this attempt waits for a slot (a turn on
+    /// one of the node's cores).
     case queued(AttemptID)
-    /// Ends an attempt of a replicated job. Its output was the standard error, the result and the files, in this order.
+    /// Ends an attempt of a replicated job. The preceding `output` messages carried the attempt's standard error,
+    /// result and files, in this order.
     case finished(AttemptID, AttemptOutcome, AttemptFacts)
-    /// An attempt from an earlier connection, still running or with a result that is not committed yet.
+    /// Tells the root of an attempt that the leaf has from an earlier connection. The attempt is still running, or its
+    /// result is not committed yet.
     case offer(AttemptID, shard: Int, number: Int)
-    /// The leaf cannot run any shard of this job, and no other will.
+    /// The leaf cannot run any shard of this job, for example because its setup has failed.
     case giveUp(String, standardError: String)
-    /// In place of `output`: blobs that hold the whole result as a batch, head included.
+    /// Sent in place of `output` if the leaf has stored the result itself. The blobs hold the whole result, including
+    /// its head, in the stored format of a result batch.
     case storedOutput(AttemptID, [Blob])
     /// The leaf cannot fetch the shard's input, so the root must send all of it.
     case inputWanted(AttemptID, shard: Int)
-    /// The leaf's node, as the holders of blobs name it.
+    /// The id of the leaf's node, in the form in which blobs list their holders.
     case onNode(NodeID)
-    /// The program works on this attempt. Left out if its end comes first.
+    /// The program has started this attempt. The message is omitted if the attempt ends before it is sent.
     case started(AttemptID)
-    /// The leaf drops these attempts, which have not reached the program, and its open asks.
+    /// The leaf gives back these attempts, which have not reached the program, and withdraws its open `ask` messages.
     case returned([AttemptID])
     /// The leaf drops all attempts that it has not reported as started, and asks for no more.
     case leaving
@@ -164,27 +174,33 @@ public enum GatherMessage: Hashable, Sendable {
     case leafWelcome(job: String)
     case shard(ShardOrder)
     case shardInput(AttemptID, [UInt8])
-    /// Input that follows the bytes of `shardInput`.
+    /// The next part of the shard's input, which the leaf fetches from the content store. It follows any bytes that
+    /// were sent with `shardInput`.
     case storedInput(AttemptID, [BlobPart])
     case shardInputEnd(AttemptID)
-    /// `grace` between TERM and KILL.
+    /// Stops an attempt. `grace` is the time between SIGTERM and SIGKILL.
     case cancel(AttemptID, grace: TimeSpan)
-    /// Answered by `returned`.
+    /// Asks the leaf to give back the shards that it has not started. Answered by `returned`.
     case recall
     /// The job is over.
     case stop
-    /// To a leaf of a pool, which has no job: the words of the container that it is from now on, until that job is over.
+    /// Assigns a job to an idle leaf of a pool. The strings are the command line with which an ordinary leaf of that
+    /// job would be started. The pool's leaf behaves like such a leaf until the job ends.
     case employ([String])
-    /// The job is replicated and open: the leaf finds its specification and files in the cluster.
+    /// Welcomes a leaf to a replicated job that is ready to run. The leaf reads the job's specification and files from
+    /// the cluster.
     case durable(epoch: Int)
-    /// An offered attempt continues under a new id. Otherwise it is cancelled.
+    /// The root accepts an attempt that the leaf reported with `offer`, and gives it a new id. If the root does not
+    /// want the attempt, it sends `cancel` instead.
     case adopted(AttemptID, as: AttemptID)
-    /// These results are committed.
+    /// The results of these attempts are committed, so the leaf can delete its copies.
     case release([AttemptID])
 
-    /// Between clients, the root and its leaves. A peer of an earlier release closes the connection at this message.
+    /// Inspects or cancels running shards. Sent between client and root, and between root and leaf. A peer of an
+    /// earlier release closes the connection when it receives this message.
     case inspection(Inspection)
-    /// Between a client and the root, from feature level 4.
+    /// Carries shards that a client sends straight to the root without storing them, and their results. Needs feature
+    /// level 4.
     case direct(DirectMessage)
 
     private var kind: UInt8 {
@@ -235,7 +251,8 @@ public enum GatherMessage: Hashable, Sendable {
         }
     }
 
-    /// A whole frame. Bytes in one message are at most ``GatherLimits/chunkBytes``: the sender's care.
+    /// The message as a complete frame. The sender must keep the data in one message within
+    /// ``GatherLimits/chunkBytes``.
     public var encoded: [UInt8] {
         var w = ByteWriter(capacity: 64 + payloadEstimate)
         w.u32(0)
@@ -367,7 +384,8 @@ public enum GatherMessage: Hashable, Sendable {
             return .clientHello(fetches: try r.bool(), detaches: try r.bool(), resultOffset: try r.u64())
         case 2:
             let path = try r.string(max: GatherLimits.pathBytes)
-            let (executable, isLast) = (try r.bool(), try r.bool())
+            let executable = try r.bool()
+            let isLast = try r.bool()
             return .file(path: path, executable: executable, bytes: Array(r.rest()), isLast: isLast)
         case 3: return .filesEnd
         case 4: return .input(Array(r.rest()))
@@ -472,7 +490,8 @@ extension AttemptOutcome {
             w.string(why)
         case .cancelled: w.u8(5)
         case .outOfMemory:
-            // A root of 0.2.0 knows no other tags for the last two. It retries the shard, and shows the text.
+            // A root of 0.2.0 has no tags for `outOfMemory` and `notStored`, so both are sent with the tag of
+            // `notStarted`. That root retries the shard and shows the text.
             w.u8(3)
             w.string(LegacyWording.outOfMemory)
         case .notStored(let why):
@@ -488,7 +507,8 @@ extension AttemptOutcome {
         case 1: self = .signalled(Int32(bitPattern: try r.u32()))
         case 2: self = .timedOut
         case 3:
-            let (why, prefix) = (try r.string(max: GatherLimits.errorBytes), LegacyWording.notStored.utf8)
+            let why = try r.string(max: GatherLimits.errorBytes)
+            let prefix = LegacyWording.notStored.utf8
             if why.utf8.starts(with: prefix) {
                 self = .notStored(String(decoding: why.utf8.dropFirst(prefix.count), as: UTF8.self))
             } else {

@@ -6,44 +6,51 @@ public struct GatherOptions: Hashable, Sendable {
     /// Attempts of a shard that may follow a failure.
     public var retries = ScatterGatherSpec.defaultRetries
     public var hedge = ScatterGatherSpec.Hedge.off
-    /// Per attempt.
+    /// The time limit of each attempt.
     public var shardTimeout: TimeSpan?
-    /// Since the job began.
+    /// The time limit of the whole job, measured from its start.
     public var deadline: TimeSpan?
-    /// Share of shards, 0…1.
+    /// The fraction of the shards that must succeed, from 0 to 1.
     public var minSuccess = 1.0
     /// The job ends when a shard has failed for good.
     public var failsFast = false
-    /// The attempts write into one directory, so a silent leaf keeps all that it may have started.
+    /// Whether all attempts write into one shared directory. If so, a silent leaf keeps every shard that it may have
+    /// started, so that no shard runs twice at the same time.
     public var isExclusive: Bool = false
 
-    /// A missing program or a failed setup is first tried on other nodes.
+    /// Whether other nodes are tried before a missing program or a failed setup is blamed on the job.
     public var observesFitness: Bool = false
 
     // The following settings are not available to users. Tests use small values.
 
-    /// Copies beside the first attempt. Two, since with one copy the 99th percentile at a fan-out of 64 still waits for
-    /// stragglers (Dean and Barroso, "The Tail at Scale": some shard and its copy are both slow in 1.5 % of jobs).
+    /// The maximum number of hedges (extra attempts of a slow shard) that run beside a shard's first attempt. One hedge
+    /// is not enough: in a job of 64 shards, some shard and its hedge are both slow in 1.5 % of jobs, so the 99th
+    /// percentile would still include stragglers (Dean and Barroso, "The Tail at Scale").
     public var maxCopies = 2
-    /// A hedge by times starts no sooner than this after the attempt that it copies.
+    /// The minimum time that an attempt runs before it gets an automatic hedge.
     public var hedgeFloor = TimeSpan.milliseconds(100)
-    /// Lost leaves that one shard may survive beyond its retries, before it is taken for what kills them.
+    /// How many times a shard's leaf may be lost, in addition to the number of retries. After that the shard fails,
+    /// because it presumably kills its leaves.
     public var lossLimit = 5
-    /// How long a shard that failed is kept from the leaf and node where it did, while there are others.
+    /// How long a failed shard avoids the leaf and node on which it failed, provided that other leaves exist.
     public var avoidance = TimeSpan.seconds(2)
-    /// The same after exit code 75.
+    /// Replaces `avoidance` after exit code 75, with which a command asks for another node.
     public var strictAvoidance = TimeSpan.seconds(30)
     /// How long after the job's first failure a retry may wait for leaves on other nodes to start.
-    public var nodePatience: TimeSpan = TimeSpan.seconds(2)
-    /// The same after exit code 75.
-    public var strictNodePatience: TimeSpan = TimeSpan.seconds(10)
-    /// How much later than the leaf itself the root gives up an attempt that is over its time.
+    public var nodeTimeout: TimeSpan = TimeSpan.seconds(2)
+    /// An attempt that fails after this long is too costly to repeat on its node just to save `nodeTimeout`.
+    public var slowAttempt: TimeSpan = TimeSpan.seconds(10)
+    /// Replaces `nodeTimeout` after exit code 75, with which a command asks for another node.
+    public var strictNodeTimeout: TimeSpan = TimeSpan.seconds(10)
+    /// How long after the shard timeout the root gives up an attempt that its leaf has not stopped.
     public var timeoutGrace = TimeSpan.seconds(5)
-    /// So many shards failed for good and none succeeded: the rest is not tried.
+    /// The job fails early once this many shards have failed permanently and none has succeeded.
     public var hopelessAfter = 100
-    /// How long a leaf may keep shards that an idle leaf could run. Quick ones are done sooner than they would move.
-    public var recallPatience = TimeSpan.milliseconds(20)
-    /// After this long without an answer to a recall, other leaves are tried.
+    /// How long a leaf may keep queued shards that an idle leaf could run. Quick shards finish sooner than they could
+    /// be moved.
+    public var recallDelay = TimeSpan.milliseconds(20)
+    /// If a leaf does not answer a recall (a request to return its queued shards) within this time, the root recalls
+    /// shards from other leaves.
     public var recallTimeout = TimeSpan.milliseconds(100)
     public var firstBackOff = TimeSpan.milliseconds(100)
     public var longestBackOff = TimeSpan.seconds(5)
@@ -54,8 +61,11 @@ public struct GatherOptions: Hashable, Sendable {
         (retries, hedge, deadline, minSuccess) = (spec.retries, spec.hedge, spec.deadline, spec.minSuccess)
         failsFast = spec.failFast
         isExclusive = spec.here != nil
-        // A shard may wait at its leaf, for a slot or behind others. Only the leaf knows when it starts, and when it is dead.
-        shardTimeout = spec.sharesSlots || spec.streamLeaf || isExclusive ? nil : spec.shardTimeout
+        // In these jobs a shard may wait at its leaf, for a core or behind other shards. Only the leaf knows when the
+        // shard starts and when its processes have ended, so the leaf enforces the timeout and the root does not.
+        // The same holds for the files of a source, which the leaf fetches after it has reported the start.
+        let fetchesLate: Bool = spec.shardsAreFiles && spec.takesInputFromJob
+        shardTimeout = spec.sharesSlots || spec.streamLeaf || isExclusive || fetchesLate ? nil : spec.shardTimeout
     }
 
     /// Shards that must succeed out of `total`.
@@ -65,7 +75,8 @@ public struct GatherOptions: Hashable, Sendable {
     }
 }
 
-/// A leaf's connection, numbered by the driver in ascending order: a leaf that comes back is a new one.
+/// Identifies one connection of a leaf. The driver numbers connections in ascending order, so a leaf that reconnects
+/// gets a new id.
 public struct LeafID: Hashable, Comparable, Sendable {
     public var number: UInt64
     public init(_ number: UInt64) { self.number = number }
@@ -74,7 +85,8 @@ public struct LeafID: Hashable, Comparable, Sendable {
 
 /// A single run of one shard. Ids are never reused within one machine.
 public struct AttemptID: Hashable, Comparable, Sendable {
-    /// No shard has it. A leaf sends the standard output of a failed setup under it, which older roots ignore.
+    /// A reserved id that no attempt has. A leaf sends the standard output of a failed setup under this id, and older
+    /// roots ignore that output.
     public static let setup: AttemptID = AttemptID(0)
 
     public var number: UInt64
@@ -86,9 +98,9 @@ public struct AttemptID: Hashable, Comparable, Sendable {
 public enum AttemptOutcome: Hashable, Sendable {
     case exited(Int32)
     case signalled(Int32)
-    /// Over the shard's time: the leaf has killed it.
+    /// The attempt exceeded the shard timeout, and the leaf killed it.
     case timedOut
-    /// The leaf's machine could not run it: no room, no process.
+    /// The leaf could not start the command, for example for lack of disk space or because no process could be created.
     case notStarted(String)
     /// No leaf can run the shard.
     case impossible(String)
@@ -96,7 +108,7 @@ public enum AttemptOutcome: Hashable, Sendable {
     case cancelled
     /// The kernel killed one of its processes for lack of memory, whatever the exit code was.
     case outOfMemory
-    /// The node could not store what it wrote, whatever the exit code was.
+    /// The node could not store the attempt's output, whatever the exit code was.
     case notStored(String)
 
     /// The consequence for the shard.
@@ -127,7 +139,7 @@ public enum AttemptOutcome: Hashable, Sendable {
 
     public var isMissingProgram: Bool { self == .exited(126) || self == .exited(127) }
 
-    /// A command ran and did not succeed: what it wrote last may say why.
+    /// Whether a command ran and failed, so that the end of its output may explain the failure.
     public var hasReason: Bool {
         switch self {
         case .exited(let code): code != 0
@@ -136,7 +148,7 @@ public enum AttemptOutcome: Hashable, Sendable {
         }
     }
 
-    /// As a shell would put it, for `--propagate`; nil if no program ended.
+    /// The exit status as a shell would report it, for `--propagate`; nil if no program ended.
     public var exitStatus: Int32? {
         switch self {
         case .exited(let code): code
@@ -186,18 +198,18 @@ public enum ShardState: UInt8, Hashable, Sendable {
     }
 }
 
-/// An order to a leaf to run a shard.
+/// The assignment of a shard to a leaf.
 public struct ShardGrant: Hashable, Sendable {
     public var leaf: LeafID
     public var attempt: AttemptID
-    /// From 0.
+    /// The shard's number, from 0.
     public var shard: Int
-    /// From 1, copies included.
+    /// The attempt's number within its shard, from 1. Hedges are counted too.
     public var number: Int
     public var isHedge: Bool
-    /// When it must be over; nil for no limit.
+    /// When the attempt must have ended; nil for no limit.
     public var deadline: MonotonicTime?
-    /// The attempt counts only from when its leaf says that it has started.
+    /// If true, the attempt does not count as running until its leaf reports that it has started.
     public var isQueued = false
 }
 
@@ -217,13 +229,13 @@ public enum GatherEffect: Hashable, Sendable {
     case recall(LeafID)
     /// The attempt's bytes are the shard's one result.
     case accept(shard: Int, AttemptID)
-    /// The attempt's bytes are worthless.
+    /// The attempt's output is not needed, and can be deleted.
     case discard(AttemptID)
     /// The shard has failed for good, with the outcome of its last attempt.
     indirect case gaveUp(GatherFailure, AttemptOutcome)
     /// The setup has failed on every node that was tried, so the driver fails the job.
     case setupFailed
-    /// The shard is final: its input is not needed any more. After ``accept(shard:_:)``, if there is a result.
+    /// The shard is final, so its input is no longer needed. Follows ``accept(shard:_:)`` if the shard has a result.
     case settled(shard: Int, ShardState)
     /// All shards are final. Nothing follows.
     case finished(GatherState)
@@ -253,7 +265,7 @@ struct DurationHistogram: Sendable {
         count += 1
     }
 
-    /// Within 7 % of the median; nil if empty.
+    /// An estimate of the median, accurate to 7 %; nil if the histogram is empty.
     var median: TimeSpan? {
         guard count > 0 else { return nil }
         var seen = 0

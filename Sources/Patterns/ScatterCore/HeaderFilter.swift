@@ -4,7 +4,7 @@
 /// header if the user has said so, or if it repeats the input's header or column names. Anything else is kept as data.
 public struct HeaderFilter: Sendable {
     private struct Header: Sendable {
-        /// What must be equal in a repeat.
+        /// The lines and column names that must be equal for another header to count as a repeat of this one.
         var identity: [[UInt8]]
         var end: Int
         var terminatorBytes: Int
@@ -15,7 +15,8 @@ public struct HeaderFilter: Sendable {
     private let columns: ColumnNames
     private let statedLines: Int?
     private var first: (header: Header?, line: [UInt8])?
-    /// Of the results after the first.
+    /// Counts the results after the first: those whose header was dropped, those with a different header that was kept,
+    /// and those without a header.
     private var counts: (dropped: Int, keptHeaders: Int, others: Int) = (0, 0, 0)
     private var haveEqualFirstLines: Bool = true
     private var hasSecondLine: Bool = false
@@ -23,7 +24,7 @@ public struct HeaderFilter: Sendable {
     /// Nil if no result can have a header.
     /// - Parameters:
     ///   - inputHeader: empty if the input has none.
-    ///   - statedLines: the job's `outputHeader`.
+    ///   - statedLines: the number of header lines in each result, if the user has stated it (`outputHeader`).
     public init?(inputHeader: [UInt8], statedLines: Int?) {
         guard statedLines.map({ $0 > 0 }) ?? !inputHeader.isEmpty else { return nil }
         var (lines, offset): ([[UInt8]], Int) = ([], 0)
@@ -55,7 +56,7 @@ public struct HeaderFilter: Sendable {
         }
         counts.dropped += 1
         guard known.terminatorBytes == 0 else { return header.end }
-        // The output so far ends inside the header's last line.
+        // The first result was a header without a line terminator, so keep this header's terminator to end that line.
         self.first?.header = header
         return header.end - header.terminatorBytes
     }
@@ -81,7 +82,8 @@ public struct HeaderFilter: Sendable {
         return "all \(kept + 1) results begin with \(line), which was kept and may be a repeated header; \(remedy)"
     }
 
-    /// Lines above the column names may differ between shards, as a date or a command line does.
+    /// The header formed by the first `count` lines. Only its last line, the column names, identifies it, because the
+    /// lines above may differ between shards, as a date or a command line does.
     private func stated(_ count: Int, in result: [UInt8]) -> Header? {
         var (last, offset): (Row?, Int) = (nil, 0)
         for _ in 0..<count {
@@ -93,7 +95,9 @@ public struct HeaderFilter: Sendable {
         }
     }
 
-    /// The column names, with the lines above them that come from the input's header or have its comment marker.
+    /// Finds a header at the start of a result. A header is a row of column names, which other lines may precede. Each
+    /// such line must occur in the input's header, or begin with the same comment character (such as `#`) as the
+    /// input's header.
     private func recognised(in result: [UInt8]) -> Header? {
         let start: Int = result.starts(with: RecordFormat.byteOrderMark) ? 3 : 0
         if input.last == 0 {
@@ -114,7 +118,8 @@ public struct HeaderFilter: Sendable {
         return nil
     }
 
-    /// Column names that only the rows below them, or the first result, show to be such.
+    /// Returns the fields of a row that does not look like a header by itself, but is one by its context. Either the
+    /// row equals the first result's header, or the rows below it show that it holds column names. Nil otherwise.
     private func newNames(in row: Row, of result: [UInt8], after above: [[UInt8]]) -> [[UInt8]]? {
         let fields: [[UInt8]] = ColumnNames.fields(of: row.text)
         if first?.header?.identity == above + fields { return fields }
@@ -127,7 +132,7 @@ public struct HeaderFilter: Sendable {
     }
 
     private struct Row {
-        /// Without a byte order mark and the terminator.
+        /// The row's bytes, without a byte order mark and the line terminator.
         var text: [UInt8]
         var end: Int
         var terminatorBytes: Int

@@ -1,4 +1,4 @@
-// The stored form of an input segment:
+// The stored form of an input segment, which is a consecutive part of a job's input with the shards that end in it:
 //
 //     version u8 | first byte | first shard | the bytes | for each shard that was cut: gap before it, and length
 //
@@ -45,14 +45,14 @@ public struct InputBlob: Sendable {
         shards = try InputBlob.shards(in: reader.raw(reader.remaining))
     }
 
-    /// Where the bytes begin in the stored form.
+    /// The offset of the input bytes within the encoded segment.
     public static func offset(firstByte: Int, firstShard: Int, count: Int) -> Int {
         var writer = ByteWriter()
         for number in [firstByte, firstShard, count] { writer.natural(number) }
         return 1 + writer.count
     }
 
-    /// Reads what follows the bytes in the stored form.
+    /// Decodes the list of shards, which follows the input bytes in the encoded segment.
     public static func shards(in tail: ArraySlice<UInt8>) throws(WireError) -> [ShardRange] {
         var reader = ByteReader(tail)
         var shards: [ShardRange] = []

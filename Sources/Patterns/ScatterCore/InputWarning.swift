@@ -4,7 +4,7 @@ public enum InputWarning: Hashable, Sendable, CustomStringConvertible {
     case compressed(Compression)
     /// An archive or another format that has no lines.
     case binary(String, remedy: String)
-    /// Text in which a line break has several bytes. The name is that of `iconv`.
+    /// Text in an encoding in which a line break has several bytes. The string is the encoding's name for `iconv`.
     case encoding(String)
     /// Lines end with a carriage return alone.
     case carriageReturns
@@ -12,18 +12,19 @@ public enum InputWarning: Hashable, Sendable, CustomStringConvertible {
     case noZeroByte
     /// No line has the prefix that begins a record.
     case noRecordStart
-    /// The input ends after so many of the lines of a record.
+    /// The input ends in the middle of a record, after `lines` of the record's lines.
     case incompleteRecord(lines: Int, of: Int)
     /// The header is assumed to be the first row of CSV, but this row seems to hold the column names.
     case lateColumnNames(row: Int)
-    /// Plain lines are cut into several shards, but the input is CSV with a line break in the field at this position.
+    /// The input is split into shards as plain lines, but it is CSV, and the quoted field at this position contains a
+    /// line break.
     case multilineCSV(at: UInt64)
     /// CSV ends inside the quotes that open at this position.
     case unclosedQuote(at: UInt64)
     case sampleSheet(String)
-    /// The job uses something that the keys of the cache do not cover.
+    /// The job depends on something that the keys of the result cache do not cover, such as a file on the host.
     case cache(String)
-    /// About the data of another job.
+    /// A warning about data that the job takes from another job.
     case source(String)
 
     public static let utf16 = InputWarning.encoding("UTF-16")
@@ -67,7 +68,8 @@ struct InputProbe: Sendable {
     private let isHeaderAssumed: Bool
     private var beginning: [UInt8] = []
     private var csv: CSVScanner?
-    /// The positions of the first terminator, and of the first line break of another kind before it.
+    /// The position of the first record terminator. `firstOtherBreak` is the position of an earlier line break of
+    /// another kind, such as CR where LF is expected.
     private var firstTerminator: UInt64?
     private var firstOtherBreak: UInt64?
 
@@ -76,17 +78,17 @@ struct InputProbe: Sendable {
         csv = records == .lines ? CSVScanner(delimiter: nil, headerRows: 1) : nil
     }
 
-    /// Set if the input is no text that can be cut.
+    /// A warning if the input is not text that can be split into records.
     var wrongFormat: InputWarning? { InputWarning(beginning: beginning, records: records) }
 
-    /// Set if the input is a table that is harmed by cutting it.
+    /// A warning if the input is a table that the chosen format would split incorrectly.
     var wrongTable: InputWarning? {
         if isHeaderAssumed { return RecordFormat.lateColumnNames(in: beginning).map { .lateColumnNames(row: $0.row) } }
         guard let csv, csv.hasSeenDelimiter else { return nil }
         return csv.firstMultilineField.map { .multilineCSV(at: $0) }
     }
 
-    /// Set if the whole input is one record, although it has several lines of another kind.
+    /// A warning if the whole input is one record because its lines end with a different terminator than expected.
     func wrongTerminator(inputBytes: UInt64) -> InputWarning? {
         if case .csv = records { return nil }
         guard let other = firstOtherBreak else { return nil }
@@ -108,7 +110,7 @@ struct InputProbe: Sendable {
         if base < 3, RecordFormat.byteOrderMark.starts(with: beginning.prefix(3)) {
             offset = min(3 - Int(base), sample.count)
         } else if base < 3, RecordFormat.byteOrderMark.starts(with: beginning.prefix(Int(base))) {
-            // The bytes that earlier chunks skipped only looked like one.
+            // The bytes that earlier chunks skipped were not a byte order mark after all, so scan them now.
             var start = 0
             beginning.prefix(Int(base)).withUnsafeBytes { _ = scanner.nextRow(in: $0, base: 0, offset: &start) }
         }

@@ -1,34 +1,36 @@
-// What clients ask a job's root about the shards that run, and the root its leaves. None of it is stored or replicated, and it
-// costs nothing while nobody asks.
+// Messages for inspecting running shards: a client asks the job's root, and the root asks its leaves. Nothing is stored
+// or replicated, so inspection costs nothing while nobody asks.
 //
-//     client ─ question ─▶ root ─ question ─▶ leaves ─ answer ─▶ root ─ answer… (the last one says so) ─▶ client
+//     client ─ request ─▶ root ─ request ─▶ leaves ─ answer ─▶ root ─ answer… (the last has `isLast`) ─▶ client
 import Model
 import ScatterJobs
 import Wire
 
 /// The payload of ``GatherMessage/inspection(_:)``.
 public enum Inspection: Hashable, Sendable {
-    case question(Question)
+    case request(Request)
     case answer(Answer)
-    /// From a client. The answer names the shards that `onlyWaiting` has spared.
+    /// A client's request to cancel shards. With `onlyWaiting`, shards that a leaf has are spared, and the answer lists
+    /// them.
     case cancel(ShardSet, onlyWaiting: Bool)
-    /// To a leaf, before its attempt is cancelled: a stream leaf must be killed to stop this shard.
+    /// Sent to a leaf before the shard's attempt is cancelled. If the leaf runs one long-lived program for all shards,
+    /// it kills that program, because nothing else stops the shard.
     case interrupt(shard: Int)
 
-    public struct Question: TaggedRecord, Hashable, Sendable {
+    public struct Request: TaggedRecord, Hashable, Sendable {
         /// The most bytes of one stream in an answer.
         public static let tailLimit: Int = 128 << 10
 
         public var serial: Int = 0
-        /// Nil for all shards.
+        /// The shard to inspect; nil for all shards.
         public var shard: Int?
         /// The most bytes that are wanted of each stream.
         public var tailBytes: Int = 0
-        /// Earlier answers, without their bytes. Only what follows them is sent.
+        /// The client's earlier answers, without their bytes. Only output that is newer than these answers is sent.
         public var seen: [ShardActivity] = []
 
         public init() {}
-        public static var absent: Question { Question() }
+        public static var absent: Request { Request() }
 
         public mutating func fields(_ field: inout FieldCoder) {
             field(1, &serial)
@@ -57,9 +59,9 @@ public enum Inspection: Hashable, Sendable {
 
     func encode(into writer: inout ByteWriter) {
         switch self {
-        case .question(let question):
+        case .request(let request):
             writer.u8(1)
-            question.write(to: &writer)
+            request.write(to: &writer)
         case .answer(let answer):
             writer.u8(2)
             answer.write(to: &writer)
@@ -76,7 +78,7 @@ public enum Inspection: Hashable, Sendable {
     init(decoding reader: inout ByteReader) throws(WireError) {
         let at: Int = reader.position
         switch try reader.u8() {
-        case 1: self = .question(try Question(reading: &reader))
+        case 1: self = .request(try Request(reading: &reader))
         case 2: self = .answer(try Answer(reading: &reader))
         case 3: self = .cancel(try ShardSet(reading: &reader), onlyWaiting: try reader.bool())
         case 4: self = .interrupt(shard: try reader.natural(max: ScatterGatherSpec.shardLimit))
@@ -88,7 +90,7 @@ public enum Inspection: Hashable, Sendable {
 /// An attempt whose command runs.
 public struct ShardActivity: TaggedRecord, Hashable, Sendable {
     public var shard: Int = 0
-    /// From 1.
+    /// The attempt's number within its shard, from 1.
     public var attempt: Int = 0
     public var node: String = ""
     public var label: String = ""
@@ -97,7 +99,9 @@ public struct ShardActivity: TaggedRecord, Hashable, Sendable {
     public var standardError: StreamEnd = StreamEnd()
 
     public init(shard: Int, attempt: Int, node: String) {
-        (self.shard, self.attempt, self.node) = (shard, attempt, node)
+        self.shard = shard
+        self.attempt = attempt
+        self.node = node
     }
     public static var absent: ShardActivity { ShardActivity(shard: 0, attempt: 0, node: "") }
 
@@ -111,7 +115,7 @@ public struct ShardActivity: TaggedRecord, Hashable, Sendable {
         field(7, &standardError)
     }
 
-    /// As `gather shards --running --json` and the HTTP API show it.
+    /// The attempt in the JSON form of `gather shards --running --json` and the HTTP API.
     public var document: JSONValue {
         [
             "shard": JSONValue(shard), "state": "running", "attempt": JSONValue(attempt), "node": .string(node),
@@ -132,7 +136,8 @@ public struct StreamEnd: TaggedValue, Hashable, Sendable {
     /// Where ``bytes`` begin in the stream.
     public var offset: Int { total - bytes.count }
 
-    /// How many bytes of a stream of this length are new to the holder of this end. A shorter stream is another one.
+    /// How many bytes of a stream that now has `length` bytes are new since this snapshot. A stream that is shorter
+    /// than the snapshot must be a different stream, so all its bytes are new.
     public func newBytes(of length: Int) -> Int { length < total ? length : length - total }
 
     public func write(to writer: inout ByteWriter) {
@@ -141,7 +146,7 @@ public struct StreamEnd: TaggedValue, Hashable, Sendable {
     }
 
     public init(reading reader: inout ByteReader) throws(WireError) {
-        let total: Int = try Int(reading: &reader)
-        self.init(total: total, bytes: Array(try reader.slice(max: Inspection.Question.tailLimit)))
+        let total = try Int(reading: &reader)
+        self.init(total: total, bytes: Array(try reader.slice(max: Inspection.Request.tailLimit)))
     }
 }

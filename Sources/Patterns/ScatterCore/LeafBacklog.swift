@@ -1,7 +1,9 @@
 // The shards that wait at a leaf, in the order in which they run.
 //
-// A stream leaf's program gets several shards at a time, and those cannot be taken back. Slow shards tend to be neighbours,
-// so the backlog runs in rounds that take every 32nd shard: a run of slow ones then puts only one into the program.
+// A stream leaf runs one long-lived program, which gets several shards at a time. Those shards cannot be given to
+// another leaf any more. Slow shards tend to be neighbours, so the backlog interleaves them. It reorders all waiting
+// shards into a *round*, in strides of about 32: for example 0, 32, 64, 1, 33, 65. The program then holds only one of
+// several consecutive slow shards at a time.
 import Model
 
 struct LeafBacklog<Item> {
@@ -9,7 +11,7 @@ struct LeafBacklog<Item> {
 
     private static var spacing: Int { 32 }
 
-    /// False keeps the order of arrival.
+    /// Whether the shards are interleaved. If false, they run in the order of arrival.
     var spreads = false
     /// How many shards may be with the program during this round.
     private(set) var depth = Int.max
@@ -25,7 +27,8 @@ struct LeafBacklog<Item> {
         guard round.popFirst() == nil, !arrived.isEmpty else { return }
         let rows: Int = spreads ? max(1, arrived.count / LeafBacklog.spacing) : 1
         let columns: Int = arrived.count / rows
-        // Shards that another leaf has returned, and those of an unfinished round, are out of order.
+        // Sort by shard number, because shards that another leaf has returned, and shards left from an unfinished
+        // round, are out of order.
         let order: [Int] =
             rows > 1 ? arrived.indices.sorted { arrived[$0].shard < arrived[$1].shard } : Array(arrived.indices)
         for column in 0..<columns {
@@ -33,10 +36,11 @@ struct LeafBacklog<Item> {
                 round.append(arrived[order[at]])
             }
         }
-        (depth, arrived) = (spreads ? rows : .max, [])
+        depth = spreads ? rows : .max
+        arrived = []
     }
 
-    /// What stays begins a new round.
+    /// Removes the matching items. The remaining items are ordered again in a new round.
     mutating func removeAll(where isGone: (Item) -> Bool) {
         arrived = (round.takeAll() + arrived).filter { !isGone($0.item) }
     }

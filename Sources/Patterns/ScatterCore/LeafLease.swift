@@ -1,4 +1,5 @@
-// A leaf's side of ``LeafLeases``: when it reads them, and for how long it may run shards.
+// The lease under which a leaf may run shards in a shared directory. Decides when the leaf renews the lease by reading
+// ``LeafLeases``, and whether the lease is still valid.
 import Model
 import ScatterJobs
 
@@ -28,7 +29,9 @@ struct LeafLease {
         nextRead = began + leases.renewalInterval
     }
 
-    /// A root stops waiting for a leaf that it cannot reach, so the lease also needs a word from the root.
+    /// Whether the leaf may still run shards. A root eventually gives the shards of an unreachable leaf to other
+    /// leaves. So the lease expires not only if it is not renewed, but also if the leaf has not heard from the root. It
+    /// never expires if no other node could run the shards.
     func isValid(rootHeardAt: MonotonicTime, now: MonotonicTime) -> Bool {
         guard let granted else { return false }
         return !granted.isMovable || now < min(granted.at, rootHeardAt) + granted.length

@@ -1,23 +1,27 @@
-// What a leaf does next. It asks ahead (``Lookahead``), and returns the shards that have not reached the program when the root
-// recalls them, when the running one is slow or fails, and when it leaves.
+// Decides what a leaf does next. The leaf requests shards in advance (``Lookahead``). It returns the shards that have
+// not reached the program when the root recalls them (asks for them back), when the running shard is slow or fails, and
+// when the leaf is about to exit.
 import Model
 
 extension LeafMachine {
-    /// The leaf asks for no more shards while so much of its results is not committed.
+    /// The leaf requests no more shards while its uncommitted results exceed either of these limits.
     static let heldLimit: (bytes: Int, results: Int) = (16 << 20, 16_384)
-    /// After waiting this long for a slot, the leaf gives up even its first shard to an idle one.
-    static let slotPatience: TimeSpan = .milliseconds(100)
-    /// If its running shard is younger, the leaf answers a recall with only half of the others.
+    /// After waiting this long for a slot (a turn on one of the node's cores), the leaf answers a recall by returning
+    /// all its shards, even the first.
+    static let slotTimeout: TimeSpan = .milliseconds(100)
+    /// If the running shard has run for less than this, the leaf answers a recall by returning only half of its waiting
+    /// shards.
     static let quickShard: TimeSpan = .milliseconds(20)
-    /// With a larger window, shards are so quick that the leaf keeps its slot between them.
+    /// The window is the number of shards that the leaf holds at a time. If it exceeds this value, shards are so quick
+    /// that the leaf keeps its slot between them.
     private static let slowWindow: Int = 2
-    /// With a larger window, the messages of several shards may share a write.
+    /// If the window exceeds this value, the messages of several shards may share one write.
     private static let unbatchedWindow: Int = 4
 
     var hasWorkAtHand: Bool { !launched.isEmpty || !waiting.isEmpty }
 
-    /// Sends results, asks for shards and starts them, as far as each is possible. A piece of a result or a start changes
-    /// the conditions, so another ``LeafEffect/advance`` follows each.
+    /// Sends results, requests shards and starts shards, as far as each is possible. Sending a piece of a result or
+    /// starting a shard changes `conditions`, so the method then stops and requests another ``LeafEffect/advance``.
     public mutating func advance(_ conditions: LeafConditions, now: MonotonicTime) {
         guard program != .none, !isStopped else { return }
         if !conditions.isCongested, sendPiece() { return isAdvanceDue = true }
@@ -57,7 +61,7 @@ extension LeafMachine {
         return true
     }
 
-    /// Asks in batches, when half of the window is free.
+    /// Requests shards until the window is full. To batch the requests, it waits until half of the window is free.
     private mutating func ask(upTo window: Int) {
         let isHoldingMuch: Bool = heldBytes > LeafMachine.heldLimit.bytes || tasks.count > LeafMachine.heldLimit.results
         guard case .ready = phase, intake == .open, slotWait != .awaiting, !isHoldingMuch,
@@ -70,13 +74,13 @@ extension LeafMachine {
         effects.append(.linger(false))
     }
 
-    /// Starts the next shard, if it may.
+    /// Starts the next waiting shard if possible, and returns whether it did.
     private mutating func launch(_ conditions: LeafConditions, isQuick: Bool, now: MonotonicTime) -> Bool {
         while let id = waiting.first, tasks[id] == nil { waiting.removeFirst() }
-        // A root that does not hear from the leaf gives its shards to others.
+        // Start nothing while out of contact with the root, which may have given this leaf's shards to other leaves.
         let isInTouch: Bool = isConnected && now - conditions.lastHeard < LeafMachine.doubt
         guard let id = waiting.first, isInTouch, launched.count < waiting.depth, conditions.hasRoom,
-            hasLease(now: now), slot.acquire(now: now, &effects)
+            hasLease(now: now), lease == nil || epochCheck == .none, slot.acquire(now: now, &effects)
         else { return false }
         waiting.removeFirst()
         tasks[id]?.stage = .launched
@@ -93,8 +97,8 @@ extension LeafMachine {
 
     /// Tells the root which shard the program works on.
     private mutating func announce() {
-        guard sendsAhead, let id = launched.first, let task = tasks[id], task.standing == .given else { return }
-        tasks[id]?.standing = .started
+        guard sendsAhead, let id = launched.first, let task = tasks[id], task.rootView == .given else { return }
+        tasks[id]?.rootView = .started
         send(.started(task.attempt))
     }
 
@@ -103,7 +107,7 @@ extension LeafMachine {
     mutating func recalled(now: MonotonicTime) {
         let stalled: TimeSpan = now - lookahead.progressedAt
         let lacksSlot: Bool =
-            slot.state != .unneeded && launched.isEmpty && !waiting.isEmpty && stalled > LeafMachine.slotPatience
+            slot.state != .unneeded && launched.isEmpty && !waiting.isEmpty && stalled > LeafMachine.slotTimeout
         let isQuick: Bool = !launched.isEmpty && stalled < LeafMachine.quickShard
         let half: Int = isQuick && intake == .open ? max(0, active - launched.count) / 2 : 0
         if half == 0, intake == .open { intake = .holdingBack }

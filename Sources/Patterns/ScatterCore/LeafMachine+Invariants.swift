@@ -1,4 +1,4 @@
-// What holds for a leaf between any two inputs.
+// The invariants of ``LeafMachine``, which hold between any two inputs.
 import Model
 
 extension LeafMachine {
@@ -24,7 +24,7 @@ extension LeafMachine {
         precondition(running.isSuperset(of: tasks(at: .launched)) && running.isSuperset(of: endedEarly))
         for position in 0..<outbox.count {
             guard let task = all[outbox[position]] else { continue }
-            precondition(task.stage == .ended && task.standing != .unknown, "a root gets only results that it expects")
+            precondition(task.stage == .ended && task.rootView != .unknown, "a root gets only results that it expects")
         }
 
         if case .ready = phase {
@@ -33,7 +33,7 @@ extension LeafMachine {
             precondition(asked == 0, "only a leaf that is ready asks")
         }
         if !isConnected {
-            precondition(outbox.isEmpty && all.values.allSatisfy { $0.standing == .unknown && !$0.stage.isUnstarted })
+            precondition(outbox.isEmpty && all.values.allSatisfy { $0.rootView == .unknown && !$0.stage.isUnstarted })
         }
         precondition(slot.state != .dismissed || intake == .leaving, "a dismissed leaf leaves")
     }

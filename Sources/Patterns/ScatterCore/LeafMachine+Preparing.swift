@@ -1,5 +1,5 @@
-// From a root's welcome to the first request for a shard: the leaf sets up the job's program, and offers what it still has from
-// earlier connections.
+// The steps between a root's welcome and the leaf's first request for a shard: the leaf sets up the job's program, and
+// offers the root the attempts that it still has from earlier connections.
 import Model
 import ScatterJobs
 
@@ -13,7 +13,8 @@ extension LeafMachine {
         prepare()
     }
 
-    /// Each root may belong to another run of the job, so the record is read after its welcome.
+    /// Reads the job's record after each welcome, because the job may have been retried with other commands or files
+    /// since the last root.
     private mutating func prepare() {
         guard preparation == .none, case .welcomed(let peer) = phase, peer.isReplicated else { return }
         preparation = .pending
@@ -22,6 +23,11 @@ extension LeafMachine {
 
     public mutating func jobRead(_ job: ScatterJob) {
         guard !isStopped else { return }
+        // A deposed root assigns shards until its lease ends. The new root would not know of them, and run them too.
+        if job.spec.here != nil, preparation == .pending, let epoch, job.epoch > epoch {
+            preparation = .none
+            return effects.append(.disconnect(why: "the job has a newer root"))
+        }
         guard program != .replicated(key: job.key, run: job.run) else { return endPreparation() }
         // A retry may have other commands and files, so nothing of an earlier run is kept.
         for id in tasks(where: { _ in true }) { drop(id) }
@@ -32,7 +38,7 @@ extension LeafMachine {
         slot = LeafSlot(isNeeded: job.spec.sharesSlots)
         lease = job.spec.here == nil ? nil : LeafLease()
         effects.append(.setUp(job))
-        // The root need not wait for the setup to learn that.
+        // Tell the root now that this leaf has no earlier attempts, so that the root need not wait for the setup.
         endOffers()
         if job.spec.sharesSlots || ScatterPods.isLeaf(settings.pod, of: job.id) { effects.append(.dialSlots) }
     }
@@ -41,7 +47,8 @@ extension LeafMachine {
         guard !isStopped else { return }
         program = .replicated(key: job.key, run: job.run)
         lookahead = Lookahead(isStream: job.spec.streamLeaf)
-        // The program of a job's only leaf sees the shards in order.
+        // Interleave shards only if the job may have several leaves, so that a single leaf's program sees them in
+        // order.
         waiting.spreads = job.spec.streamLeaf && (job.spec.sharesSlots || job.spec.parallel > 1)
         endPreparation()
     }
@@ -52,7 +59,7 @@ extension LeafMachine {
         if isForThisRoot { gaveUp(why, standardError: standardError, output: output) } else { prepare() }
     }
 
-    /// No shard of this job can succeed.
+    /// Tells the root that this leaf cannot run any shard of the job.
     /// - Parameter output: the end of a failed setup's standard output.
     public mutating func gaveUp(_ why: String, standardError: String, output: String = "") {
         if isConnected, !output.isEmpty { send(.output(.setup, Array(output.utf8))) }
@@ -80,7 +87,9 @@ extension LeafMachine {
         isAdvanceDue = true
     }
 
-    /// With `here`, the root takes the first return of a connection to mean that nothing else runs at this leaf.
+    /// Tells the root that the leaf has reported all attempts from earlier connections. Only the root of a job with
+    /// `here` (all shards write into one shared directory) needs this. The signal is an empty `returned` message: after
+    /// the first `returned` on a connection, that root knows that nothing else runs at this leaf.
     private mutating func endOffers() {
         if lease != nil, sendsAhead, preparation != .outdated { send(.returned([])) }
     }
@@ -93,7 +102,7 @@ extension LeafMachine {
         taskOfAttempt[new] = id
         tasks[id]?.attempt = new
         // An adopted attempt counts as started.
-        tasks[id]?.standing = .started
+        tasks[id]?.rootView = .started
         effects.append(.adopt(id, as: new))
         if tasks[id]?.stage == .ended { outbox.append(id) }
     }

@@ -1,4 +1,5 @@
-// The way of one shard through a leaf. The root may end it at any stage, and does so at the latest when the result is committed.
+// The stages of a task, which is one shard at a leaf. The root may end a task at any stage, and does so at the latest
+// when the result is committed.
 //
 //     receiving ──▶ waiting ──▶ launched ──▶ unconfirmed ──▶ ended
 //         ▲ └─▶ fetching ─▲                       └─▶ storing ─▲
@@ -9,11 +10,11 @@ import ScatterJobs
 extension LeafMachine {
     mutating func admit(_ order: ShardOrder) {
         if let other = taskOfAttempt[order.attempt] { drop(other) }
-        let id: LeafTaskID = LeafTaskID(number: nextTask)
+        let id = LeafTaskID(number: nextTask)
         nextTask += 1
         tasks[id] = Task(attempt: order.attempt, shard: order.shard, number: order.number)
         taskOfAttempt[order.attempt] = id
-        // The shard may answer a request that the leaf has taken back since.
+        // `asked` may already be 0, because the shard may answer a request that the leaf has since withdrawn.
         asked = max(0, asked - 1)
         active += 1
         hasNewShards = true
@@ -25,7 +26,7 @@ extension LeafMachine {
         taskOfAttempt[attempt].flatMap { tasks[$0]?.stage == .receiving ? $0 : nil }
     }
 
-    /// In the order of their attempts.
+    /// The ids of the matching tasks, in the order of their attempt ids.
     func tasks(where isIncluded: (Task) -> Bool) -> [LeafTaskID] {
         tasks.compactMap { isIncluded($0.value) ? (id: $0.key, attempt: $0.value.attempt) : nil }
             .sorted { $0.attempt < $1.attempt }.map(\.id)
@@ -42,7 +43,8 @@ extension LeafMachine {
         effects.append(.fetchInput(id, parts))
     }
 
-    /// - Parameter isWhole: otherwise the driver has discarded the task's input, and the root must send all of it.
+    /// - Parameter isWhole: whether all input was fetched. If not, the driver has discarded the task's input, and the
+    ///   root must send all of it.
     public mutating func inputFetched(_ id: LeafTaskID, isWhole: Bool, now: MonotonicTime) {
         guard !isStopped, let task = tasks[id], task.stage == .fetching else { return }
         if isWhole {
@@ -54,7 +56,7 @@ extension LeafMachine {
         }
     }
 
-    /// The driver has no room for the task's input, and has made that the task's result.
+    /// Ends a task whose input the driver could not store. The driver has recorded that error as the task's result.
     public mutating func inputNotKept(_ id: LeafTaskID) {
         guard tasks[id]?.stage == .receiving else { return }
         active -= 1
@@ -73,7 +75,7 @@ extension LeafMachine {
     /// The program is done with a task.
     /// - Parameters:
     ///   - bytes: the size of the result's body.
-    ///   - isConfirmed: false keeps a success from the root until ``confirmed(_:)``.
+    ///   - isConfirmed: if false, a successful result is not sent to the root until ``confirmed(_:)`` is called.
     public mutating func ran(
         _ id: LeafTaskID, _ outcome: AttemptOutcome, bytes: Int, isConfirmed: Bool = true, now: MonotonicTime
     ) {
@@ -118,7 +120,7 @@ extension LeafMachine {
     private mutating func end(_ id: LeafTaskID) {
         guard let index = tasks.index(forKey: id) else { return }
         tasks.values[index].stage = .ended
-        if tasks.values[index].standing != .unknown { outbox.append(id) }
+        if tasks.values[index].rootView != .unknown { outbox.append(id) }
     }
 
     /// The whole body of the first result in the outbox has been sent.
@@ -126,12 +128,13 @@ extension LeafMachine {
         guard outbox.first == id, let peer, let task = tasks[id] else { return }
         outbox.popFirst()
         send(peer.isReplicated ? .finished(task.attempt, outcome, facts) : .ended(task.attempt, outcome))
-        // If the next shard kills this leaf, the same shard must not be blamed again.
+        // Send the result of a retried shard at once. If it stayed in the buffer and the next shard killed this leaf,
+        // the root would count that loss against the retried shard too.
         if task.number > 1 { effects.append(.flush) }
         if !peer.isReplicated || outcome != .exited(0) { drop(id) }
     }
 
-    /// Nobody wants the task's result any more.
+    /// Forgets a task whose result is no longer needed, and stops it if it runs.
     mutating func drop(_ id: LeafTaskID, grace: TimeSpan = .zero) {
         guard let task = tasks.removeValue(forKey: id) else { return }
         taskOfAttempt[task.attempt] = nil

@@ -3,26 +3,29 @@
 //     dialling ──▶ greeting ──▶ welcomed ──▶ ready          any phase ──▶ stopped
 //         ▲────────────┴────────────┴──────────┘
 //
-// In a replicated job the leaf keeps each result until the root has committed it, and keeps working while there is no root: the
-// next one adopts both. In a job of an older client, a lost connection ends what runs. With `here`, the end of its lease does.
+// In a replicated job (one that the cluster stores) the leaf keeps each result until the root has committed it. It
+// keeps working while there is no root, and the next root takes over the results and the running attempts. The job of
+// an older client is not replicated, so a lost connection ends its running attempts. In a job with `here`, all shards
+// write into one shared directory. Its leaves need a lease, and their attempts end when the lease expires.
 //
-// The driver passes an input, and then carries out ``nextEffect()`` until there is none. The machine never sees the bytes of a
-// result.
+// The driver passes an input, and then carries out ``nextEffect()`` until there is none. The machine never sees the
+// bytes of a result.
 import Model
 import ScatterJobs
 
 public struct LeafMachine {
     /// The driver calls ``beat(_:now:)`` this often.
     public static let beatInterval: TimeSpan = .milliseconds(200)
-    /// After this long without a word from the root, the leaf starts nothing, and asks the cluster for a newer root.
+    /// After this long without a message from the root, the leaf starts no shards, and asks the cluster whether the job
+    /// has a newer root.
     static let doubt: TimeSpan = .milliseconds(700)
-    /// The exit code at the end of a lease. The pod starts the leaf again.
+    /// The leaf's exit code when its lease expires. The pod then restarts the leaf.
     public static let fencedCode: Int32 = 75
     private static let nameLimit: Int = 100
 
     enum Phase: Equatable {
         case dialling
-        /// The leaf has said hello through this node.
+        /// The leaf has sent `leafHello` on a connection through this node, and waits for the root's answer.
         case greeting(through: NodeID?)
         /// The root has answered, and the leaf gets its program ready.
         case welcomed(PeerProtocol)
@@ -33,22 +36,24 @@ public struct LeafMachine {
     /// Whether the leaf takes more shards.
     enum Intake: Equatable {
         case open
-        /// Until the running shard ends, the leaf holds no other.
+        /// The leaf requests and queues no further shards until the running shard ends.
         case holdingBack
-        /// The leaf starts no more shards, and exits once its results are committed. That costs no shard an attempt.
+        /// The leaf starts no more shards, and exits once its results are committed. The shards that it gives back do
+        /// not use up an attempt.
         case leaving
     }
 
-    /// What follows when the leaf has returned its shards for lack of a slot.
+    /// The leaf's state after it has returned its shards because it got no slot (a turn on one of the node's cores).
     enum SlotWait: Equatable {
         case none
-        /// It asks for shards again when it has a slot.
+        /// The leaf waits for a slot, and requests shards again once it has one.
         case awaiting
-        /// It keeps that slot for the root's answer.
+        /// The leaf has got a slot, and keeps it while it waits for the root to send a shard.
         case reserving
     }
 
-    /// Work that the driver does for the machine, and that may outlast the connection for which it was begun.
+    /// The state of an asynchronous request to the driver. A request is `outdated` if the connection to the root ended
+    /// while the request was pending.
     enum Request: Equatable {
         case none, pending, outdated
     }
@@ -63,14 +68,14 @@ public struct LeafMachine {
     struct Task {
         enum Stage: Equatable {
             case receiving
-            /// Its input comes from the content store.
+            /// The task's input is being fetched from the content store.
             case fetching
             case waiting
-            /// The program has it, so it cannot be returned.
+            /// The program has the task, so the leaf cannot return it to the root.
             case launched
-            /// The program has answered, and may yet turn out to have answered something else.
+            /// A streaming program has answered, but the leaf has not yet checked that the answer belongs to this task.
             case unconfirmed
-            /// Its result is on the way to the content store.
+            /// The task's result is being written to the content store.
             case storing
             case ended
 
@@ -78,7 +83,7 @@ public struct LeafMachine {
         }
 
         /// What the root of the present connection knows of the task.
-        enum Standing: Equatable {
+        enum RootView: Equatable {
             case unknown, given, started
         }
 
@@ -87,7 +92,7 @@ public struct LeafMachine {
         /// The attempt's number among those of its shard, from 1.
         let number: Int
         var stage: Stage = .receiving
-        var standing: Standing = .given
+        var rootView: RootView = .given
         var storedInput: [BlobPart] = []
         var resultBytes: Int = 0
     }
@@ -98,22 +103,22 @@ public struct LeafMachine {
     var program: Program = .none
     var preparation: Request = .none
     var epochCheck: Request = .none
-    /// That of the latest root of a replicated job.
+    /// The epoch of the latest root of a replicated job. Each new root has a higher epoch.
     var epoch: Int?
     var slot: LeafSlot = LeafSlot(isNeeded: false)
     var slotWait: SlotWait = .none
-    /// Only in a job with `here`.
+    /// The leaf's permission to run shards in a shared directory; nil unless the job has `here`.
     var lease: LeafLease?
     var rootHeardAt: MonotonicTime = .zero
 
     var tasks: [LeafTaskID: Task] = [:]
     var taskOfAttempt: [AttemptID: LeafTaskID] = [:]
     var nextTask: UInt64 = 1
-    /// This and the next two lists may name tasks that were dropped.
+    /// The tasks that wait for the program. `waiting`, `launched` and `outbox` may still list tasks that were dropped.
     var waiting: LeafBacklog<LeafTaskID> = LeafBacklog()
-    /// With the program, oldest first.
+    /// The tasks that the program has, oldest first.
     var launched: FIFO<LeafTaskID> = FIFO()
-    /// Results that the root is to get.
+    /// The tasks whose results must still be sent to the root.
     var outbox: FIFO<LeafTaskID> = FIFO()
     /// Launched tasks that have ended before an older one.
     var endedEarly: Set<LeafTaskID> = []
@@ -125,7 +130,8 @@ public struct LeafMachine {
     /// The number of results on their way to the content store, those of dropped tasks included.
     var storing: Int = 0
     var heldBytes: Int = 0
-    /// Since the leaf last looked for shards to return, one has come, or has failed.
+    /// Whether a shard has arrived (`hasNewShards`) or failed (`hasFailed`) since the leaf last checked for shards to
+    /// return.
     var hasNewShards: Bool = false
     var hasFailed: Bool = false
 
@@ -154,7 +160,8 @@ public struct LeafMachine {
     var isConnected: Bool { phase != .dialling && phase != .stopped }
     var sendsAhead: Bool { peer?.sendsAhead ?? false }
 
-    /// ``LeafEffect/advance`` comes last, so that the conditions for it show what all other effects have done.
+    /// The next effect for the driver to carry out. ``LeafEffect/advance`` comes last, so that the conditions that the
+    /// driver then reports reflect all other effects.
     public mutating func nextEffect() -> LeafEffect? {
         if let effect = effects.popFirst() { return effect }
         guard isAdvanceDue, !isStopped else { return nil }
@@ -164,7 +171,7 @@ public struct LeafMachine {
 
     // MARK: - The connection
 
-    /// - Parameter node: the leaf's node, as the holders of blobs name it.
+    /// - Parameter node: the id of the leaf's node, in the form in which blobs list their holders.
     public mutating func connected(through node: NodeID?) {
         guard phase == .dialling else { return }
         phase = .greeting(through: node)
@@ -181,11 +188,11 @@ public struct LeafMachine {
         if epochCheck == .pending { epochCheck = .outdated }
         for id in tasks(where: { $0.stage.isUnstarted || program == .unreplicated }) { drop(id) }
         forgetDroppedInBacklog()
-        for index in tasks.indices { tasks.values[index].standing = .unknown }
+        for index in tasks.indices { tasks.values[index].rootView = .unknown }
         advanceSoon()
     }
 
-    /// - Parameter isCurrent: the message's frame carries ``GatherLimits/revision``.
+    /// - Parameter isCurrent: whether the root speaks the current protocol revision (``GatherLimits/revision``).
     public mutating func received(_ message: GatherMessage, isCurrent: Bool, now: MonotonicTime) {
         guard isConnected else { return }
         rootHeardAt = now
@@ -205,7 +212,7 @@ public struct LeafMachine {
         case .cancel(let attempt, let grace): if let id = taskOfAttempt[attempt] { drop(id, grace: grace) }
         case .release(let attempts): for attempt in attempts { if let id = taskOfAttempt[attempt] { drop(id) } }
         case .recall: recalled(now: now)
-        case .inspection(.question(let question)): effects.append(.answer(question))
+        case .inspection(.request(let request)): effects.append(.answer(request))
         case .inspection(.interrupt(let shard)):
             for id in tasks(where: { $0.shard == shard }) { effects.append(.interrupt(id)) }
         case .stop: stop(code: 0)
@@ -215,9 +222,10 @@ public struct LeafMachine {
         advanceSoon()
     }
 
-    /// Tells the root that the leaf is there, and looks whether the root is.
+    /// Sends a heartbeat to the root, and checks whether the root has been silent for too long.
     public mutating func beat(_ conditions: LeafConditions, now: MonotonicTime) {
-        // Without a root no message comes, and a slot that was kept for the next shard must still go back.
+        // Advance on every heartbeat: without a root no message triggers an advance, but a slot that was kept for the
+        // next shard must still be released.
         advanceSoon()
         if !launched.isEmpty, !hasLease(now: now) { return stop(code: LeafMachine.fencedCode) }
         guard isConnected else { return }
@@ -235,6 +243,11 @@ public struct LeafMachine {
     /// - Parameter newest: the epoch in the job's record; nil if that could not be read.
     public mutating func epochRead(_ newest: Int?) {
         defer { epochCheck = .none }
+        if lease != nil, launched.isEmpty {
+            // Without a confirmed root the leaf asks for its lease again, which repeats this check.
+            if newest == nil || newest != epoch { lease = LeafLease() }
+            isAdvanceDue = true
+        }
         guard epochCheck == .pending, isConnected, let newest, let epoch, newest > epoch else { return }
         effects.append(.disconnect(why: "the job has a newer root"))
     }
@@ -247,7 +260,14 @@ public struct LeafMachine {
 
     /// - Parameter leases: nil if they could not be read.
     public mutating func leasesRead(_ leases: LeafLeases?, now: MonotonicTime) {
+        let hadLease: Bool = hasLease(now: now)
         lease?.read(leases, pod: settings.pod, node: settings.node, now: now)
+        // A new root waits only for the leaves that could have a lease when it took over. So a leaf that gets its lease
+        // checks that its root has not been replaced before then.
+        if !hadLease, hasLease(now: now), epochCheck == .none {
+            epochCheck = .pending
+            effects.append(.readEpoch)
+        }
         isAdvanceDue = true
     }
 
@@ -257,7 +277,7 @@ public struct LeafMachine {
         isAdvanceDue = true
     }
 
-    /// The connection takes results again, or the program takes shards.
+    /// Called when the connection can take more results, or the program can take more shards.
     public mutating func drained() { advanceSoon() }
 
     public mutating func turnEnded() {
@@ -270,7 +290,8 @@ public struct LeafMachine {
         advanceSoon()
     }
 
-    /// One advance serves all inputs of a turn.
+    /// Schedules an advance for the end of this turn of the event loop, so that one advance serves all inputs of the
+    /// turn.
     mutating func advanceSoon() {
         guard !awaitsEndOfTurn, !isStopped else { return }
         awaitsEndOfTurn = true

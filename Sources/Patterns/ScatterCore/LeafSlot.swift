@@ -1,17 +1,18 @@
-// A leaf's turn on a core of its node. If the node cannot be asked, the leaf runs without a slot rather than not at all.
+// A slot is a node's permission for a leaf to run on its cores. If the leaf cannot reach the node, the leaf runs
+// without a slot rather than not at all.
 //
 //     dialling ──▶ free ──▶ wanted ──▶ granted ──▶ held ──▶ spent ──▶ free
 //         │                    ▲─────────────────────────────┘
 //         └──▶ unreachable
 import Model
 
-/// What happens on a leaf's stream for slots.
+/// The events on the stream over which a leaf requests slots from its node.
 public enum SlotEvent: Hashable, Sendable {
     case connected
     /// The stream has ended, or could not be opened.
     case lost
     case granted
-    /// The node needs the leaf's room, and grants it no further slot.
+    /// The node needs the leaf's resources for other pods, and will grant it no further slot.
     case dismissed
 }
 
@@ -20,7 +21,7 @@ struct LeafSlot {
     static let timeSlice: TimeSpan = .milliseconds(250)
 
     enum State: Equatable {
-        /// The job's leaves take no turns.
+        /// The job's leaves run without slots.
         case unneeded
         case dialling
         case unreachable
@@ -28,18 +29,18 @@ struct LeafSlot {
         case connected
         case free
         case wanted
-        /// No shard has had the chance to start in the slot yet.
+        /// The node has just granted the slot, and the leaf has not yet tried to start a shard in it.
         case granted(at: MonotonicTime)
         case held(since: MonotonicTime)
-        /// The node has not been told yet. A request replaces the release, so that the leaf competes for the slot that it
-        /// gives up.
+        /// The leaf is done with the slot, but has not told the node yet. If the leaf needs a slot again before then,
+        /// it sends only a new request. The node then considers this leaf too when it reassigns the slot.
         case spent
         case dismissed
     }
 
     private(set) var state: State
 
-    /// A leaf that takes no turns only tells its node that it can be dismissed.
+    /// Whether a leaf that runs without slots must still send `ready`, which tells the node that it can be dismissed.
     private var owesReady: Bool = false
 
     init(isNeeded: Bool) { state = isNeeded ? .dialling : .unneeded }
@@ -55,7 +56,8 @@ struct LeafSlot {
         }
     }
 
-    /// The leaf has a program, so it may ask for slots and be dismissed.
+    /// Tells the node that the leaf's program is set up. From then on the leaf may request slots, and the node may
+    /// dismiss it.
     mutating func sayReady(_ effects: inout FIFO<LeafEffect>) {
         guard state == .connected || owesReady else { return }
         if state == .connected { state = .free }
@@ -76,14 +78,15 @@ struct LeafSlot {
         }
     }
 
-    /// Nothing runs. With `unlessFresh`, the slot is kept for the rest of its time slice.
+    /// Gives up the slot while no shard runs. With `unlessFresh`, the slot is kept for the rest of its time slice.
     mutating func release(unlessFresh: Bool, now: MonotonicTime) {
         guard case .held(let since) = state, !unlessFresh || now - since >= LeafSlot.timeSlice else { return }
         state = .spent
     }
 
-    /// The leaf has started what it could. Returns true if it must look again, because the shard that wanted a new slot may
-    /// be gone.
+    /// Call this after the leaf has started all shards that it could. Sends a pending release, or marks a new grant as
+    /// held. Returns true in the second case. The leaf must then run its scheduling step again, which releases the slot
+    /// if the shard that needed it is gone.
     mutating func settle(_ effects: inout FIFO<LeafEffect>) -> Bool {
         if state == .spent {
             state = .free

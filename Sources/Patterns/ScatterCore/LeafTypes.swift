@@ -26,7 +26,8 @@ public struct LeafTaskID: Hashable, Sendable {
 
 /// What the driver sees of the job's program and of the connection to the root.
 public struct LeafConditions: Sendable {
-    /// How many shards the program can take at a time, whether it can take another now, and whether it has none.
+    /// `window` is how many shards the program can take at a time, `hasRoom` whether it can take another now, and
+    /// `isIdle` whether it has none.
     public var window: Int
     public var hasRoom: Bool
     public var isIdle: Bool
@@ -44,25 +45,26 @@ public struct LeafConditions: Sendable {
     }
 }
 
-/// What a leaf says to the ``SlotShares`` of its node.
+/// A leaf's message to its node's ``SlotShares``, which decides which leaves may run on the node's cores.
 public enum SlotRequest: Hashable, Sendable {
     case ready, want, release
 }
 
-/// Instructions to the driver, to be carried out in this order. A comment names the input that answers the effect.
+/// Instructions to the driver, to be carried out in this order. "Answered by" names the method of ``LeafMachine`` that
+/// the driver must call with the effect's outcome.
 public enum LeafEffect: Equatable, Sendable {
-    // The root.
+    // Effects on the connection to the root.
     case send(GatherMessage)
     /// What was sent must be written before the next effect.
     case flush
-    /// Whether the messages of several turns may share a write.
+    /// Whether the driver may delay writes, so that the messages of several event loop turns share one write.
     case linger(Bool)
     /// Answered by ``LeafMachine/disconnected()``.
     case disconnect(why: String)
     /// Tell the root what the program is doing.
-    case answer(Inspection.Question)
+    case answer(Inspection.Request)
 
-    // The job.
+    // Effects that read and set up the job.
     /// Answered by ``LeafMachine/jobRead(_:)`` or ``LeafMachine/preparationFailed(_:standardError:output:)``.
     case readJob
     /// Replace the program and its working directory. Answered by ``LeafMachine/didSetUp(_:)`` or
@@ -72,17 +74,19 @@ public enum LeafEffect: Equatable, Sendable {
     case readEpoch
     /// Answered by ``LeafMachine/leasesRead(_:now:)``, after a linearizable read.
     case readLeases
-    /// A part of a file of a job that is not replicated.
+    /// Write a part of one of the job's files. Only used if the job is not stored in the cluster (not replicated), so
+    /// that the root sends the files itself.
     case addFile(path: String, isExecutable: Bool, bytes: [UInt8], isLast: Bool)
-    /// All files of such a job are there. Answered by ``LeafMachine/didFurnish()``.
+    /// All files of a job that is not replicated have arrived, so set up its program. Answered by
+    /// ``LeafMachine/didFurnish()``.
     case furnish
 
-    // The node.
+    // Effects on the stream over which the leaf requests slots (turns on the cores) from its node.
     /// Open a new stream for slots, and keep it open. Answered by ``LeafMachine/slots(_:now:)``.
     case dialSlots
     case slot(SlotRequest)
 
-    // Shards.
+    // Effects on shards.
     case create(LeafTaskID, ShardOrder, keepsFailure: Bool)
     /// Answered by ``LeafMachine/inputNotKept(_:)`` if it fails.
     case appendInput(LeafTaskID, [UInt8])
@@ -90,24 +94,24 @@ public enum LeafEffect: Equatable, Sendable {
     case fetchInput(LeafTaskID, [BlobPart])
     /// Answered by ``LeafMachine/ran(_:_:bytes:isConfirmed:now:)``, also if the task is dropped meanwhile.
     case run(LeafTaskID)
-    /// A user has cancelled the shard, so its time is over.
+    /// A user has cancelled the shard, so treat it as if its timeout had expired.
     case interrupt(LeafTaskID)
     /// Answered by ``LeafMachine/resultStored(_:)``, also if it fails or the task is dropped meanwhile.
     case storeResult(LeafTaskID, epoch: Int)
     /// Send the next piece of the result's body. If none is left, answer with ``LeafMachine/bodySent(_:_:_:)``.
     case sendPiece(LeafTaskID, isReplicated: Bool)
-    /// The task has a new attempt, whose root has nothing of its result yet.
+    /// A root has adopted the task under a new attempt id, and has received none of its result yet.
     case adopt(LeafTaskID, as: AttemptID)
     /// Forget the task, and stop it if it runs.
     case drop(LeafTaskID, grace: TimeSpan)
 
-    // Time.
+    // Effects that schedule the machine's next step.
     /// Answered at once by ``LeafMachine/advance(_:now:)``.
     case advance
-    /// Answered by ``LeafMachine/turnEnded()``, when all input that is at hand has been passed on.
+    /// Answered by ``LeafMachine/turnEnded()``, once the driver has passed on all input of this event loop turn.
     case awaitEndOfTurn
     /// Answered by ``LeafMachine/woke()``.
     case wake(at: MonotonicTime)
-    /// Nothing follows.
+    /// Exit with this code. No further effect follows.
     case exit(Int32)
 }

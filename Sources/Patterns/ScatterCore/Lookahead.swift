@@ -1,17 +1,18 @@
-// How many shards a leaf holds ahead, and for how long.
+// Decides how many shards a leaf requests in advance, and how long it keeps them while the running shard is slow.
 import Model
 
 struct Lookahead {
-    /// A leaf holds quick commands for about this long.
+    /// A leaf that runs one command per shard holds about as many shards as it can finish in this time.
     private static let horizon = TimeSpan.milliseconds(50)
     private static let largestCommandWindow = 32
-    /// More input than this is held only for the running shard and the next one.
+    /// The most input bytes that a leaf holds. It may always hold the running shard and the next one, whatever their
+    /// size.
     private static let inputLimit: UInt64 = 4 << 20
 
     let isStream: Bool
-    /// When a shard last ended, or began to run or wait at an idle leaf.
+    /// The time of the last progress: a shard ended, or the leaf got work after it had none.
     var progressedAt = MonotonicTime.zero
-    /// Of the latest shard.
+    /// The input size of the latest shard.
     var inputBytes: UInt64 = 0
     /// A moving average of the time for one shard, in nanoseconds; nil before the first has succeeded.
     private var pace: Int64?
@@ -24,7 +25,7 @@ struct Lookahead {
         min(isStream ? runner : commandWindow, max(2, Int(Lookahead.inputLimit / max(inputBytes, 1))))
     }
 
-    /// From then on the running shard counts as slow, and the others are better off elsewhere.
+    /// The time from which the running shard counts as slow, so that the waiting shards should go to other leaves.
     var overrunsAt: MonotonicTime {
         progressedAt + max(.milliseconds(isStream ? 50 : 250), TimeSpan(nanoseconds: (pace ?? 0) * 4))
     }

@@ -1,18 +1,20 @@
-// What a root and a leaf may expect of each other. Each side sets this value once for a connection, at the other's greeting.
+// The protocol features that a root and a leaf can use on one connection. Each side determines them once, when it
+// receives the other side's greeting.
 
 public struct PeerProtocol: Hashable, Sendable {
-    /// The job is in the cluster's record. Its leaves keep their results until these are committed, keep working without a
-    /// root, and can use the content store. The job of a client of release 0.1.0 has none of that.
+    /// Whether the job is stored in the cluster's replicated state. If so, its leaves keep their results until the
+    /// results are committed, keep working without a root, and can use the content store. False for the job of a client
+    /// of release 0.1.0.
     public let isReplicated: Bool
-    /// The leaf holds shards ahead, reports their starts and returns them. Otherwise the root takes every shard that it gives
-    /// out for running, and takes none back.
+    /// Whether the leaf queues shards in advance, reports when each starts, and returns unstarted shards. If false, the
+    /// root treats every shard that it assigns as running, and recalls none.
     public let sendsAhead: Bool
     /// The root stores the output and the files of a failed attempt.
     public let keepsFailures: Bool
     /// The peer knows ``GatherMessage/inspection(_:)``.
     public let knowsInspection: Bool
 
-    /// - Parameter isCurrent: the peer's frames carry ``GatherLimits/revision``.
+    /// - Parameter isCurrent: whether the peer speaks the current protocol revision (``GatherLimits/revision``).
     public init(isReplicated: Bool, isCurrent: Bool) {
         self.isReplicated = isReplicated
         sendsAhead = isReplicated && isCurrent

@@ -7,17 +7,20 @@ public struct RecordFormat: Hashable, Sendable {
         case lines
         /// Ends with a NUL byte, as from `find -print0`.
         case nulTerminated
-        /// A row of CSV or TSV, as Python's `csv` module reads it. It ends with LF, CRLF or CR outside quotes. Without a
-        /// delimiter, the most frequent of comma, semicolon, tab and bar in the header, or else in the first row, is taken.
+        /// A row of CSV or TSV, as Python's `csv` module reads it. It ends with LF, CRLF or CR outside quotes. If
+        /// `delimiter` is nil, it is detected: the most frequent of comma, semicolon, tab and `|` in the header, or in
+        /// the first row if there is no header.
         case csv(delimiter: UInt8?)
-        /// Begins at a line with this prefix, such as `>` in FASTA. What precedes the first one belongs to it.
+        /// A record begins at a line with this prefix, such as `>` in FASTA. Any text before the first such line
+        /// belongs to the first record.
         case startingWith([UInt8])
-        /// So many lines, such as 4 in FASTQ.
+        /// A fixed number of lines, such as 4 in FASTQ.
         case lineGroups(Int)
     }
 
     public var records: Records
-    /// So many lines at the start (rows in CSV, items if NUL-terminated) are a header and belong to no shard.
+    /// The number of lines at the start (rows in CSV, items if NUL-terminated) that form a header and belong to no
+    /// shard.
     public var headerLines: Int
     /// The user has not said how long the header is.
     public var isHeaderAssumed = false
@@ -43,17 +46,18 @@ public struct RecordFormat: Hashable, Sendable {
 
     static let byteOrderMark: [UInt8] = [0xEF, 0xBB, 0xBF]
 
-    /// Plain lines keep every byte, and NUL-terminated items are not text.
+    /// Whether a leading byte order mark is skipped. It is kept for plain lines without a header, which preserve every
+    /// byte, and for NUL-terminated items, which are not text.
     var skipsByteOrderMark: Bool { records == .lines ? headerLines > 0 : records != .nulTerminated }
 
-    /// Whether compressed input is decompressed unless the user says otherwise. Plain lines keep every byte, and so does a job
-    /// that asks for one shard.
+    /// Whether compressed input is decompressed by default. It is not for plain lines without a header, or for a job
+    /// with one shard, because both pass on every byte unchanged.
     public func impliesDecompression(with sharder: ScatterGatherSpec.Sharder) -> Bool {
         self != .lines && sharder != .shards(1)
     }
 
-    /// The leaf's `$1` for a shard of the `arguments` sharder: without a trailing carriage return, and without the input's
-    /// byte order mark. NUL-terminated items stay as they are.
+    /// The value of `$1` for a shard that is passed to the leaf's command as an argument. A trailing carriage return
+    /// and the input's byte order mark are removed. NUL-terminated items stay as they are.
     /// - Parameter range: where `bytes` stand in the input.
     public func argument(_ bytes: [UInt8], at range: ShardRange) -> [UInt8] {
         guard records != .nulTerminated else { return bytes }

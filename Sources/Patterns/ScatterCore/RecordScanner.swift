@@ -14,9 +14,9 @@ struct RecordScanner: Sendable {
     private let group: Int
     private let prefix: [UInt8]
     private var csv: CSVScanner
-    /// Terminators of the current record.
+    /// The number of terminators seen in the current record.
     private var seen = 0
-    /// How much of the prefix the current line has matched, or nil if the line is decided.
+    /// How many bytes of the prefix the current line has matched; nil once it is known whether the line has the prefix.
     private var matched: Int? = 0
     private var hasSeenPrefix = false
 
@@ -35,7 +35,9 @@ struct RecordScanner: Sendable {
         case .csv(let given): (method, delimiter) = (.rows, given)
         case .startingWith(let bytes): if !bytes.isEmpty { (method, prefix) = (.prefix, bytes) }
         }
-        (self.method, self.group, self.prefix) = (method, group, prefix)
+        self.method = method
+        self.group = group
+        self.prefix = prefix
         terminator = format.records == .nulTerminated ? 0 : 10
         csv = CSVScanner(delimiter: delimiter, headerRows: format.headerLines)
         markBytes = format.skipsByteOrderMark ? 0 : nil
@@ -87,7 +89,8 @@ struct RecordScanner: Sendable {
         return offset
     }
 
-    /// The first `count` bytes only looked like a byte order mark. They hold no terminator, so they end nothing.
+    /// Scans the first `count` bytes as data, after they turned out not to be a byte order mark. They contain no
+    /// terminator, so no record can end in them.
     private mutating func replayFalseMark(_ count: Int) {
         markBytes = nil
         guard method == .rows || headerLinesLeft == 0 else { return }
@@ -100,8 +103,9 @@ struct RecordScanner: Sendable {
         if header == nil { header = ShardRange(headerStart, headerLinesLeft > 0 ? position : headerStart) }
     }
 
-    /// The position at which the next record ends, or nil if the bytes do not show it. Advances `offset`, for a prefix
-    /// beyond that position. The end of the input is left to the caller.
+    /// The position at which the next record ends, or nil if these bytes do not contain its end. Advances `offset`; if
+    /// records begin with a prefix, `offset` moves past the next record's prefix. The caller handles the end of the
+    /// input.
     @inline(__always)
     mutating func nextEnd(in bytes: UnsafeRawBufferPointer, base: UInt64, offset: inout Int) -> UInt64? {
         switch method {

@@ -1,5 +1,6 @@
-// In which order a reader takes the committed results of a job: by shard, or by batch if the job is unordered. Both
-// orders follow from the replicated record alone, so every reader sees the same output, whichever roots produced it.
+// The order in which a reader takes the committed results of a job. That is shard order, or for an unordered job the
+// order of the batches (groups of results that were committed together). Both orders follow from the job's replicated
+// record alone, so every reader sees the same output, whichever roots produced it.
 import Model
 import ScatterJobs
 
@@ -11,24 +12,29 @@ public struct ResultCursor: Sendable {
         case end
     }
 
-    /// Everything before this has been taken: see ``ScatterJob/delivered``.
+    /// The next shard to read, or the next batch if the job is unordered, in the same unit as ``ScatterJob/delivered``.
     public private(set) var position: Int
     private let isOrdered: Bool
     private let onlyNotes: Bool
-    /// The run, and the number of its batches, that `runs` covers.
+    /// How much of the job's record `runs` covers: the job's run number, which increases with each retry of the job,
+    /// and the number of batches.
     private var indexed = (run: 0, batches: 0)
-    /// Stretches of shards from `position` on, by their first shard.
+    /// Maps ranges of consecutive unread shards to the batch that holds their results. The key is a range's first
+    /// shard.
     private var runs: [Int: (end: Int, batch: Int)] = [:]
-    /// What is left of the present batch, last first.
+    /// The unread shards of the current batch, in descending order.
     private var rest: [Int] = []
 
-    /// - Parameter onlyNotes: take the batches that have notes, in the order of their commits.
+    /// - Parameter onlyNotes: read only the batches with standard error, files or failures, in the order of their
+    ///   commits.
     public init(_ job: ScatterJob, from position: Int = 0, onlyNotes: Bool = false) {
-        (self.position, self.onlyNotes) = (position, onlyNotes)
+        self.position = position
+        self.onlyNotes = onlyNotes
         isOrdered = !job.spec.unordered && !onlyNotes
     }
 
-    /// - Parameter isOver: nothing more will be committed, so shards without a result are passed over.
+    /// - Parameter isOver: if true, shards without a result are skipped instead of awaited, because nothing more will
+    ///   be committed.
     public mutating func next(_ job: ScatterJob, isOver: Bool) -> Step {
         isOrdered ? nextByShard(job, isOver: isOver) : nextByBatch(job, isOver: isOver)
     }
@@ -69,7 +75,7 @@ public struct ResultCursor: Sendable {
 }
 
 extension ScatterJob {
-    /// The shards whose result in this batch stands. A retry supersedes the failures before it.
+    /// The shards whose result in this batch is still valid. A retry of the job supersedes the failures before it.
     fileprivate func ranges(ofBatch number: Int) -> [Range<Int>] {
         let batch = results[number]
         return batch.done.ranges + (number < firstBatchOfRun ? [] : batch.failed.ranges + batch.timedOut.ranges)

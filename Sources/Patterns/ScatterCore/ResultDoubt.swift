@@ -1,5 +1,5 @@
-// What casts doubt on the result of a command that has succeeded. Clients warn of it, and the cache does not reuse such a result.
-// A stored result has no field for it, so it is found in the standard error.
+// A reason to distrust the result of a command that has succeeded. Clients warn about it, and the cache does not reuse
+// such a result. A stored result has no field for the reason, so it is recognised in the standard error.
 import Model
 
 public enum ResultDoubt: Sendable {
@@ -7,7 +7,8 @@ public enum ResultDoubt: Sendable {
     case missingProgram
     case uncheckedAnswer
 
-    /// Ends the standard error of such an answer. Stored results have these words, so they never change.
+    /// The line that a leaf appends to the standard error if it could not verify that an answer of a long-lived program
+    /// belongs to its shard. Stored results contain this text, so it must never change.
     public static let uncheckedNotice: String =
         "the program did not wait for input after this answer, so a surplus line could not have been noticed; use --tagged"
 

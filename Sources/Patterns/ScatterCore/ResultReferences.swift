@@ -1,15 +1,19 @@
-// The stored form of reused results: new heads, and where the bodies are in blobs of earlier jobs. A node fills those in when the blob is
-// read, so readers get an ordinary ``ResultBlob``.
+// The stored form of reused results: a new header for each result, and the location of its body in a blob of an earlier
+// job. A node fills in the bodies when the blob is read, so readers get an ordinary ``ResultBlob``.
 //
 //     version u8 | the job's key u64 | "refs" | digests | (head | 0 | body, or head | 1 + number of digest | offset | count | checksum)*
 //
-// Of a result with several blobs, only the part in the first one is referred to. The others are blobs of the new batch as they are.
+// A large result spans several blobs. Its reference covers only the part in the first blob. The other blobs are added
+// unchanged to the new job's batch (a group of results that are committed together).
 import Model
 import ScatterJobs
 import Wire
 
-/// A stretch of a blob that can be checked without reading the rest.
+/// A byte range of a blob, with a checksum so that it can be verified without reading the rest of the blob.
 public struct BlobSlice: TaggedRecord, Sendable {
+    /// Stands for a missing checksum. No CRC32C has this value.
+    private static let unchecked: UInt64 = 1 << 32
+
     public var digest: ContentDigest = .absent
     public var offset: Int = 0
     public var count: Int = 0
@@ -26,8 +30,16 @@ public struct BlobSlice: TaggedRecord, Sendable {
         self.checksum = UInt64(checksum)
     }
 
+    /// A range without a checksum, whose reader must verify the bytes in another way.
+    public init(of digest: ContentDigest, offset: Int, count: Int) {
+        self.digest = digest
+        self.offset = offset
+        self.count = count
+        checksum = BlobSlice.unchecked
+    }
+
     public func matches(_ bytes: ArraySlice<UInt8>) -> Bool {
-        bytes.count == count && CRC32C.checksum(bytes) == checksum
+        bytes.count == count && (checksum == BlobSlice.unchecked || CRC32C.checksum(bytes) == checksum)
     }
 
     public mutating func fields(_ field: inout FieldCoder) {
@@ -50,7 +62,8 @@ public struct ResultReference: Equatable, Sendable {
         case stored(BlobSlice)
     }
 
-    /// A smaller body is hardly larger than a reference to it, and not worth keeping its blob.
+    /// Bodies up to this size are copied instead of referenced. They are hardly larger than a reference, and a
+    /// reference would keep the whole earlier blob from being deleted.
     private static let inlineBytes: Int = 256
 
     public var head: ShardResult
@@ -58,15 +71,16 @@ public struct ResultReference: Equatable, Sendable {
 
     public var slice: BlobSlice? { if case .stored(let slice) = body { slice } else { nil } }
 
-    /// What it takes of a blob once it is filled in.
+    /// The size of this result in a blob after its body has been filled in.
     public var resolvedBytes: Int {
-        var writer: ByteWriter = ByteWriter()
+        var writer = ByteWriter()
         head.encode(into: &writer)
         return writer.count + (slice?.count ?? head.facts.bodyBytes)
     }
 
-    /// The results in the first blob of a batch that may be reused, by their shard: the successful ones without a ``ResultDoubt``.
-    /// - Parameter key: of the job that has the batch.
+    /// The reusable results in the first blob of a batch, by shard. A result is reusable if it succeeded and has no
+    /// ``ResultDoubt``.
+    /// - Parameter key: the key of the job that has the batch.
     public static func reusable(in blob: [UInt8], digest: ContentDigest, ofJob key: UInt64) throws(WireError)
         -> [Int: ResultReference]
     {
@@ -89,9 +103,10 @@ public struct ResultReference: Equatable, Sendable {
 }
 
 extension [ResultReference] {
-    /// As long as the prefix of a ``ResultBlob``. A node tells the blob from all others of its job by this.
+    /// The first bytes of a blob of references, by which a node distinguishes it from the job's other blobs. They have
+    /// the same length as the prefix of a ``ResultBlob``.
     private static func prefix(ofJob key: UInt64) -> [UInt8] {
-        var writer: ByteWriter = ByteWriter()
+        var writer = ByteWriter()
         writer.u8(ResultBlob.version + 1)
         writer.u64(key)
         writer.raw("refs".utf8)
@@ -101,7 +116,7 @@ extension [ResultReference] {
     public func encoded(forJob key: UInt64) -> [UInt8] {
         let digests: [ContentDigest] = Set(compactMap(\.slice?.digest)).sorted()
         let numbers: [ContentDigest: Int] = Dictionary(uniqueKeysWithValues: zip(digests, 1...))
-        var writer: ByteWriter = ByteWriter()
+        var writer = ByteWriter()
         writer.raw(Self.prefix(ofJob: key))
         digests.write(to: &writer)
         for reference in self {
@@ -115,15 +130,15 @@ extension [ResultReference] {
         return writer.bytes
     }
 
-    /// Nil if the blob is of another kind.
+    /// Decodes a blob of references. Nil if the blob is of another kind.
     public init?(decoding blob: [UInt8], ofJob key: UInt64) throws(WireError) {
         guard blob.starts(with: Self.prefix(ofJob: key)) else { return nil }
-        var reader: ByteReader = ByteReader(blob.dropFirst(ResultBlob.prefixBytes))
+        var reader = ByteReader(blob.dropFirst(ResultBlob.prefixBytes))
         let digests: [ContentDigest] = try [ContentDigest](reading: &reader)
         var references: [ResultReference] = []
         var room: Int = Blob.largestBytes - ResultBlob.prefixBytes
         while !reader.isAtEnd {
-            let head: ShardResult = try ShardResult(decoding: &reader)
+            let head = try ShardResult(decoding: &reader)
             let number: Int = try reader.natural(max: digests.count)
             guard number > 0 else {
                 references.append(
@@ -142,7 +157,7 @@ extension [ResultReference] {
     /// The ordinary blob with these results.
     /// - Parameter bodies: the bytes of the slices, in their order.
     public func resolved(with bodies: [ArraySlice<UInt8>], serial: UInt64 = 0) -> [UInt8] {
-        var writer: ByteWriter = ByteWriter()
+        var writer = ByteWriter()
         var rest: ArraySlice<ArraySlice<UInt8>> = bodies[...]
         writer.raw(ResultBlob.prefix(epoch: 0, serial: serial))
         for reference in self {

@@ -1,4 +1,5 @@
-// Cuts the results of some shards out of a stored batch, so that a reader in shard order downloads each result once.
+// Extracts the results of some shards from a stored batch (a group of results that were committed together). A reader
+// that goes in shard order can then download each result only once, instead of whole batches repeatedly.
 import Model
 import Wire
 
@@ -13,7 +14,8 @@ extension ResultBlob {
             let start: Int = reader.position
             let result = try ShardResult(decoding: &reader)
             _ = try reader.raw(result.facts.bodyBytes)
-            // A record under a number that no shard has belongs to the result before it.
+            // A record with the shard number `shardLimit` holds a failed attempt's output, and belongs to the result
+            // before it.
             if result.shard < ScatterGatherSpec.shardLimit { isWanted = shards.contains(result.shard) }
             if isWanted { selected += blob[start..<reader.position] }
         }

@@ -2,20 +2,23 @@
 //
 //     0 LABEL 0 ARGUMENT 0 (NAME=VALUE 0)* 0 [tar archive]
 //
-// To a leaf that knows only ``FileShardHead``, this is a file without a name, which it refuses.
+// An older leaf that knows only ``FileShardHead`` reads the leading zero byte as an empty file name, and refuses the
+// shard.
 
 public struct ShardBundle: Hashable, Sendable {
-    /// The longest head.
+    /// The maximum length of the encoded header, in bytes.
     public static let byteLimit: Int = 256 << 10
 
-    /// Names the shard for people. No text of a bundle has a zero byte.
+    /// The shard's name in reports. Neither the label nor any other string of a bundle may contain a zero byte.
     public var label: String
     /// Becomes `$1`, unless it is empty.
     public var argument: String
     public var variables: [String: String]
 
     public init(label: String, argument: String = "", variables: [String: String] = [:]) {
-        (self.label, self.argument, self.variables) = (label, argument, variables)
+        self.label = label
+        self.argument = argument
+        self.variables = variables
     }
 
     /// - Parameter path: where the leaf finds the folder.

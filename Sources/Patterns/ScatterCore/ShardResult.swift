@@ -1,20 +1,22 @@
-// The stored form of results. The blobs of a batch, each without its prefix, hold one result after another: a head, then
-// the standard error, the output, and an archive of the output files. Only a batch with a single shard has several blobs.
+// The stored form of results. A *batch* is a group of results that are committed together, and is stored in blobs.
+// After each blob's prefix come the results, one after another. A result consists of a head, the standard error, the
+// output, and an archive of the output files. Only a batch with a single shard has several blobs.
 //
 //     blob:  version u8 | epoch u32 | serial u64 | content
 //
-// A failed shard has neither output nor files. What its last attempt wrote follows as a record of its own, under a number that no
-// shard has, so that no reader of any release takes it for a result.
+// The result of a failed shard has neither output nor files. What its last attempt wrote follows as a separate record.
+// That record has a shard number that no real shard has, so that no reader of any release takes it for a result.
 //
-// The prefix makes every blob unique, so that releasing one cannot take another's file with it. Writers begin their serial numbers at
-// random, because a job also holds the blobs of earlier jobs whose results it reuses.
+// Blobs are stored by digest, so two equal blobs would share one file, and deleting one would delete both. The prefix
+// prevents this by making every blob unique. Writers start their serial numbers at a random value, because a job that
+// reuses results also holds blobs that earlier jobs wrote.
 import Model
 import ScatterJobs
 import Wire
 
 /// What a leaf reports about an attempt beside its outcome.
 public struct AttemptFacts: Hashable, Sendable {
-    /// The most standard error that is kept of one shard or merge: its end.
+    /// The most bytes of standard error that are kept for one shard or merge. Longer output loses its beginning.
     public static let errorLimit = 1 << 20
 
     public var errorBytes = 0
@@ -23,12 +25,12 @@ public struct AttemptFacts: Hashable, Sendable {
     public var milliseconds = 0
     /// The largest resident set of any one process, in bytes; 0 if unknown.
     public var peakMemory = 0
-    /// As a shell reports it; nil if no process ended.
+    /// The exit code as a shell reports it; nil if no process ended.
     public var exitCode: Int32?
     /// The files that the command wrote into its working directory, which are discarded: a list for people to read.
     public var leftover = ""
 
-    /// Ends the standard error of a command whose background processes were killed.
+    /// The notice that is appended to a command's standard error if its background processes were killed.
     public static let killedProcessesNotice: String = LegacyWording.killedProcesses
 
     public init() {}
@@ -63,7 +65,7 @@ public struct ShardResult: Hashable, Sendable {
     public var attempts: Int
     /// The shard's argument, file or parameters.
     public var label: String
-    /// Why it failed. For a merge that succeeded, a warning about its input.
+    /// Why the shard or merge failed. For a merge that succeeded, a warning about its input.
     public var error: String
     public var facts: AttemptFacts
 
@@ -71,8 +73,13 @@ public struct ShardResult: Hashable, Sendable {
         shard: Int, state: ShardState, node: String, attempts: Int, label: String, error: String = "",
         facts: AttemptFacts
     ) {
-        (self.shard, self.state, self.node, self.attempts) = (shard, state, node, attempts)
-        (self.label, self.error, self.facts) = (label, error, facts)
+        self.shard = shard
+        self.state = state
+        self.node = node
+        self.attempts = attempts
+        self.label = label
+        self.error = error
+        self.facts = facts
     }
 
     public var warning: String? { state == .done && !error.isEmpty ? error : nil }
@@ -134,10 +141,11 @@ public enum ResultBlob {
         return writer.bytes
     }
 
-    /// The key in an index of the record of this shard's last failed attempt.
+    /// The key under which ``index(_:)`` lists the record of this shard's last failed attempt.
     public static func failedAttemptKey(_ shard: Int) -> Int { ~shard }
 
-    /// The results whose heads are in a batch's first blob, and where in the batch's content each body begins.
+    /// Lists the results whose heads are in a batch's first blob, by shard. Each offset is the start of the result's
+    /// body, counted without the blob's prefix.
     public static func index(_ blob: [UInt8]) throws(WireError) -> [Int: (result: ShardResult, offset: Int)] {
         var reader = ByteReader(blob)
         guard try reader.raw(prefixBytes).first == version else { throw .invalid(at: 0, what: "version of a result") }
@@ -174,6 +182,7 @@ extension ResultBatch {
     }
 }
 
-/// How long a writer waits for more before it stores a segment that is not full. The time grows with the number of
-/// segments, so that a job which trickles for a week has some tens of thousands of them, not millions.
+/// How long a writer waits for more data before it stores a segment (one blob of input or results) that is not full.
+/// The delay grows with the number of segments. A job whose data trickles in for a week then has some tens of thousands
+/// of segments, not millions.
 public func segmentDelay(after segments: Int) -> TimeSpan { .microseconds(Int64(segments) * 250) }

@@ -1,4 +1,4 @@
-// The size of shards when the user has named no sharder.
+// Chooses the size of shards if the user has not said how to split the input.
 import Model
 import ScatterJobs
 
@@ -8,11 +8,13 @@ public struct ShardSizing: Sendable {
     private static let largestShard = 16 << 20
     private static let repeatableShards = 256
 
-    /// The cut depends on the input alone, and changes only when its size doubles. The result cache needs that.
+    /// Whether the shard size must depend only on the input, as the result cache requires. It then changes only when
+    /// the input's size doubles.
     public let isRepeatable: Bool
     private let count: Int
 
-    /// - Parameter slots: how many shards can run at a time. A few more or less usually give the same cut.
+    /// - Parameter slots: how many shards can run at a time. The shard count is rounded to a power of two, so a few
+    ///   slots more or less usually give the same shards.
     public init(slots: Int, isRepeatable: Bool) {
         let wanted: Int = min(max(slots, 1), 1 << 14) * ShardSizing.shardsPerSlot
         self.isRepeatable = isRepeatable
@@ -30,7 +32,7 @@ public struct ShardSizing: Sendable {
         return isRepeatable ? ShardSizing.powerOfTwo(upTo: bytes) : bytes
     }
 
-    /// For a pipe that has more than 16 MiB, which is taken to have 64.
+    /// The shard size for a pipe with more than 16 MiB of input. The total is unknown, and is assumed to be 64 MiB.
     public var longPipeBytes: Int { shardBytes(ofInput: 64 << 20) }
 
     private static func powerOfTwo(upTo limit: Int) -> Int { 1 << (Int.bitWidth - 1 - limit.leadingZeroBitCount) }

@@ -15,14 +15,14 @@ public struct ShardRange: Hashable, Sendable {
     public var count: UInt64 { end - start }
 }
 
-/// An incremental sharder: bytes in, ranges out, in order and without gaps but for the terminators that
-/// ``ScatterGatherSpec/Sharder/arguments`` leaves out. The last record may lack its terminator. The ranges depend only on the
-/// input, not on how it is cut into chunks.
+/// An incremental sharder, which takes bytes and emits ranges in order. The ranges have no gaps, except that
+/// ``ScatterGatherSpec/Sharder/arguments`` leaves out the terminators. The last record may lack its terminator. The
+/// ranges depend only on the input, not on the chunks in which it arrives.
 public struct Sharder: Sendable {
     private let kind: ScatterGatherSpec.Sharder
-    /// Bytes seen.
+    /// The number of input bytes seen so far.
     public private(set) var position: UInt64 = 0
-    /// Shards put out.
+    /// The number of shards emitted so far.
     public private(set) var shardCount = 0
     private var scanner: RecordScanner
     private var probe: InputProbe
@@ -33,7 +33,8 @@ public struct Sharder: Sendable {
     private var boundaries: RecordBoundaries
     private var isFinished = false
 
-    /// - Parameter kind: its number must be at least 1; less is taken as 1. `lines` counts the records of `format`.
+    /// - Parameter kind: how to split the input. A count or size below 1 is treated as 1. `lines` counts the records of
+    ///   `format`.
     public init(_ kind: ScatterGatherSpec.Sharder, format: RecordFormat = .lines) {
         self.kind = kind
         scanner = RecordScanner(format)
@@ -76,7 +77,7 @@ public struct Sharder: Sendable {
         probe.feed(bytes, base: base)
         var offset: Int = scanner.readHeader(in: bytes, base: base)
         guard startRecords() else { return }
-        /// The offset of an input position, within the bytes that have not been scanned.
+        /// Converts a position in the input to an offset in `bytes`, clamped to the part that has not been scanned yet.
         func clamped(_ place: UInt64) -> Int { max(offset, Int(min(max(place, base), position) - base)) }
         switch kind {
         case .index: return
@@ -122,7 +123,7 @@ public struct Sharder: Sendable {
         Array(bytes).withUnsafeBytes { feed($0, emit: emit) }
     }
 
-    /// The input is over. Called again it does nothing.
+    /// Ends the input and emits the remaining shards. Further calls do nothing.
     public mutating func finish(emit: (ShardRange) -> Void) {
         guard !isFinished else { return }
         isFinished = true
@@ -183,7 +184,8 @@ public struct Sharder: Sendable {
     }
 }
 
-/// Where records end, thinned out so that at most `limit` places are kept: their spacing doubles when there are too many.
+/// A sample of the positions at which records end. At most `limit` positions are kept: when there are more, the minimum
+/// distance between them doubles.
 struct RecordBoundaries: Sendable {
     private let limit: Int
     private var places: [UInt64] = []
@@ -194,7 +196,7 @@ struct RecordBoundaries: Sendable {
     /// ``add(_:)`` ignores places below this one.
     var nextWanted: UInt64 { places.last.map { $0 + spacing } ?? 1 }
 
-    /// Ascending.
+    /// Adds the position at which a record ends. Positions must be added in ascending order.
     mutating func add(_ place: UInt64) {
         guard place >= nextWanted else { return }
         places.append(place)
@@ -207,7 +209,8 @@ struct RecordBoundaries: Sendable {
         }
     }
 
-    /// The kept place, or one of the ends of the input, that is nearest to `target`; the earlier one of two.
+    /// The stored position, or the start or end of the input, that is nearest to `target`. In a tie the earlier one
+    /// wins.
     func nearest(to target: UInt64, start: UInt64, end: UInt64) -> UInt64 {
         let next = places.partitioningIndex { $0 >= target }
         let after = next < places.count ? places[next] : end

@@ -25,8 +25,9 @@ public struct ShellHabits {
             ?? scanner.expansions.lazy.compactMap(ShellHabits.bashConstruct(inExpansion:)).first
     }
 
-    /// A placeholder of GNU parallel or xargs, if the line never uses its argument.
-    /// - Parameter isQuotedToo: also one in quotes, which is more often meant as text.
+    /// The first placeholder of GNU parallel or xargs in the line, such as `{}`. Nil if the line uses `$1`, `$@` or
+    /// `$*`.
+    /// - Parameter isQuotedToo: if true, also finds a placeholder in quotes, although that is more often meant as text.
     func placeholder(isQuotedToo: Bool) -> String? {
         let uses: [String] = ["$1", "${1", "${#1", "$@", "${@", "$*", "${*"]
         guard !uses.contains(where: { ShellHabits.has(Array(line.utf8), $0) }) else { return nil }
@@ -47,7 +48,8 @@ public struct ShellHabits {
         bytes.indices.contains { bytes[$0] == text.utf8.first && bytes[$0...].starts(with: text.utf8) }
     }
 
-    /// False for JSON, programs and assignments.
+    /// Whether the word has only characters that are usual in paths and placeholders. False for JSON, program text and
+    /// assignments.
     private static func isLikePath(_ word: [UInt8]) -> Bool {
         word.allSatisfy { ShellScanner.isNameByte($0) || $0 >= 0x80 || "{}./-$\"'".utf8.contains($0) }
     }

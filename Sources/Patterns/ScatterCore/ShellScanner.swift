@@ -2,9 +2,9 @@
 
 struct ShellScanner {
     struct Word {
-        /// As it was written.
+        /// The word as it was written.
         var text: [UInt8] = []
-        /// The same without what is quoted, escaped or expanded.
+        /// The word without its quoted, escaped and expanded parts.
         var unquoted: [UInt8] = []
     }
 
@@ -20,7 +20,7 @@ struct ShellScanner {
 
     private let bytes: [UInt8]
     private var at = 0
-    /// The text of a here-document begins at the next line. Scanning ends there.
+    /// Whether a here-document was opened. Its text begins on the next line, so scanning stops at the end of this line.
     private var hasHereDocument = false
 
     init(_ line: String) {
@@ -34,7 +34,8 @@ struct ShellScanner {
         guard depth < ShellScanner.depthLimit else { return at = bytes.count }
         var (words, word): ([Word], Word) = ([], Word())
         while at < bytes.count, bytes[at] != end {
-            let (start, byte) = (at, bytes[at])
+            let start = at
+            let byte = bytes[at]
             if bashOperator == nil, "<>&|=$".utf8.contains(byte) {
                 bashOperator = ShellScanner.bashOperators.first { isAt($0) }
             }
@@ -61,7 +62,8 @@ struct ShellScanner {
         if !words.isEmpty { commands.append(words) }
     }
 
-    /// After one `(`: whether a second follows, and both close together. Otherwise they are nested subshells.
+    /// Called after a `(`. Returns true if it starts `((…))`, where both parentheses close together, and not nested
+    /// subshells.
     private mutating func opensArithmetic() -> Bool {
         guard isAt("(") else { return false }
         let start: Int = at
@@ -70,7 +72,8 @@ struct ShellScanner {
         return isAt(")")
     }
 
-    /// Moves past one byte, or past all that it opens. False for an ordinary byte.
+    /// Moves past the next byte and, if it begins a quotation, escape or expansion, past that whole construct. Returns
+    /// false for an ordinary byte.
     private mutating func scanQuotedOrExpanded(depth: Int) -> Bool {
         let byte: UInt8 = bytes[at]
         at += 1

@@ -1,11 +1,11 @@
-// The leaves that may run a shard but have no connection to this root. Each keeps its shard until it is back, the cluster has taken
-// its pod away, or the grace period for silent nodes is over.
+// Tracks the leaves that may still be running a shard but have no connection to this root. Such a leaf keeps its shard
+// until it reconnects, the cluster removes its pod, or the grace period for silent nodes is over.
 //
-// In a job with `here`, only the end of the leaf's lease ends that wait (``LeafLeases``), and a closed connection counts as silence.
-// A later root of such a job gives out no shard until each leaf has said what it has, or is gone.
+// In a job with `here`, all shards write into one shared directory, so a shard must never run twice at once. The root
+// therefore waits until the leaf's lease has ended (``LeafLeases``), even if the connection was closed cleanly. A new
+// root of such a job assigns no shard until every leaf has reported its shards or is gone.
 import Model
 import ScatterJobs
-import Wire
 
 public struct SilentLeaves: Sendable {
     private struct Entry: Sendable {
@@ -13,27 +13,29 @@ public struct SilentLeaves: Sendable {
         var since: MonotonicTime
     }
 
-    /// A younger shard is not reported to the cluster, because little is lost if it starts again.
+    /// A shard that has run for less than this is not reported to the cluster, because little is lost if it starts
+    /// again.
     public static let youngShard: TimeSpan = .milliseconds(500)
-    /// The driver reads the job's document this often while it ``needsDocument``.
+    /// The pause between two reads of the job's `PodPlacement` while ``needsPlacement`` is true.
     public static let pollInterval: TimeSpan = .milliseconds(250)
-    /// A root counts a leaf as dead after this many times the leader's patience, if its node is up and its pod stays.
+    /// If a silent leaf's node is up and its pod still exists, the root counts the leaf as dead after this multiple of
+    /// ``LeafLeases/timeout``.
     private static let unreachableFactor: Int = 2
-    /// A shorter wait is not worth a message.
+    /// A wait that is shorter than this is not reported to the user.
     private static let quietWait: TimeSpan = .seconds(2)
 
     private let isExclusive: Bool
     private let began: MonotonicTime
     private var entries: [LeafID: Entry] = [:]
-    /// The nodes of the pods that may run shards of an earlier root. Nil until the document has been read.
+    /// The pods that may still run shards of an earlier root, with their nodes. Nil until the placement has been read.
     private var inherited: [String: String]?
-    /// The pods that have answered before that.
+    /// The pods that reported their shards to this root before the placement was first read.
     private var answered: Set<String> = []
     private var leases: LeafLeases?
-    /// Where attempts were cut off, in a job with `here`.
+    /// The attempts that were lost with their leaf in a job with `here`, which may have left half-written files.
     public private(set) var stoppedAttempts: StoppedAttempts
 
-    /// - Parameter job: as its root has just claimed it.
+    /// - Parameter job: the job's record just after this root has taken over the job.
     public init(of job: ScatterJob, machine: inout GatherMachine, newLeaf: () -> LeafID, now: MonotonicTime) {
         isExclusive = machine.options.isExclusive
         began = now
@@ -50,11 +52,12 @@ public struct SilentLeaves: Sendable {
 
     public subscript(leaf: LeafID) -> RunningShard? { entries[leaf]?.running }
 
-    public var needsDocument: Bool { !entries.isEmpty || !allowsDispatch }
+    public var needsPlacement: Bool { !entries.isEmpty || !allowsDispatch }
     public var allowsDispatch: Bool { inherited?.isEmpty == true }
 
     /// A leaf's connection is closed, or has been silent for too long.
-    /// - Parameter mayRun: whether the leaf can have begun its oldest attempt, and keeps it without a connection.
+    /// - Parameter mayRun: tells whether the leaf may be running the given attempt without a connection. If not, the
+    ///   shard is reassigned at once.
     public mutating func disconnected(
         _ leaf: LeafID, pod: String, node: String, isSilent: Bool, mayRun: (AttemptID) -> Bool,
         machine: inout GatherMachine, now: MonotonicTime
@@ -71,29 +74,31 @@ public struct SilentLeaves: Sendable {
         machine.fellSilent(leaf, now: now)
     }
 
-    /// The pod asks for work or returns some on a new connection, so it has offered every shard that it still has.
+    /// Stops waiting for a pod that has reconnected. Call this when the pod requests or returns shards, because by then
+    /// it has reported every shard that it still has.
     public mutating func returned(pod: String, machine: inout GatherMachine, now: MonotonicTime) {
-        guard needsDocument else { return }
+        guard needsPlacement else { return }
         if inherited == nil { answered.insert(pod) } else { inherited?[pod] = nil }
         release(from: &machine, now: now) { $0.running.pod == pod }
     }
 
-    /// Leaves that are not pods of the job, such as those of a pool, are not in its document and get no grace period.
-    /// - Parameter askedAt: when the read was begun. It says nothing about a leaf that fell silent later.
+    /// Stops waiting for the leaves that the placement shows to be gone or past their grace period. Leaves that
+    /// are not pods of the job, such as long-lived leaves on Kubernetes, are not in the placement and get no grace
+    /// period.
+    /// - Parameter askedAt: when the read began. The placement says nothing about a leaf that fell silent later.
     public mutating func read(
-        _ document: JSONValue, askedAt: MonotonicTime, machine: inout GatherMachine, now: MonotonicTime
+        _ placement: PodPlacement, askedAt: MonotonicTime, machine: inout GatherMachine, now: MonotonicTime
     ) {
-        guard isExclusive, let leases = LeafLeases(inJob: document) else {
+        guard isExclusive, let leases = placement.leases else {
             inherited = [:]
-            let grace: TimeSpan = .milliseconds(document["graceMilliseconds"]?.intValue ?? 0)
             return release(from: &machine, now: now) {
-                document["podNodes"]?[$0.running.pod]?.stringValue != $0.running.node || now - $0.since >= grace
+                placement.podNodes[$0.running.pod] != $0.running.node || now - $0.since >= placement.grace
             }
         }
         self.leases = leases
         func isDead(_ pod: String, on node: String, silentSince since: MonotonicTime) -> Bool {
             guard let leaf = leases.leaves[pod], leaf.node == node else { return since <= askedAt }
-            return leaf.isMovable && now - since >= leases.patience * SilentLeaves.unreachableFactor
+            return leaf.isMovable && now - since >= leases.timeout * SilentLeaves.unreachableFactor
         }
         let known: [String: String] = inherited ?? leases.leaves.filter { !answered.contains($0.key) }.mapValues(\.node)
         inherited = known.filter { !isDead($0.key, on: $0.value, silentSince: began) }
@@ -101,7 +106,7 @@ public struct SilentLeaves: Sendable {
     }
 
     /// Why shards of a job with `here` do not start; nil if none waits for a leaf.
-    public func obstacle(now: MonotonicTime) -> String? {
+    public func blocker(now: MonotonicTime) -> String? {
         guard let leases else { return nil }
         var places: [(pod: String, node: String)] = entries.values.filter { now - $0.since >= SilentLeaves.quietWait }
             .map { ($0.running.pod, $0.running.node) }

@@ -1,4 +1,5 @@
-// What is valid in the commands of a job, but probably not what its author meant. Every client reports it at submission.
+// Warnings about commands that are valid, but probably not what the job's author meant. Every client reports them at
+// submission.
 import Model
 
 extension ScatterGatherSpec {

@@ -1,12 +1,13 @@
-// Refuses CSV whose shards would be wrong without anybody noticing. Spreadsheets export titles above the column names, and UTF-16.
+// Refuses CSV that would silently give wrong shards. The usual causes are spreadsheet exports with title rows above the
+// column names, or in UTF-16.
 import Model
 
 extension RecordFormat {
-    /// The column names are searched in so many rows.
+    /// The number of rows that are searched for the column names.
     private static let rowsToCheck = 20
     static let bytesToCheck = 64 << 10
 
-    /// Throws if input that begins so cannot be cut in this format. Judges only complete rows.
+    /// Throws if input with these first bytes cannot be split in this format. Only complete rows are examined.
     public func check(beginning: [UInt8]) throws(CoterieError) {
         guard case .csv = records else { return }
         let wrongFormat: InputWarning? = InputWarning(beginning: beginning, records: records)
@@ -23,7 +24,7 @@ extension RecordFormat {
     /// The row, from 1, that seems to hold the column names, if that is not the first one.
     static func lateColumnNames(in beginning: [UInt8]) -> (row: Int, isClear: Bool)? {
         let rows: [[ArraySlice<UInt8>]] = rows(of: Array(beginning.prefix(bytesToCheck)))
-        // A table of pandas has no name for its first column.
+        // Ignore an empty first cell, because pandas writes no name for its index column.
         guard let first = rows.first, first.count == 1 || first.dropFirst().contains(where: \.isEmpty) else {
             return nil
         }
@@ -34,13 +35,14 @@ extension RecordFormat {
         if let names = rows.firstIndex(where: { filled($0) >= max(2, 2 * filled(first)) }) {
             return hasNumber(rows[names]) ? nil : (names + 1, true)
         }
-        // Names for groups of columns leave gaps, which the row of names below them fills.
+        // A first row that names groups of columns has empty cells, and the actual column names are in the second row.
         let isGrouped: Bool =
             rows.count > 2 && filled(rows[1]) > filled(first) && !hasNumber(rows[1]) && hasNumber(rows[2])
         return isGrouped ? (2, false) : nil
     }
 
-    /// The cells of the first rows. A title says nothing about the delimiter, so every usual one counts.
+    /// The cells of the first rows. A title row does not reveal the delimiter, so rows are split at every common
+    /// delimiter.
     private static func rows(of bytes: [UInt8]) -> [[ArraySlice<UInt8>]] {
         var scanner = CSVScanner(delimiter: nil, headerRows: rowsToCheck)
         var offset: Int = bytes.starts(with: byteOrderMark) ? byteOrderMark.count : 0

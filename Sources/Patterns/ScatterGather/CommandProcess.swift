@@ -1,6 +1,6 @@
 // One run of a user's command: a shard, the setup or the merge. It runs under a ``Shell`` in a session of its own. Its
-// output comes through a pipe, so that we see a full disk even if the command would ignore it. A child that keeps the pipe open
-// delays the end only briefly.
+// output comes through a pipe and this class writes it to disk, so a full disk is noticed even if the command ignores
+// write errors. A child process that keeps the pipe open delays the end only briefly.
 import Client
 import EventLoop
 import Glibc
@@ -11,7 +11,8 @@ import ScatterCore
 final class CommandProcess {
     struct End {
         var status: ChildProcess.ExitStatus
-        /// Differs from the status if the command was stopped, or lacked memory or disk space.
+        /// The attempt's outcome. It differs from `status` if the command was stopped, or ran out of memory or disk
+        /// space.
         var outcome: AttemptOutcome
         var facts: AttemptFacts
         var standardError: [UInt8]
@@ -19,7 +20,7 @@ final class CommandProcess {
         /// An archive of `$COTERIE_OUT`, once it is collected.
         var files: ResultBuffer?
 
-        /// Why the setup or the merge has failed, as the rest of a sentence about it.
+        /// Why the setup or the merge has failed, as text that continues "the setup …" or "the merge …".
         var failure: String {
             switch outcome {
             case .outOfMemory: "ran out of memory"
@@ -54,6 +55,7 @@ final class CommandProcess {
     private var isWidened = false
     private let memory = MemoryWatch()
     private let disk: DiskWatch
+    private let peak: PeakMemory
     private(set) var errors: CommandErrors?
     private let timer: LoopTimer
     let began: MonotonicTime
@@ -61,12 +63,12 @@ final class CommandProcess {
     private var verdict: AttemptOutcome?
     private let mark: String = String(UInt64.random(in: .min ... .max), radix: 16)
     private let spawned: ContinuousClock.Instant = .now
-    /// `$COTERIE_OUT`, which a setup lacks.
+    /// The directory `$COTERIE_OUT`; nil for a setup, which has none.
     private let results: String?
     private let directory: String
     private let shell: Shell?
 
-    /// - Parameter shell: the one whose words these are.
+    /// - Parameter shell: the shell that produced the command line `words`, if any.
     init(
         loop: EventLoop, _ words: [String], of shell: Shell? = nil, in directory: String, variables: [String: String],
         input: ChildProcess.Stream, scratch: String
@@ -75,12 +77,14 @@ final class CommandProcess {
         (self.loop, self.scratch, began) = (loop, scratch, loop.now)
         output = ResultBuffer(directory: scratch)
         (timer, disk) = (LoopTimer(loop: loop), DiskWatch(scratch, loop: loop))
+        peak = PeakMemory(loop: loop)
         results = variables["COTERIE_OUT"]
         self.directory = directory
         let variables: [String: String] = (shell?.prepare(variables) ?? variables)
             .merging([ProcessTree.variable: mark]) { $1 }
         var options = CommandProcess.options(words, in: directory, variables: variables, scratch: scratch)
-        (options.input, options.output) = (input, .pipe)
+        options.input = input
+        options.output = .pipe
         do throws(UVError) {
             child = try ChildProcess(loop: loop, options: options) { [self] status in exited(status) }
         } catch {
@@ -90,18 +94,19 @@ final class CommandProcess {
         if let child {
             disk.start(command: child.pid) { [weak self] in self?.kill() }
             MemoryWatch.prefer(child.pid)
+            peak.start(command: child.pid)
         }
         child?.output?.onBytes = { [weak self] in self?.store($0) }
         child?.output?.onClose = { _ in }
         child?.output?.resumeReading()
     }
 
-    /// The environment has `PATH`, `HOME`, `LANG` and `variables`. The container's other variables are passed on only
-    /// if it comes from a pod template.
+    /// The process options for a command. Its environment has `PATH`, `HOME`, `LANG` and `variables`. The container's
+    /// other variables are passed on only if the user has defined the container in a pod template.
     static func options(_ words: [String], in directory: String, variables: [String: String], scratch: String)
         -> ChildProcess.Options
     {
-        // A job with `here` runs in its submitter's directory, and finds its shipped files by a variable.
+        // A job with `here` runs in its submitter's directory, and finds its shipped files through `$COTERIE_FILES`.
         let here: String? = environmentVariable("COTERIE_HERE")
         var variables: [String: String] =
             here.map { variables.merging(["COTERIE_FILES": directory, "PWD": $0]) { $1 } } ?? variables
@@ -115,7 +120,8 @@ final class CommandProcess {
         return options
     }
 
-    /// Only the container's library path leads to the driver of its GPUs.
+    /// Appends the GPU driver's directory to a job's own `LD_LIBRARY_PATH`, which replaces the container's and would
+    /// otherwise hide the driver.
     private static func keepingDriver(in path: String) -> String {
         func hasDriver(_ path: String?) -> Bool { path?.split(separator: ":").contains(driver[...]) ?? false }
         let driver: String = ContainerSpec.gpuLibraryDirectory
@@ -152,8 +158,9 @@ final class CommandProcess {
 
     func kill() { if end == nil { _ = tree(withDaemons: true)?.kill() } }
 
-    /// Includes what `timeout`, `setsid` or job control have taken out of the command's process group. A daemon has a
-    /// session of its own and no result open, and may serve later shards.
+    /// The command's processes, including those that `timeout`, `setsid` or job control have moved out of its process
+    /// group. A daemon is a process in its own session that has neither the output pipe nor a file in `$COTERIE_OUT`
+    /// open. Daemons may serve later shards, so they are included only with `withDaemons`.
     private func tree(withDaemons: Bool) -> ProcessTree? {
         guard let child else { return nil }
         var tree = ProcessTree(leader: child.pid, mark: mark, began: spawned)
@@ -188,7 +195,7 @@ final class CommandProcess {
             kill()
             return finish(status, killsBackground: false)
         }
-        // A daemon would carry something over to the next shard.
+        // A strict job kills daemons too, because they would carry state over to the next shard.
         let endsDaemons: Bool = shell?.isStrict == true && results != nil
         guard !endsDaemons || tree(withDaemons: true)?.members().isEmpty == false, endsDaemons || hasBackground else {
             return finish(status, killsBackground: false)
@@ -207,7 +214,8 @@ final class CommandProcess {
     private func finish(_ status: ChildProcess.ExitStatus, killsBackground: Bool) {
         child?.killGroup(SIGKILL)
         timer.close()
-        // The daemons of a setup serve the leaf's shards, and a closed pipe would kill them when they print.
+        // Keep the pipes open after a successful setup. It may have started daemons that serve the leaf's shards, and a
+        // closed pipe would kill them when they print.
         let leavesDaemons: Bool = results == nil && status == .exited(0) && verdict == nil
         var standardError: [UInt8] = errors?.finish(logsMore: leavesDaemons) ?? []
         errors = nil
@@ -237,7 +245,7 @@ final class CommandProcess {
             standardError.count, Int(output.count), status.shellCode
         )
         (facts.milliseconds, facts.peakMemory) = (
-            Int((loop.now - began).milliseconds), Int(clamping: child?.peakMemory ?? 0)
+            Int((loop.now - began).milliseconds), peak.finish(reported: child?.peakMemory ?? 0)
         )
         let end = End(
             status: status, outcome: verdict ?? AttemptOutcome(status), facts: facts, standardError: standardError,

@@ -1,16 +1,18 @@
-// Finds the files that a command has written outside of `$COTERIE_OUT`, so that none is discarded without being named.
+// Finds the files that a command has written outside of `$COTERIE_OUT`. Such files are discarded, so the user is told
+// their names.
 import Glibc
 import ScatterCore
 
 struct DirectoryWatch: Sendable {
     static let pythonCache = RawPath("__pycache__")
-    /// With more entries than this, only directories whose entries have changed are searched again.
+    /// With more known entries than this, the files of a directory are checked again only if the directory itself has
+    /// changed. Subdirectories are still searched.
     private static let entryLimit = 2_000
     private static let depthLimit = 200
 
-    /// The latest status change of anything that was seen.
+    /// The latest status change time (ctime) of any entry that was seen, in nanoseconds.
     private(set) var lastChange: Int64 = 0
-    /// Python's caches among what was seen.
+    /// The `__pycache__` directories that were seen.
     private(set) var pythonCaches: Set<RawPath> = []
     private let top: RawPath
     private let roots: [RawPath]
@@ -20,7 +22,8 @@ struct DirectoryWatch: Sendable {
     /// - Parameter roots: the files and directories to watch, relative to `top`; by default all.
     init(_ top: RawPath, roots: [RawPath] = [RawPath()]) { (self.top, self.roots) = (top, roots) }
 
-    /// The files that are new or written since the last call, and all files at the first. Caches do not count. Blocks.
+    /// The files that were created or written since the last call; the first call returns all files. Cache directories
+    /// are skipped. Blocks.
     @discardableResult
     mutating func written() -> [RawPath] {
         var found: [RawPath] = []
@@ -29,7 +32,8 @@ struct DirectoryWatch: Sendable {
     }
 
     private mutating func search(_ path: RawPath, depth: Int, _ found: inout [RawPath]) {
-        let (stamp, old): (FileStamp?, FileStamp?) = (FileStamp(top / path), stamps[path])
+        let stamp: FileStamp? = FileStamp(top / path)
+        let old: FileStamp? = stamps[path]
         stamps[path] = stamp
         guard let stamp else { return }
         lastChange = max(lastChange, stamp.changed)
@@ -42,11 +46,12 @@ struct DirectoryWatch: Sendable {
             return
         }
         let names: [RawPath] = (top / path).entries()
-        let name: RawPath = RawPath(path.text.utf8.split(separator: 47).last.flatMap { String($0) } ?? "")
+        let name = RawPath(path.text.utf8.split(separator: 47).last.flatMap { String($0) } ?? "")
         if path != RawPath() {
             if name == DirectoryWatch.pythonCache { pythonCaches.insert(path) }
             if name == DirectoryWatch.pythonCache || names.contains(RawPath("CACHEDIR.TAG")) { return }
-            // Installed packages are many, and no results. They are named as a whole.
+            // Directories of installed packages hold many files and no results, so only the directory itself is
+            // reported.
             if name == RawPath("node_modules") || names.contains(RawPath("pyvenv.cfg"))
                 || depth >= DirectoryWatch.depthLimit
             {

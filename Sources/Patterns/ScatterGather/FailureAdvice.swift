@@ -5,7 +5,7 @@ import Model
 struct FailureAdvice {
     /// The command's working directory.
     let directory: String
-    /// `$COTERIE_OUT`, which a setup lacks.
+    /// The directory `$COTERIE_OUT`; nil for a setup, which has none.
     let results: String?
 
     func lines(after standardError: [UInt8]) -> [String] {
@@ -28,7 +28,8 @@ struct FailureAdvice {
         return lines
     }
 
-    /// The first folder of a path below ``results`` that an error names, if that folder does not exist.
+    /// Finds the first path below ``results`` in the error text, such as `$COTERIE_OUT/plots/a.png`. Returns its top
+    /// folder (`plots`) if that folder does not exist; otherwise nil.
     private func missingFolder(in said: String) -> String? {
         guard let results, let start = said.firstRange(of: results + "/")?.upperBound else { return nil }
         let name: Substring = said[start...].prefix { $0 != "/" && $0 != ":" && !$0.isNewline }

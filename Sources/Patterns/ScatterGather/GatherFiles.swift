@@ -137,7 +137,7 @@ final class SegmentedSpool {
 
 /// The input or the result of one attempt at a shard.
 final class ResultBuffer {
-    /// More is kept on disk.
+    /// The most bytes that are kept in memory. A larger buffer moves to a file.
     static let memoryLimit = 1 << 20
 
     private var memory: [UInt8]
@@ -166,7 +166,7 @@ final class ResultBuffer {
         try spilled().append(bytes)
     }
 
-    /// Looks at the disk once for each MiB.
+    /// Throws if the disk is too full for the buffer to grow. The free space is checked only once per MiB.
     private func requireRoom(for bytes: Int) throws(CoterieError) {
         guard (count + UInt64(bytes)) >> 20 != count >> 20,
             let why = ScratchSpace(of: directory)?.refusal(ofWriter: count)
@@ -184,7 +184,8 @@ final class ResultBuffer {
         if let file { return file }
         let file = try SpoolFile(in: directory)
         try file.append(memory)
-        (memory, self.file) = ([], file)
+        memory = []
+        self.file = file
         return file
     }
 
@@ -196,7 +197,7 @@ final class ResultBuffer {
         return pread(file.descriptor, target.baseAddress, target.count, off_t(offset)) == target.count
     }
 
-    /// For a child process that reads all of it.
+    /// A file descriptor at the start of the buffer's content, for a child process that reads all of it.
     func descriptor() throws(CoterieError) -> Int32 {
         let file = try spilled()
         file.rewind()
@@ -210,33 +211,16 @@ final class ResultBuffer {
 }
 
 /// Reads up to `limit` bytes. Blocks. The result is empty at the end of the input.
-func readSome(_ descriptor: Int32, at offset: off_t?, limit: Int) -> Result<[UInt8], CoterieError> {
-    var problem: Int32?
-    let bytes = [UInt8](unsafeUninitializedCapacity: limit) { buffer, filled in
-        while true {
-            let n =
-                offset.map { pread(descriptor, buffer.baseAddress, limit, $0) }
-                ?? read(descriptor, buffer.baseAddress, limit)
-            if n < 0 && errno == EINTR { continue }
-            if n < 0 && errno == EAGAIN {
-                var entry = pollfd(fd: descriptor, events: Int16(POLLIN), revents: 0)
-                poll(&entry, 1, -1)
-                continue
-            }
-            if n < 0 { problem = errno }
-            filled = max(n, 0)
-            return
-        }
-    }
-    if let problem {
-        return .failure(CoterieError(.failed, "cannot read the input: \(String(cString: strerror(problem)))"))
+package func readSome(_ descriptor: Int32, at offset: off_t?, limit: Int) -> Result<[UInt8], CoterieError> {
+    guard let bytes = readChunk(descriptor, at: offset, limit: limit) else {
+        return .failure(failure("cannot read the input"))
     }
     return .success(bytes)
 }
 
 /// Input that can be read again from any position. A file is read directly; the data of a pipe is also stored in a
 /// spool.
-final class ReplayableInput {
+package final class ReplayableInput {
     private let loop: EventLoop
     private let descriptor: Int32
     /// The position of the first byte in a seekable file; nil for pipes and terminals.
@@ -249,7 +233,9 @@ final class ReplayableInput {
     /// - Parameters:
     ///   - owns: whether to close the descriptor at the end.
     ///   - begun: bytes that were already read from a pipe.
-    init(loop: EventLoop, descriptor: Int32, owns: Bool, begun: [UInt8] = [], scratch: String) throws(CoterieError) {
+    package init(loop: EventLoop, descriptor: Int32, owns: Bool, begun: [UInt8] = [], scratch: String)
+        throws(CoterieError)
+    {
         self.loop = loop
         self.descriptor = descriptor
         self.owns = owns
@@ -267,7 +253,7 @@ final class ReplayableInput {
     deinit { if owns { close(descriptor) } }
 
     /// Reads the input at `offset`. Only one read at a time is allowed. The result is empty at the end of the input.
-    func read(at offset: UInt64, limit: Int, then: @escaping (Result<[UInt8], CoterieError>) -> Void) {
+    package func read(at offset: UInt64, limit: Int, then: @escaping (Result<[UInt8], CoterieError>) -> Void) {
         if let total, offset >= total { return loop.beforeWaiting { then(.success([])) } }
         if let spool, offset < spool.count {
             let result = Result { () throws(CoterieError) in try spool.read(at: offset, limit: limit) }

@@ -5,7 +5,7 @@ import ScatterCore
 
 public struct GatherRootOptions: Sendable {
     public var gather: String
-    /// Nil if a client has submitted the job.
+    /// The job's specification from the command line; nil if a client has submitted the job to the cluster.
     public var spec: ScatterGatherSpec?
     /// A file in the pod that contains the input.
     public var input: String?
@@ -13,24 +13,26 @@ public struct GatherRootOptions: Sendable {
     public var files: String?
     public var scratch = environmentVariable("TMPDIR") ?? "/tmp"
     public var node = environmentVariable("COTERIE_NODE") ?? ""
-    /// A leaf that is silent for this long loses its shards, except the running one: see ``SilentLeaves``.
+    /// A leaf that is silent for this long loses its shards, except the one that it is running: see ``SilentLeaves``.
     public var leafSilence = TimeSpan.seconds(6)
 
-    // The rest concerns jobs that are not replicated.
+    // The following options apply only to jobs that are not replicated. The data of such a job exists only in the root,
+    // not in the cluster.
 
     /// A client feeds the job and takes the result. The job waits for the client and does not continue without it.
     public var attached = false
     /// The client that creates the job sets this variable if it wants to know what each node does.
-    static let nodesVariable = "COTERIE_GATHER_NODES"
+    package static let nodesVariable = "COTERIE_GATHER_NODES"
     public var tellsNodes = environmentVariable(nodesVariable) != nil
     /// How much input, and how much output that the client has not taken, may wait on the disk.
     public var spoolLimit = 256 << 20
     /// How long a job continues without its client.
-    public var clientPatience = TimeSpan.seconds(60)
+    public var clientTimeout = TimeSpan.seconds(60)
     /// How long a result is kept for a client that fetches it.
     public var retention = TimeSpan.seconds(600)
 
-    /// The leader places the job's pods on nodes. That is not so in a pool, or for pods that were applied by hand.
+    /// Whether the cluster's leader places the job's pods on nodes. False in a pool (a root and leaves that stay up on
+    /// Kubernetes), and for pods that the user has applied by hand.
     var isPlacedByLeader: Bool { spec == nil && !node.isEmpty }
 
     public init(gather: String, spec: ScatterGatherSpec? = nil) { (self.gather, self.spec) = (gather, spec) }
@@ -52,7 +54,9 @@ public struct GatherLeafOptions: Sendable {
     public var rootSilence = TimeSpan.seconds(10)
 
     public init(gather: String, root: String, spec: ScatterGatherSpec? = nil) {
-        (self.gather, self.root, self.spec) = (gather, root, spec)
+        self.gather = gather
+        self.root = root
+        self.spec = spec
     }
 
     /// What every command of the leaf finds in its environment.

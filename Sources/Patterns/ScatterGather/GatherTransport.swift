@@ -6,6 +6,7 @@ import Model
 import PatternKit
 import ScatterClient
 import ScatterCore
+import ScatterJobs
 import Scheduling
 import Wire
 
@@ -33,11 +34,11 @@ public protocol GatherTransport: AnyObject {
     func listen(
         _ service: String, onConnection: @escaping (any GatherStream) -> Void, then: @escaping (CoterieError?) -> Void)
     func command(_ command: SchedulingCommand, then: @escaping (Result<SchedulingResult, CoterieError>) -> Void)
-    /// Tells this node what became of attempts: see ``GatherAttemptRecord``.
+    /// Sends lines of the ``GatherAttemptRecord``, which describe the job's attempts, to this pod's node.
     func record(_ lines: String, gather: String, then: @escaping (CoterieError?) -> Void)
     /// The job's document, as printed by `gather show`.
     func gather(_ id: String, then: @escaping (Result<JSONValue, CoterieError>) -> Void)
-    /// The record and the data of a replicated job.
+    /// Access to the record and the data of a job that the cluster stores (a replicated job).
     func backend(for id: String) -> any ScatterBackend
     /// Stops listening.
     func close()
@@ -57,6 +58,11 @@ extension GatherTransport {
 
     func gather(_ id: String) async throws(CoterieError) -> JSONValue {
         try await withCheckedContinuation { continuation in gather(id) { continuation.resume(returning: $0) } }.get()
+    }
+
+    /// Reads where the job's pods are. `then` gets nil if the node does not answer.
+    func placement(of id: String, then: @escaping (PodPlacement?) -> Void) {
+        gather(id) { then((try? $0.get()).map(PodPlacement.init(inJob:))) }
     }
 
     /// The job's document; nil if there is no such job. Waits until the cluster answers.
@@ -146,13 +152,14 @@ public final class ClusterGatherTransport: GatherTransport {
 }
 
 /// Sends and receives ``GatherMessage`` values over a stream.
-final class GatherChannel {
+package final class GatherChannel {
     private static let batchBytes = 32 << 10
     private static let lingerTime = TimeSpan.milliseconds(10)
 
-    /// The small messages of one turn of the loop share a write.
+    /// Whether the small messages of one event loop turn are combined into one write.
     var batchesWrites = false
-    /// With ``batchesWrites``: those of several turns do, because the peer is in no hurry.
+    /// With ``batchesWrites``: whether messages may wait up to ``lingerTime``, so that several turns share a write. Set
+    /// it when the peer does not need the messages at once.
     var isLingering = false { didSet { scheduleFlush() } }
     /// Whether the peer knows the messages of this release. Valid from its first message.
     private(set) var peerIsCurrent = false
@@ -170,7 +177,7 @@ final class GatherChannel {
     private let loop: EventLoop
 
     /// `onClosed` receives the reason, once. Not called after ``close()``.
-    init(
+    package init(
         _ stream: any GatherStream, loop: EventLoop, onMessage: @escaping (GatherMessage) -> Void,
         onClosed: @escaping (String) -> Void
     ) {
@@ -185,13 +192,13 @@ final class GatherChannel {
             onClose: { [weak self] error in self?.fail(error?.message ?? "the connection is closed") })
     }
 
-    var isCongested: Bool { stream.isCongested }
-    var onDrain: (() -> Void)? {
+    package var isCongested: Bool { stream.isCongested }
+    package var onDrain: (() -> Void)? {
         get { stream.onDrain }
         set { if !isClosed { stream.onDrain = newValue } }
     }
 
-    func send(_ message: GatherMessage) {
+    package func send(_ message: GatherMessage) {
         guard !isClosed else { return }
         let bytes: [UInt8] = message.encoded
         guard batchesWrites, unwritten.count + bytes.count < GatherChannel.batchBytes else {
@@ -224,13 +231,13 @@ final class GatherChannel {
         }
     }
 
-    func pause() {
+    package func pause() {
         guard !isPaused, !isClosed else { return }
         isPaused = true
         stream.pauseReading()
     }
 
-    func resume() {
+    package func resume() {
         guard isPaused, !isClosed else { return }
         isPaused = false
         lastHeard = loop.now
@@ -238,7 +245,7 @@ final class GatherChannel {
     }
 
     /// The time since the last bytes from the peer. Zero while reading is paused.
-    var silence: TimeSpan { isPaused ? .zero : loop.now - lastHeard }
+    package var silence: TimeSpan { isPaused ? .zero : loop.now - lastHeard }
 
     private func received(_ bytes: ArraySlice<UInt8>) {
         lastHeard = loop.now
@@ -253,14 +260,14 @@ final class GatherChannel {
         }
     }
 
-    func fail(_ why: String) {
+    package func fail(_ why: String) {
         guard !isClosed else { return }
         let report = onClosed
         close()
         report?(why)
     }
 
-    func close() {
+    package func close() {
         guard !isClosed else { return }
         flush()
         lingering?.close()

@@ -1,5 +1,6 @@
-// A container's own copy of a job's files, in place of the overlay of ``NodeFiles``. An overlay cannot rename a shipped folder, and
-// nothing can be renamed from one mount to another. So the copy is in `/tmp`, and the overlay's path becomes a link to it.
+// A container's own copy of a job's files, which replaces the overlay file system that ``NodeFiles`` mounts. In the
+// overlay, a command cannot rename a shipped folder. Nor can it rename a file from `/tmp` into the overlay, because
+// that is another mount. A copy in `/tmp` allows both. The overlay's path becomes a link to the copy.
 import EventLoop
 import Glibc
 import JobFiles
@@ -9,22 +10,25 @@ import ScatterJobs
 import Transport
 
 enum JobFilesCopy {
-    /// Files within both limits are copied unasked. Each leaf copies them once, and checks each entry after each shard.
+    /// Shipped files within both limits are copied even without `--copy-files`. The limits are low because each leaf
+    /// copies the files once, and checks each entry after each shard.
     private static let smallEntries: Int = 1_000
     private static let smallBytes: Int = 16 << 20
 
-    /// Why a command that has ended in `directory` has failed, if it has removed the copy, as `rm -rf /tmp/*` does.
+    /// The failure reason for a command that ran in `directory` and removed the copy, as `rm -rf /tmp/*` does;
+    /// otherwise nil.
     static func loss(after directory: String) -> String? {
         let top: String = FileCacheService.copyDirectory
         guard directory.hasPrefix(top + "/"), FileStamp(RawPath(top)) == nil else { return nil }
         return "it removed \(top), which holds its working directory and $COTERIE_OUT; clear $TMPDIR instead of /tmp"
     }
 
-    /// Replaces the mounted overlay, if the job asks for that or its files are small. The working directory is left empty.
-    /// Returns false if the overlay stays.
+    /// Starts replacing the mounted overlay with a copy, if the job asks for a copy or its files are small. The caller
+    /// must still fill the working directory. Returns false if the overlay stays.
     static func begin(for job: ScatterJob, on node: NodeFiles, loop: EventLoop) async throws(CoterieError) -> Bool {
-        // Commands of a job with `here` do not work among the shipped files. A cached setup that has worked among them, as cmake
-        // does, may have recorded the overlay's path.
+        // Keep the overlay in two cases. A job with `here` runs in its submitter's directory, not among the shipped
+        // files, so it gains nothing from a copy. And if the result of the setup command is cached, and the setup ran
+        // among all the shipped files, that result may contain the overlay's path, as cmake's files do.
         let mayMove: Bool = job.spec.here == nil && (!job.spec.cacheSetup || !job.baseFiles.isEmpty)
         var isWanted: Bool = job.spec.copyFiles
         if !isWanted, mayMove { isWanted = await loop.blocking { areSmall(RawPath(NodeFiles.originals)) } }
@@ -60,7 +64,7 @@ enum JobFilesCopy {
     }
 
     private static func makeDirectories() throws(CoterieError) {
-        // A container that is started again keeps its `/tmp`.
+        // Remove any earlier copy, because a restarted container keeps its `/tmp`.
         RawPath(FileCacheService.copyDirectory).remove()
         try makeDirectory(FileCacheService.copyDirectory, mode: 0o700)
         for name in NodeFiles.sideDirectories {

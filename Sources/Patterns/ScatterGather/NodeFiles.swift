@@ -10,16 +10,19 @@ import ScatterJobs
 import Transport
 
 final class NodeFiles {
-    /// The overlay, or a link to a ``JobFilesCopy``. It has the working directory, and all others between which a command may rename files.
+    /// The mount point of the overlay, or a link to a ``JobFilesCopy``. It contains the working directory and the
+    /// temporary and home directories, so that a command can rename files between them.
     static let top = "/run/coterie/job"
     static let work = top + "/" + FileCacheService.workDirectory
     static let temporary = top + "/tmp"
     static let home = top + "/home"
-    /// The names of ``temporary`` and ``home``, which a cached setup fills too.
+    /// The names of ``temporary`` and ``home`` within ``top``. The cached result of a job's setup command can have
+    /// files in them too.
     static let sideDirectories: [String] = ["tmp", "home"]
-    /// The same files, as no command has changed them.
+    /// The job's files in their original state, without any changes by commands.
     static let originals = top + "-originals"
-    /// Has an entry for everything in ``top`` that was changed or removed, and for the directories above it.
+    /// The overlay's upper layer. It has an entry for everything in ``top`` that was changed or removed, and for the
+    /// parents of those entries.
     static let changes = top + "-changes"
 
     private let handle: JobHandle
@@ -27,7 +30,7 @@ final class NodeFiles {
     private let store: StoreClient
     private let job: (key: UInt64, run: Int)
 
-    /// Nil outside of a node's pod. Calls end when `handle` is closed.
+    /// Nil if this process does not run in a pod of a node. Pending calls end when `handle` is closed.
     init?(_ job: ScatterJob, _ handle: JobHandle) {
         guard let address = environmentVariable("COTERIE_ADDRESS"), address.hasPrefix("unix:"),
             address.hasSuffix("/pod.sock"), environmentVariable("COTERIE_CONTAINER") != nil
@@ -46,9 +49,10 @@ final class NodeFiles {
         client.close()
     }
 
-    /// Nil if the node cannot do that.
+    /// Asks the node to mount the job's files. Returns nil if the node cannot mount them.
     func mount(_ kind: FileCacheRequest.Kind) async throws(CoterieError) -> MountedFiles? {
-        // A request that a restart of the agent has cut off may still be replacing the mounts.
+        // Retry if the directories cannot be created: an earlier request, cut off by a restart of the agent, may still
+        // be replacing the mounts.
         for _ in 0..<5 {
             guard let answer = try await persist(in: kind), let mounted = try? MountedFiles(encoded: answer) else {
                 return nil
@@ -60,7 +64,8 @@ final class NodeFiles {
         return nil
     }
 
-    /// Repeats a request until the node has decided. Nil if it refuses. A node without room ends the pod instead.
+    /// Repeats a request until the node gives a final answer. Returns nil if the node refuses. A node without disk
+    /// space ends the pod instead of answering.
     @discardableResult
     func persist(in kind: FileCacheRequest.Kind) async throws(CoterieError) -> [UInt8]? {
         while true {
@@ -81,15 +86,18 @@ final class NodeFiles {
         return try await store.send(request.encoded, attachment: attachment)
     }
 
-    /// Whether a template or `--here` decides about the temporary directory.
+    /// Whether the temporary directory is already chosen by the user's pod template or by `--here`, so that `TMPDIR`
+    /// must not be overridden.
     static var isTemporaryDirectoryGiven: Bool {
         ["COTERIE_INHERIT_ENV", "COTERIE_HERE"].contains { environmentVariable($0) != nil }
     }
 
-    /// The path of ``top`` without a link. Commands get their directories by it, since they compare `$PWD` with real paths.
+    /// The real path of ``top``, with its link resolved. Commands get their directories under this path, because they
+    /// may compare `$PWD` with real paths.
     static func realTop(isCopy: Bool) -> String { isCopy ? FileCacheService.copyDirectory : top }
 
-    /// What commands below `top` get, unless the job sets it. A temporary file can then be renamed into the working directory.
+    /// The default variables for commands that run below `top`. `TMPDIR` is on the same mount, so that a temporary file
+    /// can be renamed into the working directory.
     static func variables(below top: String) -> [String: String] {
         isTemporaryDirectoryGiven ? [:] : ["TMPDIR": top + "/tmp"]
     }

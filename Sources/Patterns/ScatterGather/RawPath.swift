@@ -5,16 +5,17 @@ import JobFiles
 import Model
 import Transport
 
-/// A path as bytes. A command may create names that are not UTF-8, and strings equate different spellings of one accent.
+/// A path as bytes. Strings do not suffice: a command may create names that are not UTF-8, and strings treat different
+/// Unicode forms of an accented letter as equal.
 struct RawPath: Hashable, Sendable {
-    /// With the zero at the end, for system calls.
+    /// The path as a NUL-terminated C string, for system calls.
     let c: [CChar]
 
     init(_ text: String = "") { c = Array(text.utf8CString) }
 
     private init(c: [CChar]) { self.c = c }
 
-    /// An empty part adds nothing.
+    /// Joins two paths. If either is empty, the result is the other.
     static func / (parent: RawPath, child: RawPath) -> RawPath {
         if parent.c.count == 1 { return child }
         if child.c.count == 1 { return parent }
@@ -23,33 +24,19 @@ struct RawPath: Hashable, Sendable {
         return RawPath(c: joined + child.c)
     }
 
-    /// For messages.
+    /// The path as text, for messages.
     var text: String { String(decoding: c.dropLast().map { UInt8(truncatingIfNeeded: $0) }, as: UTF8.self) }
 
     /// The names in this directory; none if it cannot be read.
     func entries(limit: Int = .max) -> [RawPath] {
-        guard let stream = opendir(c) else { return [] }
-        defer { closedir(stream) }
-        var names: [RawPath] = []
-        while names.count < limit, let entry = readdir(stream) {
-            // The kernel's record is only as long as the name, so the `dirent` must not be copied.
-            let start = (UnsafeRawPointer(entry) + (MemoryLayout<dirent>.offset(of: \.d_name) ?? 19))
-                .assumingMemoryBound(to: CChar.self)
-            guard strcmp(start, ".") != 0, strcmp(start, "..") != 0 else { continue }
-            names.append(RawPath(c: Array(UnsafeBufferPointer(start: start, count: strlen(start) + 1))))
-        }
-        return names
+        (listDirectory(c, limit: limit) ?? []).map { RawPath(c: $0.rawName) }
     }
 
     /// Removes a directory with its contents, or anything else. Follows no link.
-    func remove() {
-        guard unlink(c) != 0, FileStamp(self)?.isDirectory == true else { return }
-        chmod(c, 0o700)
-        for name in entries() { (self / name).remove() }
-        rmdir(c)
-    }
+    func remove() { removeRecursively(c) }
 
-    /// Makes an entry of this directory another name of a file. The directory keeps its mode and time.
+    /// Replaces the entry `name` of this directory with a hard link to `file`. The directory keeps its mode and
+    /// modification time.
     func relink(_ name: RawPath, to file: RawPath) throws(CoterieError) {
         try keepingAttributes { () throws(CoterieError) in
             unlink((self / name).c)
@@ -67,7 +54,7 @@ struct RawPath: Hashable, Sendable {
     }
 
     /// Replaces `target` with a copy of this file, link or directory, with its modes, times and holes.
-    /// - Parameter makingHoles: also where the file has zeros on the disk.
+    /// - Parameter makingHoles: turn blocks of zeros into holes even if the source file is not sparse.
     func copy(to target: RawPath, makingHoles: Bool = false) throws(CoterieError) {
         func failure() -> CoterieError { writeFailure("cannot write \(target.text)") }
         target.remove()
@@ -100,23 +87,25 @@ struct RawPath: Hashable, Sendable {
     }
 }
 
-/// What shows that a file has changed, without reading it.
+/// The metadata that shows whether a file has changed, without reading the file.
 struct FileStamp: Equatable, Sendable {
     var mode: mode_t
     var size: Int
     var inode: UInt64
-    /// In nanoseconds since 1970. A command can set `modified`, but not `changed`.
+    /// The modification time and the status change time, in nanoseconds since 1970. A command can set `modified`, but
+    /// not `changed`.
     var modified: Int64
     var changed: Int64
     var links: Int
-    /// The bytes that it takes on the disk. They do not count in a comparison, since they may change when it is written back.
+    /// The bytes that the file occupies on disk. Comparisons ignore this value, because it may change when the kernel
+    /// writes the file back.
     private var allocated: Int
 
     static func == (a: FileStamp, b: FileStamp) -> Bool {
         (a.mode, a.size, a.inode, a.modified, a.changed) == (b.mode, b.size, b.inode, b.modified, b.changed)
     }
 
-    /// Does not follow a link.
+    /// Reads the metadata of a path without following a link. Nil if the path does not exist.
     init?(_ path: RawPath) {
         var info = stat()
         guard lstat(path.c, &info) == 0 else { return nil }
@@ -129,9 +118,10 @@ struct FileStamp: Equatable, Sendable {
     var kind: mode_t { mode & S_IFMT }
     var permissions: mode_t { mode & 0o7777 }
     var isDirectory: Bool { kind == S_IFDIR }
-    /// Small files may be stored in their inode.
+    /// Whether the file has at least 64 KiB of holes. A smaller gap proves nothing, because small files may be stored
+    /// in their inode.
     var isSparse: Bool { kind == S_IFREG && size - allocated >= 64 << 10 }
 
-    /// False if the file has only got another mode or a second name.
+    /// Whether the file's content may have changed. False if the file only got another mode or another hard link.
     func isWritten(since old: FileStamp) -> Bool { size != old.size || inode != old.inode || modified != old.modified }
 }

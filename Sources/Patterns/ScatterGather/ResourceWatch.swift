@@ -1,5 +1,5 @@
-// Keeps a command from filling its node's disk, and notices that it lacked disk space. Its exit code need not say so: a pipeline
-// returns that of its last command, and many programs ignore a failed write.
+// Keeps a command from filling its node's disk, and detects that a command ran out of disk space. The exit code may not
+// show that: a pipeline returns the code of its last command, and many programs ignore a failed write.
 import Client
 import EventLoop
 import Glibc
@@ -10,8 +10,9 @@ import PatternKit
 /// The room on the file system where commands write.
 struct ScratchSpace {
     let free: UInt64
-    /// Below this much free space, large writers are stopped: half of the reserve that stored data leaves. On small disks it
-    /// stays above the point at which a node refuses writes.
+    /// Below this much free space, commands that write a lot are stopped. The node keeps a reserve of disk space free
+    /// of stored job data, and this limit is half of that reserve. On small disks the limit is raised, so that commands
+    /// are stopped before the node itself refuses writes.
     let floor: UInt64
 
     init(free: UInt64, total: UInt64) {
@@ -28,7 +29,8 @@ struct ScratchSpace {
             total: UInt64(info.f_blocks) &* UInt64(info.f_frsize))
     }
 
-    /// Why a command that has written so much must stop; nil if it may go on. The largest writers are stopped first.
+    /// Why a command that has written `bytes` must stop; nil if it may continue. A command is stopped once it has
+    /// written more than the remaining free space, so the largest writers are stopped first.
     func refusal(ofWriter bytes: UInt64) -> String? {
         guard free < floor, bytes > max(free, 1 << 20) else { return nil }
         return "it had written \(bytes >> 20) MiB, and only \(free >> 20) MiB of the disk were left"
@@ -38,12 +40,12 @@ struct ScratchSpace {
 /// Samples the free space of the file system on which a command writes its files.
 final class DiskWatch {
     private static let fullBytes: UInt64 = 256 << 10
-    /// With so little room, the disk may have been full between two samples.
+    /// If less than this was free, the disk may have been full between two samples.
     private static let lowBytes: UInt64 = 256 << 20
-    /// No command is expected to write more in a millisecond.
+    /// The highest write rate that is expected of a command. It determines how soon the next sample is needed.
     private static let bytesPerMillisecond: UInt64 = 8 << 20
 
-    /// Set when the command must be stopped: the reason.
+    /// Why the command must be stopped for writing too much; nil if it may continue.
     private(set) var excess: String?
     private let directory: String
     private let loop: EventLoop
@@ -55,7 +57,7 @@ final class DiskWatch {
     private var onExcess: (() -> Void)?
     private var leastFree: UInt64 = .max
 
-    /// Call it before the command starts.
+    /// Create the watch before the command starts, so that it can tell which temporary files are the command's.
     init(_ directory: String, loop: EventLoop) {
         (self.directory, self.loop, timer) = (directory, loop, LoopTimer(loop: loop))
         var earlier: [RawPath: Set<RawPath>] = [:]
@@ -66,9 +68,10 @@ final class DiskWatch {
         self.earlier = earlier
     }
 
-    /// - Parameter command: the id of its process, which leads a session.
+    /// - Parameter command: the id of the command's process, which is a session leader.
     func start(command: Int32, onExcess: @escaping () -> Void) {
-        (self.command, self.onExcess) = (command, onExcess)
+        self.command = command
+        self.onExcess = onExcess
         schedule(after: .milliseconds(10))
     }
 
@@ -92,7 +95,8 @@ final class DiskWatch {
         return wasFull
     }
 
-    /// The temporary directories that nobody else can use. A template may mount a volume there, and `--here` the host's.
+    /// The temporary directories that only this container uses. The scratch directory is excluded if it may be shared:
+    /// a pod template can mount a volume there, and `--here` can mount a directory of the host.
     private static func ownDirectories(scratch: String) -> [RawPath] {
         guard isInPod else { return [] }
         return ((isScratchShared ? [] : [scratch]) + [NodeFiles.temporary, NodeFiles.home]).map { RawPath($0) }
@@ -119,13 +123,15 @@ final class DiskWatch {
             return schedule(
                 after: .milliseconds(Int64(min((space.free - space.floor) / DiskWatch.bytesPerMillisecond, 500))))
         }
-        let (usage, start): (CommandUsage, MonotonicTime) = (CommandUsage(command: command, since: began), loop.now)
+        let usage: CommandUsage = CommandUsage(command: command, since: began)
+        let start: MonotonicTime = loop.now
         loop.blocking { [directory] in
             usage.bytes(in: [RawPath(directory), RawPath(NodeFiles.changes)])
         } then: { [weak self] bytes in
             guard let self, let onExcess else { return }
             excess = (sample() ?? space).refusal(ofWriter: bytes)
-            // Measuring takes at most a fifth of the time.
+            // Pause for four times as long as the measurement took, so that measuring takes at most a fifth of the
+            // time.
             if excess == nil { schedule(after: (loop.now - start) * 4) } else { onExcess() }
         }
     }
@@ -136,7 +142,8 @@ private struct CommandUsage: Sendable {
     let command: Int32
     let since: Int64
 
-    /// The files that have changed below these directories, and the deleted ones that the command still has open. Blocks.
+    /// The disk space of the files that have changed below these directories, and of the deleted files that the command
+    /// still has open. Blocks.
     func bytes(in directories: [RawPath]) -> UInt64 {
         var sizes: [ino_t: UInt64] = [:]
         var pending: [RawPath] = directories
@@ -151,7 +158,7 @@ private struct CommandUsage: Sendable {
         }
         for process in ProcessTree(leader: command, mark: "none").members() {
             let descriptors = RawPath("/proc/\(process)/fd")
-            // Standard input is a deleted file of the leaf.
+            // Skip standard input, which is a deleted file that the leaf wrote.
             for name in descriptors.entries() where name != RawPath("0") {
                 if stat((descriptors / name).c, &info) == 0, info.kind == S_IFREG, info.st_nlink == 0 { count() }
             }

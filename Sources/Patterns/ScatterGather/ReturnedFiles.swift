@@ -3,13 +3,15 @@ import EventLoop
 import JobFiles
 import Model
 import PatternKit
+import ScatterClient
 import ScatterCore
 import Wire
 
 extension CommandProcess.End {
     private static let warningLimit = 100
 
-    /// Archives the directory into ``files``. If that fails, so has the command. One that had failed before keeps its own reason.
+    /// Archives the directory into ``files``, with a ``FileList``. If archiving fails, the attempt fails too. An attempt that had already
+    /// failed keeps its original reason.
     mutating func collectFiles(from directory: String, scratch: String, on loop: EventLoop) async {
         do throws(CoterieError) {
             let tree = try await loop.blocking {
@@ -22,16 +24,23 @@ extension CommandProcess.End {
             for warning in warnings { standardError += "coterie: \(warning.clipped(GatherLimits.errorBytes))\n".utf8 }
             facts.errorBytes = standardError.count
             guard !tree.files.isEmpty else { return }
-            let (reader, archive) = (TreeReader(tree.files), ResultBuffer(directory: scratch))
-            while case let bytes = try await loop.blocking({ Result { () throws(CoterieError) in try reader.next() } })
-                .get(),
-                !bytes.isEmpty
-            {
+            let reader = TreeReader(tree.files)
+            let archive = ResultBuffer(directory: scratch)
+            let lister = FileLister()
+            let next: @Sendable () -> Result<[UInt8], CoterieError> = {
+                Result { () throws(CoterieError) in
+                    let bytes: [UInt8] = try reader.next()
+                    try lister.take(bytes)
+                    return bytes
+                }
+            }
+            while case let bytes = try await loop.blocking(next).get(), !bytes.isEmpty {
                 try archive.append(bytes)
                 guard outcome == .exited(0) || archive.count <= ShardTask.Result.failedFilesLimit else {
                     throw CoterieError(.tooLarge, "they exceed \(ShardTask.Result.failedFilesLimit >> 30) GiB")
                 }
             }
+            try archive.append(lister.finish().trailer)
             (files, facts.fileBytes) = (archive, Int(archive.count))
         } catch {
             let why: String = "\(error)".clipped(GatherFailure.errorBytes)
@@ -55,7 +64,8 @@ struct MergeFiles {
     /// - Parameter directory: the working directory, with the shipped files.
     init(in directory: String, scratch: String, on loop: EventLoop) async throws(CoterieError) {
         output = try makeScratch(in: scratch)
-        (self.scratch, self.loop) = (scratch, loop)
+        self.scratch = scratch
+        self.loop = loop
         watch = await loop.blocking {
             var watch = DirectoryWatch(RawPath(directory))
             watch.written()

@@ -5,17 +5,18 @@ import Glibc
 import Model
 
 struct Shell {
-    /// For an argument that is not UTF-8: runs the words from `$0` on, with standard input as a further one.
+    /// A shell script for an argument that is not UTF-8. It runs the command line in `$0` and `$@`, with the content of
+    /// standard input as the last argument.
     private static let rawArgument = #"a=$(cat; echo .); exec "$0" "$@" "${a%.}" </dev/null"#
     private static let strictOptions: [String] = ["-euo", "pipefail"]
 
-    /// Nil for `/bin/sh`.
+    /// The shell's name or path; nil for `/bin/sh`.
     private let choice: String?
     private let searchPath: String?
     let isStrict: Bool
     let notes: ShellNotes?
 
-    /// - Parameter notesIn: with `strict`, a directory that no command uses.
+    /// - Parameter notesIn: with `strict`, the directory for the shell's ``ShellNotes``. No command may use it.
     init(of spec: ScatterGatherSpec, notesIn directory: String? = nil) {
         choice = spec.shell ?? (spec.strict ? "bash" : nil)
         searchPath = spec.environment["PATH"]
@@ -30,7 +31,7 @@ struct Shell {
             + (argument.map { [choice ?? "sh", $0] } ?? [])
     }
 
-    /// The same for a command whose `$1` comes on standard input.
+    /// Like ``words(for:argument:)``, for a command whose `$1` is passed on standard input.
     func wordsReadingArgument(for command: String) throws(CoterieError) -> [String] {
         ["/bin/sh", "-c", Shell.rawArgument] + (try words(for: command, argument: "").dropLast())
     }
@@ -41,10 +42,10 @@ struct Shell {
         return notes.prepare(variables)
     }
 
-    /// With `strict`, names the stage of a pipeline whose failure has ended the last command.
+    /// With `strict`, a message that names the pipeline stage whose failure ended the last command; otherwise nil.
     func failedStage(_ status: ChildProcess.ExitStatus) -> String? { notes?.failedStage(exitCode: status.shellCode) }
 
-    /// With `strict`, throws unless the shell is there and has the options.
+    /// With `strict`, throws unless the shell exists and accepts `-euo pipefail`.
     func check(in directory: String, scratch: String, on loop: EventLoop) async throws(CoterieError) {
         guard isStrict, case let words = try words(for: "exit 0"), words[0].pathComponents().last != "bash" else {
             return
@@ -52,7 +53,7 @@ struct Shell {
         let trial: CommandProcess = try CommandProcess(
             loop: loop, words, in: directory, variables: [:], input: .null, scratch: scratch)
         trial.stop(as: .timedOut, after: .seconds(60), grace: .zero)
-        let hasEnded: LoopCondition = LoopCondition()
+        let hasEnded = LoopCondition()
         trial.onEnd = { _ in hasEnded.signal() }
         while trial.end == nil { await hasEnded.wait() }
         guard trial.end?.outcome != .exited(0) else { return }
@@ -61,11 +62,11 @@ struct Shell {
             hint: "leave out --shell, or name one that does")
     }
 
-    /// A missing shell is no permanent failure, because another node may have it.
+    /// The path of the shell. A missing shell is not a permanent failure, because another node may have it.
     private func program() throws(CoterieError) -> String {
         guard let choice else { return "/bin/sh" }
         let isPath: Bool = choice.utf8.contains(UInt8(ascii: "/"))
-        // A shipped program, which starts from the working directory.
+        // A relative path names a shipped program, and is resolved from the working directory.
         if isPath, !choice.isAbsolutePath { return choice }
         let path: String = searchPath ?? environmentVariable("PATH") ?? "/usr/local/bin:/usr/bin:/bin"
         let candidates: [String] = isPath ? [choice] : path.split(separator: ":").map { "\($0)/\(choice)" }

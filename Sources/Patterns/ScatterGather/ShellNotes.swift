@@ -1,5 +1,6 @@
-// What the shell of a strict job leaves for Coterie in a directory: the exit codes of a pipeline that failed, and the variables that
-// a setup has exported. Bash reads the traps from `BASH_ENV`, so the user's command keeps its text and its line numbers.
+// Files that the shell of a job with `--strict` writes for Coterie: the exit codes of a failed pipeline, and the
+// variables that a setup command has exported. A trap records the exit codes. It is installed by a script (the
+// *prologue*) that bash reads through `BASH_ENV`, so the user's command keeps its text and its line numbers.
 import EventLoop
 import Glibc
 import Model
@@ -7,7 +8,7 @@ import PatternKit
 import Transport
 
 struct ShellNotes {
-    /// The shell sets these for itself, or Coterie for each command.
+    /// Variables that do not count as exported by a setup, because the shell or Coterie sets them for each command.
     private static let ownVariables: Set<String> = ["PWD", "OLDPWD", "SHLVL", "_", "BASH_ENV", ProcessTree.variable]
     private static let byteLimit: Int = 4 << 20
     private static let brokenPipe: Int32 = 128 + SIGPIPE
@@ -18,7 +19,8 @@ struct ShellNotes {
 
     init(_ directory: String) { self.directory = directory }
 
-    /// A command may have removed the directory. The user's own `BASH_ENV` is read after ours.
+    /// Returns the variables that make bash read Coterie's prologue, which then reads the user's own `BASH_ENV`.
+    /// Recreates the prologue if a command has removed it.
     func prepare(_ variables: [String: String]) -> [String: String] {
         unlink(stages)
         let own: String? = variables["BASH_ENV"] ?? CommandProcess.inherited["BASH_ENV"]
@@ -53,7 +55,7 @@ struct ShellNotes {
 
     var hasFailedBeforeLastStage: Bool { lastFailure.codes.dropLast().contains { $0 != 0 } }
 
-    /// Nil unless a pipeline has failed with this code.
+    /// A message that names the failed stage of a pipeline; nil unless a pipeline has failed with this exit code.
     func failedStage(exitCode: Int32) -> String? {
         let (codes, line): ([Int32], Substring) = lastFailure
         let hint: String =
@@ -71,14 +73,15 @@ struct ShellNotes {
 
     // MARK: - The variables of a setup
 
-    /// The setup, which now writes down its environment at its start and its end. The trap serves one that ends with `exit`.
+    /// Wraps the setup command so that it saves its environment at its start and at its end. The trap covers a setup
+    /// that ends with `exit`.
     func recordingVariables(of setup: String) -> String {
         func record(_ name: String) -> String { "/bin/cat /proc/self/environ >|\(shellQuoted(directory + "/" + name))" }
         return "\(record("before")); trap \(shellQuoted(record("after"))) EXIT; \(setup)\n\n"
             + "set -- $?; \(record("after")); exit $1"
     }
 
-    /// What the setup has set, and nil for what it has unset.
+    /// The variables that the setup has set or changed. A variable that it has unset has the value nil.
     func exportedVariables() throws(CoterieError) -> [String: String?] {
         guard let before = variables(in: "before"), let after = variables(in: "after") else {
             throw CoterieError(

@@ -1,4 +1,4 @@
-// Sends log entries to the log store of the pod's node: `--to coterie:`. The store drops lines that it gets twice, so a batch
+// Sends log entries to the log store of the pod's node: `--to coterie:`. The store discards duplicate lines, so a batch
 // is simply repeated until it is confirmed.
 import CentralLogs
 import Client
@@ -21,7 +21,8 @@ final class ClusterLogSink: LogSink {
     var isReady: Bool { !isSending && !isClosed }
 
     init(loop: EventLoop, client: ClusterClient, report: @escaping Report) {
-        (self.loop, self.report) = (loop, report)
+        self.loop = loop
+        self.report = report
         store = StoreClient(
             loop: loop, client: client, service: LogService.write, speaking: LogService.streams,
             timeout: LogService.timeout)
@@ -55,14 +56,16 @@ final class ClusterLogSink: LogSink {
     }
 
     func close() {
-        (isClosed, onReady, onArrived) = (true, nil, nil)
+        isClosed = true
+        onReady = nil
+        onArrived = nil
         store.close()
     }
 }
 
 extension LogRecord {
-    /// Appends the record as a ``CentralLogs/LogEntry``.
-    /// - Parameter offset: where its first part stands in its file.
+    /// Appends the record as a ``CentralLogs/LogEntry``. `offset` is the position of the record's first part in its
+    /// file.
     func appendEntry(offset: UInt64, to out: inout [UInt8]) {
         let parsed: UInt64? = LogTime.nanoseconds(time) ?? LogTime.nanoseconds(LogRecord.now())
         var writer = ByteWriter(capacity: message.count + 64)

@@ -20,17 +20,19 @@ final class HTTPLogSink: LogSink {
     private var closed = false
     /// The kinds of failure that were reported since the last success.
     private var reported = Set<Int>()
-    /// The parts of the batch that have not arrived, one for each request. The next one is the last.
+    /// The parts of the batch that have not arrived, one for each request. This is a stack: the last element is sent
+    /// next.
     private var pieces: [ArraySlice<ArraySlice<UInt8>>] = []
     /// Requests stay below the smallest size that the server has refused.
     private var refusedBytes = Int.max
     private var refusals: (kept: Int, dropped: Int, why: String) = (0, 0, "")
-    /// Records that were refused one by one since the last success, and the number at which the server is tested.
+    /// The number of single records that were refused since the last success, and the count at which a test record is
+    /// sent to find out whether the server refuses everything.
     private var refusedInRow: Int = 0
     private var refusalsBeforeTest: Int = 0
-    private(set) var hasDropped: Bool = false
+    private(set) var dropped: (count: Int, why: String)?
     private(set) var failure: String?
-    /// The attributes that name the pod's workload. Nothing is sent while they are nil.
+    /// The OTLP resource attributes that name the pod's workload. Nothing is sent while this property is nil.
     var workload: [String: String]? {
         didSet { if oldValue == nil && isReady { onReady?() } }
     }
@@ -96,7 +98,7 @@ final class HTTPLogSink: LogSink {
 
     private func body(_ lines: ArraySlice<ArraySlice<UInt8>>) -> [UInt8] {
         if target.isOTLP {
-            // Outside a pod, the name is syslog's sign for an unknown value.
+            // Outside a pod, the pod's name is "-", which is syslog's placeholder for an unknown value.
             let pod = options.pod == "-" ? [:] : ["k8s.pod.name": options.pod]
             let found: [String: String] = pod.merging(workload ?? [:]) { own, _ in own }
             return OTLP.request(lines, attributes: options.attributes.merging(found) { own, _ in own })
@@ -109,7 +111,7 @@ final class HTTPLogSink: LogSink {
         return body
     }
 
-    /// Halves the next piece. False if it is a single record.
+    /// Splits the records of the next request into two requests. Returns false if there is only one record.
     private func split() -> Bool {
         guard let lines = pieces.last, lines.count > 1 else { return false }
         pieces.removeLast()
@@ -133,7 +135,8 @@ final class HTTPLogSink: LogSink {
                 switch result {
                 case .success(let response): then(self, response)
                 case .failure(let error):
-                    // Some servers reset the connection before their 413 can be read.
+                    // Try a smaller request after repeated failures: some servers reset the connection before their 413
+                    // response can be read.
                     if client.hasSent && !reported.isEmpty { _ = split() }
                     retry(kind: client.hasSent ? 1 : 0, error.message)
                 }
@@ -149,10 +152,12 @@ final class HTTPLogSink: LogSink {
         case 200..<300:
             if target.isOTLP, let rejection = OTLP.rejection(in: response.body) {
                 report("sidecar: \(target) dropped \(rejection)")
-                hasDropped = true
+                let count: Int = min(Int(rejection.prefix { $0 != " " }) ?? 1, pieces.last?.count ?? 1)
+                drop(count, why: "it dropped \(rejection)")
             }
             pieces.removeLast()
-            (refusedInRow, refusalsBeforeTest) = (0, 3)
+            refusedInRow = 0
+            refusalsBeforeTest = 3
         case 400, 413, 422:
             // Halving also isolates one bad record, so that its neighbours arrive.
             if split() {
@@ -162,7 +167,7 @@ final class HTTPLogSink: LogSink {
             } else {
                 refuse(body, why: String(why))
             }
-            // A refusal does not show that a failing server is back.
+            // Skip `succeeded()`, because a refusal does not prove that a failing server has recovered.
             return post()
         default:
             let remedy =
@@ -182,7 +187,8 @@ final class HTTPLogSink: LogSink {
     private func succeeded() {
         backOff.reset()
         if !reported.isEmpty { report("sidecar: \(target) is there again") }
-        (reported, failure) = ([], nil)
+        reported = []
+        failure = nil
         post()
     }
 
@@ -190,12 +196,14 @@ final class HTTPLogSink: LogSink {
         if setAside(body) { refusals.kept += 1 } else { refusals.dropped += 1 }
         refusals.why = why
         refusedInRow += 1
-        hasDropped = true
+        drop(1, why: why)
         pieces.removeLast()
     }
 
-    /// Sends a plain record of the sidecar's own. A server that refuses that too refuses everything, and the records are
-    /// kept until it is corrected.
+    private func drop(_ count: Int, why: String) { dropped = ((dropped?.count ?? 0) + count, why) }
+
+    /// Sends a simple test record. If the server refuses that too, it presumably refuses everything, so the pod's
+    /// records are retried until the server is corrected.
     private func testServer(why: String) {
         let record = LogRecord(
             time: LogRecord.now(), container: options.ownContainer ?? "sidecar", stream: "stderr",
@@ -233,7 +241,8 @@ final class HTTPLogSink: LogSink {
         return seconds.map { .seconds(min(max($0, 0), 3_600)) }
     }
 
-    /// Keeps the request of a refused record. False if there is no file, or no room in it.
+    /// Appends the request body of a refused record to the file `refusedPath`. Returns false if there is no such file,
+    /// or it is full or cannot be written.
     private func setAside(_ body: [UInt8]) -> Bool {
         guard let refusedPath else { return false }
         let descriptor = open(refusedPath, O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC | O_NOFOLLOW, 0o600)

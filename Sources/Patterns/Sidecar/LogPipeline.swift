@@ -1,9 +1,12 @@
-// Sends the logs of a pod to one target. Each target has a pipeline of its own, which reads the files and keeps its own
-// checkpoints. So a target that is down does not delay the others.
+// Sends the logs of a pod to one target (a log server, or the cluster's log store). Each target has a pipeline of its
+// own, which reads the files and keeps its own checkpoints (the file positions up to which the target has the lines).
+// So a target that is down does not delay the others. A batch has "arrived" once the sink, which is the connection to
+// the target, has confirmed it.
 import PatternKit
 import EventLoop
 import Glibc
 import Model
+import Protocol
 
 /// A log file that the sidecar found.
 struct FoundLog: Equatable {
@@ -15,7 +18,8 @@ struct FoundLog: Equatable {
     var isCRI: Bool
     /// 0 for the file that is being written, and more for rotated ones.
     var age: Int
-    /// As in ``FoundFile``.
+    /// Whether the file was truncated or rewritten. If log rotation copied the file first, `copy` identifies that copy,
+    /// which has taken over the file's checkpoint. See ``FoundFile``.
     var isRewritten: Bool = false
     var copy: FileIdentity?
 }
@@ -48,6 +52,7 @@ final class LogPipeline {
     /// A batch that was sent but has not arrived yet.
     private struct Batch {
         var positions: [Position]
+        var records: Int
     }
 
     let target: LogTarget
@@ -58,12 +63,16 @@ final class LogPipeline {
     private let spoolLimit: UInt64
     private let multiline: MultilineJoiner?
     private let report: Report
-    private var hasGivenUp: Bool = false
-    /// True if a file could not be read at the last scan, or since.
-    private var hasUnreadable: Bool = false
+    /// Counts the records that have arrived, and those that were given up before they were read.
+    private var account: FlowAccount
+    /// The number of records in the batch that is being filled.
+    private var encoded: Int = 0
+    /// Why a file could not be read at the last scan, or since.
+    private var unreadable: String?
     private var sources: [Source] = []
     private var inFlight = FIFO<Batch>()
-    /// How far the originals of copies that are not open yet have been sent.
+    /// Log rotation may copy a log and then truncate it. For each such copy that is not open yet, this holds the offset
+    /// up to which the original was already sent.
     private var sentOfCopies: [FileIdentity: UInt64] = [:]
     /// The sizes of the open files at the last scan that found them unchanged.
     private var sizes: [FileIdentity: UInt64] = [:]
@@ -81,11 +90,27 @@ final class LogPipeline {
     /// Called when a batch has arrived.
     var onProgress: (() -> Void)?
 
-    /// True if lines will never reach the target.
-    var hasLoss: Bool { hasGivenUp || sink.hasDropped }
+    /// True if some lines were dropped, and so will never reach the target.
+    var hasLoss: Bool { account.failed > 0 || sink.dropped != nil }
+    var flow: FlowAccount {
+        var flow: FlowAccount = account
+        flow.waiting = (0..<inFlight.count).reduce(0) { $0 + inFlight[$1].records }
+        if let dropped = sink.dropped {
+            // A sink learns of a refusal before the rest of the batch has arrived.
+            let ofArrived: Int = min(dropped.count, flow.delivered)
+            flow.delivered -= ofArrived
+            flow.waiting = max(0, flow.waiting - (dropped.count - ofArrived))
+            flow.fail(dropped.why, count: dropped.count)
+        }
+        flow.unreadBytes = sources.flatMap(\.files).reduce(0) { $0 + $1.unreadBytes }
+        flow.lastError = sink.failure ?? flow.lastError
+        flow.blocker = unreadable
+        return flow
+    }
     var failure: String? { sink.failure.map { "\(target): \($0)" } }
     var isAwaitingAnswer: Bool { sink.isAwaitingAnswer }
-    /// During the stop, how far each file has arrived. Nil once everything has.
+    /// While the sidecar is stopping and lines are still outstanding, the checkpoints that show how much of each file
+    /// has arrived. Otherwise nil.
     var unfinished: [FileIdentity: Checkpoint]? { onFinished == nil ? nil : checkpoints.checkpoints }
 
     init(
@@ -95,10 +120,15 @@ final class LogPipeline {
         self.loop = loop
         self.target = target
         self.sink = sink
+        // The name leaves out the URL's path, which may hold a token.
+        let name: String = "\(target)".split(separator: "/", omittingEmptySubsequences: false).prefix(3)
+            .joined(separator: "/")
+        account = FlowAccount(name, unit: "lines", policy: .lossless)
         self.checkpoints = checkpoints
         self.pod = pod
         self.spoolLimit = spoolLimit
-        // The store keeps lines, and recognizes those that the node sends again when a pod has failed.
+        // Do not join lines for the cluster's log store. It stores single lines, so that it can recognize duplicates
+        // when the node sends a failed pod's lines again.
         self.multiline = target.kind == .cluster ? nil : multiline
         self.report = report
         sink.onReady = { [weak self] in self?.pump() }
@@ -113,14 +143,15 @@ final class LogPipeline {
         if sink.owesBatches {
             report("sidecar: the last lines before the connection broke may not have reached \(target)")
         }
-        let isComplete: Bool = (onFinished == nil || unsent == 0) && !sink.owesBatches && !hasLoss && !hasUnreadable
+        let isComplete: Bool = (onFinished == nil || unsent == 0) && !sink.owesBatches && !hasLoss && unreadable == nil
         onFinished = nil
         sink.close()
         sources = []
         return isComplete
     }
 
-    /// The plain text files. Each target has its own checkpoints, and so its own rotated files to finish.
+    /// Finds the plain text files to read. Each pipeline searches for itself, because its own checkpoints determine
+    /// which rotated files still have unsent lines.
     func findFiles(with search: inout FileSearch) -> [FoundLog] {
         let rewritten: [FileIdentity] = sources.filter { !$0.isCRI }.flatMap(\.files).filter { !$0.isUnchanged }
             .map(\.identity)
@@ -134,7 +165,7 @@ final class LogPipeline {
     /// Updates the list of files after a scan. `found` is sorted by container, with the oldest files first.
     func reconcile(_ found: [FoundLog]) {
         problems.beginScan()
-        hasUnreadable = false
+        unreadable = nil
         if !hasScanned { reportMissing(found) }
         hasScanned = true
         for source in sources {
@@ -155,24 +186,28 @@ final class LogPipeline {
             file.isGone = false
             file.isCurrent = log.age == 0
             file.path = log.path
-            if log.isRewritten && !file.isUnchanged { begunAnew(file, source, copy: log.copy) }
-            // The copy of a truncated file is new here, but must be read before that file.
+            if log.isRewritten && !file.isUnchanged { begunAgain(file, source, copy: log.copy) }
+            // Move each file to the end to keep the scan's order: the copy of a truncated file is new in this list, but
+            // must be read before that file.
             source.files.removeAll { $0 === file }
             source.files.append(file)
         }
         var sizes: [FileIdentity: UInt64] = [:]
         for source in sources {
             for file in source.files {
-                // A plain file that was truncated after the search waits for the next one, which looks for its copy.
-                if (source.isCRI || file.isGone) && !file.isUnchanged { begunAnew(file, source, copy: nil) }
+                // If a plain file was truncated after the search, do not restart it yet. The next search must first
+                // look for a rotated copy of its old content.
+                if (source.isCRI || file.isGone) && !file.isUnchanged { begunAgain(file, source, copy: nil) }
                 let size: UInt64 = file.size
                 sizes[file.identity] = file.isUnchanged ? size : self.sizes[file.identity]
                 if let sent = sentOfCopies.removeValue(forKey: file.identity), sent > file.acknowledged {
                     file.rewind(to: min(sent, size), line: 0)
-                    // The next batch reports this position, which holds when the batches before it have arrived.
+                    // Make the next batch carry this position, so that it is checkpointed once the earlier batches have
+                    // arrived.
                     file.reported = file.acknowledged
                 }
-                // With a checkpoint, a file is recognized after its rotation, even if none of it has arrived.
+                // Save a checkpoint even if none of the file has arrived, because the search needs one to recognize the
+                // file after its rotation.
                 if !source.isCRI { save(file) }
             }
             giveUp(source)
@@ -193,13 +228,14 @@ final class LogPipeline {
             return try TailedFile(
                 path: log.path, name: log.container, identity: log.identity, checkpoint: checkpoint)
         } catch {
-            hasUnreadable = true
+            unreadable = error.message
             if problems.isNew(error.message) { report("sidecar: \(error.message)") }
             return nil
         }
     }
 
-    /// Reports the logs of which the last run knew a file, when none of these files has that content now.
+    /// Warns about each log that has checkpoints from the last run but no file that matches them, since lines may have
+    /// been lost.
     private func reportMissing(_ found: [FoundLog]) {
         var missing = Set(checkpoints.checkpoints.values.map(\.name))
         for log in found {
@@ -226,12 +262,20 @@ final class LogPipeline {
                 report(
                     "sidecar: \(size - file.acknowledged) bytes of \(file.path) are given up for \(target): over the spool limit"
                 )
-                hasGivenUp = true
+                account.fail("\(file.path) was deleted, and is over the spool limit", count: unsentLines(of: file))
                 file.acknowledged = size
                 file.rewind(to: size, line: 0)
             }
         }
         source.files.removeAll { $0.isGone && $0.acknowledged >= $0.size }
+    }
+
+    private func unsentLines(of file: TailedFile) -> Int {
+        let step: Int = LogPipeline.readBytes
+        let lines: Int = stride(from: file.acknowledged, to: file.size, by: step).reduce(0) { count, offset in
+            count + file.bytes(at: offset, length: step).count { $0 == 10 }
+        }
+        return max(lines, 1)
     }
 
     // MARK: - Reading
@@ -243,12 +287,13 @@ final class LogPipeline {
         defer { isPumping = false }
         while sink.isReady {
             var bytes: [UInt8] = []
+            encoded = 0
             bytes.reserveCapacity(sink.batchBytes + LogPipeline.readBytes)
             for source in sources where bytes.count < sink.batchBytes { read(source, into: &bytes) }
             let positions = takePositions()
             if bytes.isEmpty {
-                // All lines read were empty, so there is nothing to send. The new positions hold as soon as the earlier
-                // batches have arrived.
+                // All lines read were empty, so there is nothing to send. The new positions are checkpointed as soon as
+                // the earlier batches have arrived.
                 if inFlight.isEmpty {
                     for position in positions { acknowledge(position) }
                 } else {
@@ -256,14 +301,14 @@ final class LogPipeline {
                 }
                 break
             }
-            inFlight.append(Batch(positions: positions))
+            inFlight.append(Batch(positions: positions, records: encoded))
             sink.send(bytes)
         }
         checkFinished()
     }
 
-    /// The new position of each file that was read further since the last call. Lines that are still incomplete come
-    /// after it.
+    /// Returns the new position of each file that was read further since the last call. A position never passes the
+    /// start of a record that is still incomplete.
     private func takePositions() -> [Position] {
         var positions: [Position] = []
         for source in sources {
@@ -284,9 +329,11 @@ final class LogPipeline {
             reading: while out.count < sink.batchBytes {
                 switch file.read(limit: LogPipeline.readBytes) {
                 case .read(let count):
-                    // The first bytes identify a copy of the file, even if none of it has arrived.
+                    // Save the checksum of the first bytes at once. It identifies a copy of the file, even if no line
+                    // has reached the target yet.
                     if !source.isCRI && file.readOffset - UInt64(count) < Checkpoint.headBytes { save(file) }
                     file.grown = loop.now
+                    if !source.isCRI { skipHole(in: file) }
                     takeLines(file, source, into: &out)
                 case .end:
                     // The last line of a file that is no longer written may lack its line feed. After a rename, the
@@ -301,7 +348,7 @@ final class LogPipeline {
                 case .truncated: break reading
                 case .failed(let why):
                     let problem = "sidecar: cannot read \(file.path): \(why)"
-                    hasUnreadable = true
+                    unreadable = "cannot read \(file.path): \(why)"
                     if problems.isNew(problem) { report(problem) }
                     break reading
                 }
@@ -319,7 +366,7 @@ final class LogPipeline {
         }
     }
 
-    private func begunAnew(_ file: TailedFile, _ source: Source, copy: FileIdentity?) {
+    private func begunAgain(_ file: TailedFile, _ source: Source, copy: FileIdentity?) {
         report("sidecar: \(file.path) was cut; reading from its start")
         if let copy {
             sentOfCopies[copy] = file.reported
@@ -327,11 +374,20 @@ final class LogPipeline {
             report(
                 "sidecar: at least \(size - file.readOffset) bytes of \(file.path) are lost for \(target): "
                     + "no uncompressed copy is beside it")
-            hasGivenUp = true
+            // The number of lines is unknown, because they are gone.
+            account.fail("\(file.path) was cut before its last \(size - file.readOffset) bytes were read")
         }
         file.restart()
         source.multiline?.forget(file: file.identity.inode)
         source.joiner.clear()
+    }
+
+    /// Drops the NUL bytes at the start of a file. They are the hole that remains if a log is truncated while its writer,
+    /// lacking `O_APPEND`, keeps its position.
+    private func skipHole(in file: TailedFile) {
+        let offset: UInt64 = file.bufferOffset
+        guard file.buffer.first == 0, offset == 0 || file.bytes(at: offset - 1, length: 1) == [0] else { return }
+        file.consume(file.buffer.firstIndex { $0 != 0 } ?? file.buffer.count, lines: 0)
     }
 
     private func takeLines(_ file: TailedFile, _ source: Source, into out: inout [UInt8]) {
@@ -365,7 +421,8 @@ final class LogPipeline {
                 message: Array(UnsafeRawBufferPointer(rebasing: bytes[text])))
         }
         if source.multiline != nil, let whole = record {
-            // A long line may have begun in the file before.
+            // If the line's offset lies beyond the current part, the line began in the previous log file. Use the start
+            // of this file then.
             let start: UInt64 = offset <= lineStart ? offset : 0
             record = source.multiline?.add(whole, file: file.identity.inode, offset: start, now: loop.now)
         }
@@ -373,6 +430,7 @@ final class LogPipeline {
     }
 
     private func encode(_ record: LogRecord, at offset: UInt64, into out: inout [UInt8]) {
+        encoded += 1
         switch target.kind {
         case .syslog: record.appendSyslog(pod: pod, to: &out)
         case .lines, .http: record.appendJSON(pod: pod, to: &out)
@@ -386,6 +444,7 @@ final class LogPipeline {
     private func arrived(_ count: Int) {
         for _ in 0..<count {
             guard let batch = inFlight.popFirst() else { break }
+            account.delivered += batch.records
             for position in batch.positions { acknowledge(position) }
         }
         onProgress?()

@@ -6,6 +6,7 @@ import Client
 import EventLoop
 import Glibc
 import Model
+import Protocol
 import Wire
 
 public final class LogSidecar: SuppliedContainer, ProgressSource {
@@ -20,18 +21,27 @@ public final class LogSidecar: SuppliedContainer, ProgressSource {
     private let graceTimer: LoopTimer
     private var eventPending = false
     private var scanNeeded = false
-    /// Names of the files that are being written. An event for one of them needs no scan, only reading.
+    /// Names of the log files that are being written. A directory event for such a file triggers only a read, without a
+    /// scan.
     private var currentNames = Set<String>()
     private var stopping: (() -> Void)?
     private var stopped = false
     private var problems = LastingProblems()
-    private var hasUnreadable: Bool = false
-    /// True once the stop has given up on the targets, and sends the rest to the cluster's log store.
+    /// Why the last scan could not read a directory.
+    private var unreadable: String?
+    /// The names of the pod's containers; nil until the node has told them.
+    private var podContainers: [String]?
+    /// Takes the lines that a TCP target has given up to the cluster's log store.
+    private var fallback: ClusterLogSink?
+    private var givenUp: [UInt8] = []
+    private static let givenUpLimit: Int = 16 << 20
+    /// True once the stopping sidecar has given up on its targets and sends the remaining lines to the cluster's log
+    /// store.
     private var isRescuing: Bool = false
     /// The sinks that wait for the names of the pod's workloads.
     private var unnamed: [HTTPLogSink] = []
-    private var nextQuestion: MonotonicTime = .zero
-    /// Gets 1 if a line has not reached a target.
+    private var nextRequest: MonotonicTime = .zero
+    /// Called with the exit code when the sidecar has stopped: 1 if a line has not reached a target, otherwise 0.
     public var onExit: ((Int32) -> Void)?
 
     /// The client for the pod's own node; nil elsewhere, such as on Kubernetes.
@@ -71,7 +81,13 @@ public final class LogSidecar: SuppliedContainer, ProgressSource {
             let checkpoints = try CheckpointFile(path: options.spool.map { "\($0)/\(name).checkpoints" })
             let sink: any LogSink
             switch target.kind {
-            case .syslog, .lines: sink = StreamLogSink(loop: loop, target: target, seed: system.next(), report: report)
+            case .syslog, .lines:
+                let stream = StreamLogSink(loop: loop, target: target, seed: system.next(), report: report)
+                if node != nil {
+                    stream.checksReading = true
+                    stream.onGivenUp = { [weak self] in self?.store($0) }
+                }
+                sink = stream
             case .cluster:
                 guard let client = node else {
                     throw CoterieError(
@@ -95,8 +111,8 @@ public final class LogSidecar: SuppliedContainer, ProgressSource {
         rescanTimer.start(every: .seconds(1)) { [weak self] in self?.scan() }
     }
 
-    /// Sends what is left, including unfinished last lines, for as long as it keeps arriving; in a pod, the grace period
-    /// sets the limit. A second call gives up at once.
+    /// Sends the remaining lines, including unfinished last lines, and waits as long as the targets keep confirming
+    /// them. In a pod, the termination grace period limits that wait. A second call gives up at once.
     public func stop(_ done: @escaping () -> Void = {}) {
         guard stopping == nil, !stopped else {
             end()
@@ -130,7 +146,8 @@ public final class LogSidecar: SuppliedContainer, ProgressSource {
         }
     }
 
-    /// Sends to the cluster's log store what a target has not got. The targets' checkpoints stay, for a sidecar that starts again.
+    /// Sends the lines that some target has not received to the cluster's log store instead. The targets' checkpoints
+    /// are left unchanged, so that a restarted sidecar can still deliver the lines.
     private func rescue() {
         let unfinished: [[FileIdentity: Checkpoint]] = pipelines.compactMap(\.unfinished)
         guard !isRescuing, let client = node, let first = unfinished.first,
@@ -156,12 +173,30 @@ public final class LogSidecar: SuppliedContainer, ProgressSource {
         finishPipelines()
     }
 
+    /// Sends records that a target has given up to the cluster's log store, unless that is a target itself.
+    private func store(_ records: [LogRecord]) {
+        guard let client = node, !options.targets.contains(where: { $0.kind == .cluster }) else { return }
+        if givenUp.count < LogSidecar.givenUpLimit {
+            for (index, record) in records.enumerated() { record.appendEntry(offset: UInt64(index), to: &givenUp) }
+        } else {
+            report(
+                "sidecar: \(records.count) lines are lost, because the cluster's log store does not take them either")
+        }
+        let sink: ClusterLogSink = fallback ?? ClusterLogSink(loop: loop, client: client, report: report)
+        fallback = sink
+        sink.onReady = { [weak self] in self?.store([]) }
+        guard sink.isReady, !givenUp.isEmpty else { return }
+        sink.send(givenUp)
+        givenUp = []
+    }
+
     private func end() {
         guard !stopped else { return }
         stopped = true
-        var isComplete: Bool = !hasUnreadable && !isRescuing
+        var isComplete: Bool = unreadable == nil && !isRescuing
         for pipeline in pipelines where !pipeline.close() { isComplete = false }
         pipelines = []
+        fallback.take()?.close()
         for (_, watcher) in watchers { watcher.close() }
         watchers = [:]
         rescanTimer.close()
@@ -173,21 +208,44 @@ public final class LogSidecar: SuppliedContainer, ProgressSource {
 
     // MARK: - The pod's node
 
-    /// If the node does not answer, records go without the workload's name until it does.
+    /// Asks the node for the names of the pod's workloads and containers. Until the node answers, records are sent
+    /// without the names of the workloads.
     private func askForWorkload() {
-        guard !unnamed.isEmpty, loop.now >= nextQuestion else { return }
-        nextQuestion = loop.now + .seconds(5)
+        let needsContainers: Bool = podContainers == nil && !options.containers.isEmpty
+        guard !unnamed.isEmpty || needsContainers, loop.now >= nextRequest else { return }
+        nextRequest = loop.now + .seconds(5)
         node?.query(.ownPod, deadline: .seconds(2)) { [weak self] result in
             guard let self else { return }
             let pod: JSONValue? = try? result.get()
             let workloads: [String] = (pod?["workloads"]?.arrayValue ?? []).compactMap(\.stringValue)
             for sink in unnamed { sink.workload = OTLP.attributes(workloads: workloads) }
-            if case .success = result { unnamed = [] }
+            guard let containers = pod?["containers"]?.arrayValue else { return }
+            unnamed = []
+            podContainers = containers.compactMap { $0["name"]?.stringValue }
+            if let missingContainer { report("sidecar: \(missingContainer)") }
         }
     }
 
-    public var hindrances: Hindrances {
-        var found: Hindrances = [:]
+    private var missingContainer: String? {
+        guard let podContainers, let name = options.containers.first(where: { !podContainers.contains($0) }) else {
+            return nil
+        }
+        return "--container \(name) names no container; the pod has \(podContainers.joined(separator: ", "))"
+    }
+
+    public var flows: [FlowAccount] {
+        var names: Set<String> = []
+        return pipelines.enumerated().map { index, pipeline in
+            var flow: FlowAccount = pipeline.flow
+            // Targets that differ only in their paths need different names.
+            if !names.insert(flow.name).inserted { flow.name += " (\(index + 1))" }
+            flow.blocker = flow.blocker ?? unreadable ?? missingContainer
+            return flow
+        }
+    }
+
+    public var activeNotices: ActiveNotices {
+        var found: ActiveNotices = [:]
         found[.cannotShip] = pipelines.lazy.compactMap(\.failure).first
         if pipelines.contains(where: \.hasLoss) { found[.lostLines] = "its log says which" }
         return found
@@ -203,7 +261,7 @@ public final class LogSidecar: SuppliedContainer, ProgressSource {
         problems.beginScan()
         let unreadable =
             search.problems() + [directoryProblem(options.logsDirectory, mode: R_OK | X_OK)].compactMap { $0 }
-        hasUnreadable = !unreadable.isEmpty
+        self.unreadable = unreadable.first
         for problem in unreadable where problems.isNew(problem) { report("sidecar: \(problem)") }
         let logs = findContainerLogs()
         currentNames = []

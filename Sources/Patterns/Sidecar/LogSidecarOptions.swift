@@ -129,7 +129,7 @@ public struct LogSidecarOptions: Sendable {
     /// `--spool-limit`: how many unsent bytes of deleted log files are held for a target that is down. Beyond this, the
     /// oldest files are given up.
     public var spoolLimit: UInt64 = 256 << 20
-    /// `--header`, and `--header-file` with one on each line.
+    /// The headers of `--header`. `headerFile` is `--header-file`, which has one header on each line.
     public var headers: [LogHeader] = []
     public var headerFile: String?
     public var tls = ClientTLSOptions()
@@ -137,7 +137,7 @@ public struct LogSidecarOptions: Sendable {
     public var attributes: [String: String] = [:]
     /// `--multiline`: a regular expression for the first line of each record. Nil makes each line a record.
     public var multiline: String?
-    /// How long ``LogSidecar/stop(_:)`` waits while nothing arrives.
+    /// ``LogSidecar/stop(_:)`` gives up when no lines have reached a target for this long.
     public var grace: TimeSpan = .seconds(5)
 
     /// Takes directories and names from the environment.
@@ -146,7 +146,8 @@ public struct LogSidecarOptions: Sendable {
         logsDirectory = environmentVariable("COTERIE_LOGS") ?? "/run/coterie/logs"
         ownContainer = environmentVariable("COTERIE_CONTAINER")
         pod = environmentVariable("COTERIE_POD") ?? environmentVariable("HOSTNAME") ?? "-"
-        // On Kubernetes, where there is no node to ask, `expand` sets it.
+        // On Kubernetes there is no node to ask for the workload, so `coterie expand` sets `COTERIE_WORKLOAD` in the
+        // manifest.
         attributes.merge(OTLP.attributes(workloads: environmentVariable("COTERIE_WORKLOAD").map { [$0] } ?? [])) { $1 }
         attributes["k8s.node.name"] = environmentVariable("COTERIE_NODE")
     }

@@ -12,18 +12,19 @@ protocol LogSink: AnyObject {
     var isReady: Bool { get }
     /// Called when `isReady` has become true.
     var onReady: (() -> Void)? { get set }
-    /// Called when more batches have arrived, with their number, in which owed ones do not count.
+    /// Called with the number of batches that have newly arrived, not counting those that the sink resent by itself.
     /// Batches arrive in the order in which they were sent.
     var onArrived: ((Int) -> Void)? { get set }
     /// Called when all batches that have not arrived are lost, and must be sent again.
     var onLost: (() -> Void)? { get set }
     /// The size of the batches that suit the sink.
     var batchBytes: Int { get }
-    /// True while a server that has not failed works on a request, which has a deadline of its own.
+    /// True while a request is open and the server has not failed so far. A stopping sidecar keeps waiting then,
+    /// because the request has a deadline of its own.
     var isAwaitingAnswer: Bool { get }
-    /// True if the server has refused records for good.
-    var hasDropped: Bool { get }
-    /// True while the sink has batches to send again that it has reported as arrived.
+    /// How many of the records that were reported as arrived the server will never have, and why the last of them.
+    var dropped: (count: Int, why: String)? { get }
+    /// True while the sink must resend batches that it has already reported as arrived, because a connection broke.
     var owesBatches: Bool { get }
     /// Why batches do not arrive at present; nil if they do.
     var failure: String? { get }
@@ -33,16 +34,18 @@ protocol LogSink: AnyObject {
 }
 
 extension LogSink {
-    /// With one batch in flight, its size and the round trip limit the throughput. Servers commonly accept 1 MiB.
+    /// The default batch size. With one batch in flight, throughput is the batch size divided by the round trip, so
+    /// batches should be large. Servers commonly accept up to 1 MiB.
     var batchBytes: Int { 512 << 10 }
     var isAwaitingAnswer: Bool { false }
-    var hasDropped: Bool { false }
+    var dropped: (count: Int, why: String)? { nil }
     var owesBatches: Bool { false }
 }
 
-/// Sends syslog messages or JSON lines over TCP. Neither protocol has replies, so the sink must rely on what TCP knows:
-/// a batch has arrived when the server's kernel has acknowledged its bytes (SIOCOUTQ), and the server's receive window
-/// is wide again. That does not prove that its process has read them, so the last batches are sent again after a break.
+/// Sends syslog messages or JSON lines over TCP. Neither protocol has replies, so the sink must rely on what TCP knows.
+/// A batch has arrived when the server's kernel has acknowledged its bytes (SIOCOUTQ), and the server's receive window
+/// has returned to its full size. That does not prove that the server's process has read the bytes, so the last batches
+/// are sent again after a broken connection.
 final class StreamLogSink: LogSink {
     private let loop: EventLoop
     private let target: LogTarget
@@ -55,14 +58,18 @@ final class StreamLogSink: LogSink {
     private var closed = false
     /// Why there is no connection; nil before the first failure, and while there is one.
     private var downReason: String?
-    /// Bytes written to this connection, bytes that have arrived, and the end of each batch that has not arrived. The batch is
-    /// nil for one that `resend` owes.
+    /// The bytes written to this connection, and the bytes that have arrived. `ends` has an element for each batch in
+    /// flight: the byte count at which the batch ends, and a copy for resending. The copy is nil for a batch that is
+    /// already being resent, because `resend` still holds that batch.
     private var written: UInt64 = 0
     private var arrivedBytes: UInt64 = 0
     private var ends = FIFO<(end: UInt64, batch: ResendWindow.Batch?)>()
     private var resend = ResendWindow()
     private var connectedAt: MonotonicTime = .zero
-    private(set) var hasDropped: Bool = false
+    private(set) var dropped: (count: Int, why: String)?
+    private var readCheck: ReadCheck?
+    /// Since when a batch has been in flight while none has arrived.
+    private var awaitedSince: MonotonicTime = .zero
     private var lastWrite: MonotonicTime
     private var widestWindow = 0
 
@@ -73,6 +80,10 @@ final class StreamLogSink: LogSink {
     var onReady: (() -> Void)?
     var onArrived: ((Int) -> Void)?
     var onLost: (() -> Void)?
+    /// Called with the records that are given up.
+    var onGivenUp: (([LogRecord]) -> Void)?
+    /// Whether to open test connections to the server. See ``ReadCheck``.
+    var checksReading: Bool = false
 
     init(loop: EventLoop, target: LogTarget, seed: UInt64, report: @escaping Report) {
         self.loop = loop
@@ -92,11 +103,14 @@ final class StreamLogSink: LogSink {
     var owesBatches: Bool { !resend.owed.isEmpty }
 
     var failure: String? {
-        downReason ?? (!ends.isEmpty && loop.now - lastWrite > .seconds(30) ? "it does not read" : nil)
+        if let downReason { return downReason }
+        if !ends.isEmpty, loop.now - awaitedSince > .seconds(30) { return "it does not read" }
+        return readCheck?.hasFailed == true ? "it does not read, and leaves empty test connections open" : nil
     }
 
     func send(_ batch: [UInt8]) {
-        // The copy lacks the spare capacity of the pipeline's buffer.
+        // Keep an exact-size copy for resending, because the pipeline's buffer has spare capacity that would waste
+        // memory.
         write(batch, keeping: ResendWindow.Batch(bytes: batch.withUnsafeBufferPointer { Array($0) }, sent: loop.now))
         poll()
     }
@@ -104,7 +118,9 @@ final class StreamLogSink: LogSink {
     private func write(_ bytes: [UInt8], keeping batch: ResendWindow.Batch?) {
         guard let stream else { return }
         written += UInt64(bytes.count)
+        if ends.isEmpty { awaitedSince = loop.now }
         ends.append((written, batch))
+        readCheck?.request()
         lastWrite = loop.now
         stream.write(bytes)
     }
@@ -115,6 +131,7 @@ final class StreamLogSink: LogSink {
         onArrived = nil
         onLost = nil
         timer.close()
+        readCheck.take()?.close()
         attempt?.cancel()
         attempt = nil
         stream?.close()
@@ -141,6 +158,9 @@ final class StreamLogSink: LogSink {
         ends = FIFO()
         widestWindow = 0
         connectedAt = loop.now
+        if checksReading, readCheck == nil {
+            readCheck = ReadCheck(loop: loop, server: target.endpoint) { [weak self] in self?.renew() ?? false }
+        }
         stream.onBytes = { _ in }
         stream.onEnd = { [weak self] in
             self?.poll()
@@ -159,15 +179,38 @@ final class StreamLogSink: LogSink {
         onReady?()
     }
 
+    /// Closes the connection in order, and opens another. The server can still read what it has not, so nothing is
+    /// resent that has arrived.
+    private func renew() -> Bool {
+        guard stream?.queuedBytes == 0 else { return false }
+        stream.take()?.close()
+        ends = FIFO()
+        onLost?()
+        connect()
+        return true
+    }
+
     private func broke(_ why: String, wasReset: Bool) {
         guard stream != nil else { return }
         stream?.close()
         stream = nil
         ends = FIFO()
-        let givenUp: Int = resend.broke(wasReset: wasReset, life: loop.now - connectedAt, now: loop.now)
-        if givenUp > 0 {
-            hasDropped = true
-            report("sidecar: \(givenUp) bytes of logs may be lost for \(target): it resets each connection at once")
+        readCheck.take()?.close()
+        let givenUp: [UInt8] = resend.broke(wasReset: wasReset, life: loop.now - connectedAt, now: loop.now)
+            .flatMap(\.bytes)
+        if !givenUp.isEmpty {
+            let records: [LogRecord] = LogRecord.records(in: givenUp, isSyslog: target.kind == .syslog)
+            let cause: String = "it resets each connection at once"
+            let place: String = onGivenUp == nil ? "" : "; read them with coterie logs --stored"
+            dropped = ((dropped?.count ?? 0) + records.count, cause + place)
+            report("sidecar: \(givenUp.count) bytes of logs may be lost for \(target): \(cause)\(place)")
+            onGivenUp?(records)
+        }
+        let spent: [UInt8] = resend.takeSpent().flatMap(\.bytes)
+        if !spent.isEmpty {
+            let place: String = onGivenUp == nil ? "" : "; if it lacks them, read them with coterie logs --stored"
+            report("sidecar: \(spent.count) bytes of logs are not repeated again for \(target)\(place)")
+            onGivenUp?(LogRecord.records(in: spent, isSyslog: target.kind == .syslog))
         }
         onLost?()
         retry(why)
@@ -191,24 +234,29 @@ final class StreamLogSink: LogSink {
             widestWindow = max(widestWindow, window)
             unread = widestWindow - window
         }
-        // The server may also have other reasons for a smaller window. So bytes that were acknowledged two seconds ago
-        // count as read.
-        if loop.now - lastWrite > .seconds(2) { unread = 0 }
+        // A shrunken receive window suggests unread bytes, but the server may also shrink it for other reasons. So half
+        // a second after the last write, all acknowledged bytes count as read. That must be well before a load balancer
+        // resets an idle connection, because only the repeats of batches that have arrived are limited.
+        if loop.now - lastWrite > .milliseconds(500) { unread = 0 }
         let open = UInt64(stream.queuedBytes + Int(unacknowledged) + unread)
         arrivedBytes = max(arrivedBytes, written > open ? written - open : 0)
         var arrived = 0
         let awaited: Int = ends.count
         while let (end, batch) = ends.first, end <= arrivedBytes {
             ends.popFirst()
-            if let batch {
+            if var batch {
+                batch.sent = loop.now
                 resend.arrived(batch, window: widestWindow)
                 arrived += 1
             } else {
-                resend.owedArrived(sent: connectedAt, window: widestWindow)
+                resend.owedArrived(sent: loop.now, window: widestWindow)
             }
         }
         if arrived > 0 { backOff.reset() }
-        if ends.count < awaited { onArrived?(arrived) }
+        if ends.count < awaited {
+            awaitedSince = loop.now
+            onArrived?(arrived)
+        }
         if !ends.isEmpty { timer.start(after: .milliseconds(20)) { [weak self] in self?.poll() } }
         if !before && isReady { onReady?() }
     }

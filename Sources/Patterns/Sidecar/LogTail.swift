@@ -1,10 +1,10 @@
-// The end of the logs of a pod that has stopped, which its node keeps without a sidecar.
+// Reads the last lines of a stopped pod's logs, so that its node can store them even if the pod has no log sidecar.
 import Glibc
 import PatternKit
 
 /// Holds the files open, so that the pod's directory may be removed before they are read.
 public final class LogTail: Sendable {
-    /// For each container.
+    /// The most bytes that are read from the end of each container's log.
     static let bytes = 4 << 20
 
     private struct File {
@@ -35,7 +35,8 @@ public final class LogTail: Sendable {
 
     deinit { for file in files { close(file.descriptor) } }
 
-    /// The lines, encoded as a sidecar would send them, so that the store recognizes those that it has. Blocks.
+    /// Reads the lines, which blocks. They are encoded exactly as a log sidecar would send them, so that the cluster's
+    /// log store can discard the lines that it already has.
     public func entries() -> [UInt8] {
         var (out, joiner): ([UInt8], CRIJoiner) = ([], CRIJoiner())
         for (number, file) in files.enumerated() {

@@ -1,12 +1,13 @@
 // `--multiline REGEX`: joins the lines of one container or file into records, such as a message and its stack trace. No I/O.
 import Model
 
-/// A line that the expression matches begins a record, and any other continues the open record of its stream. Without one,
-/// it is a record of its own.
+/// Joins lines into records. A line that the regular expression matches begins a record, and any other line continues
+/// the open record of its stream. If no record is open, such a line becomes a record by itself.
 struct MultilineJoiner {
     private struct Open {
         var record: LogRecord
-        /// The offset of its first line in each file that it spans. A checkpoint must not pass these.
+        /// The offset of the record's first line in each file that the record spans. A checkpoint must not pass these
+        /// offsets.
         var starts: [UInt64: UInt64]
         let begun: MonotonicTime
         var grown: MonotonicTime
@@ -48,7 +49,8 @@ struct MultilineJoiner {
 
     func firstOpen(in file: UInt64) -> UInt64? { open.compactMap { $0.starts[file] }.min() }
 
-    /// Removes the records that are complete because nothing follows, or because of their age. Call it only at the end of the files.
+    /// Removes and returns the records that are complete because no line has followed for `pause`, or because they have
+    /// reached `longestAge`. Call it only after the files have been read to their end.
     mutating func takeComplete(now: MonotonicTime, isFinishing: Bool) -> [LogRecord] {
         func isComplete(_ record: Open) -> Bool {
             isFinishing || now - record.grown >= MultilineJoiner.pause
@@ -58,7 +60,7 @@ struct MultilineJoiner {
         return open.filter(isComplete).map(\.record)
     }
 
-    /// The file has new content, in which the records' offsets mean nothing.
+    /// Forgets the open records' offsets in a file, because the file has been rewritten.
     mutating func forget(file: UInt64) { for index in open.indices { open[index].starts[file] = nil } }
 
     mutating func clear() { open = [] }

@@ -3,8 +3,9 @@ import Model
 import Wire
 
 enum OTLP {
-    /// Appends a line of a batch: the container's name as the content of a JSON string, a tab, and the record. Any run
-    /// of such lines can become a request.
+    /// Appends a record to a batch, in an intermediate form of one line: the container's name with JSON escapes, a tab,
+    /// and the record as JSON. ``request(_:attributes:)`` can turn any range of such lines into a request, so a batch
+    /// can be split.
     static func append(_ record: LogRecord, to out: inout [UInt8]) {
         appendJSONString(record.container.utf8, to: &out)
         let time = LogTime.nanoseconds(record.time) ?? 0
@@ -29,7 +30,8 @@ enum OTLP {
         out.append(contentsOf: "\"}}".utf8)
     }
 
-    /// An `ExportLogsServiceRequest` on one line. Each container is a resource, with these attributes besides its name.
+    /// Builds an `ExportLogsServiceRequest` on one line. Each container becomes an OTLP resource, which has the
+    /// container's name and `attributes`.
     static func request(_ lines: ArraySlice<ArraySlice<UInt8>>, attributes: [String: String]) -> [UInt8] {
         var out = Array("{\"resourceLogs\":[".utf8)
         var container: ArraySlice<UInt8>?
@@ -57,7 +59,8 @@ enum OTLP {
         return out
     }
 
-    /// The resource attributes for a pod's workloads, such as `job/nightly-1` and `cronjob/nightly`, outermost last.
+    /// The resource attributes for a pod's workloads. `workloads` lists the pod's direct owner first, for example
+    /// `job/nightly-1` and then `cronjob/nightly`.
     static func attributes(workloads: [String]) -> [String: String] {
         var attributes: [String: String] = [:]
         for workload in workloads {

@@ -12,7 +12,7 @@ final class CommandLauncher: JobLauncher {
     private let report: Report
     private var hasWarned = false
 
-    /// `mark` is the worker's: see ``ProcessTree/variable``.
+    /// `mark` is the random text that identifies the processes of this worker; see ``ProcessTree/variable``.
     init(loop: EventLoop, options: WorkerOptions, mark: String, report: @escaping Report) {
         self.loop = loop
         self.options = options
@@ -26,19 +26,26 @@ final class CommandLauncher: JobLauncher {
         var child: ChildCommand?
         var errors: CommandErrors?
         let memory: MemoryWatch = MemoryWatch()
+        let report: Report
 
-        init(scratch: String, mark: String) {
+        init(scratch: String, mark: String, report: @escaping Report) {
+            self.report = report
             self.scratch = scratch
             self.mark = mark
         }
 
         var tree: ProcessTree { ProcessTree(leader: child?.processID ?? -1, mark: mark) }
         func signal(_ number: Int32) { child?.signal(number) }
-        func discard() { removeScratch(scratch) }
+
+        func discard() {
+            guard let failure = removeRecursively(scratch) else { return }
+            report("worker: \(failure); remove the scratch directory \(scratch) by hand")
+        }
     }
 
     func launch(_ job: ReservedJob, ended: @escaping (JobExit) -> Void) throws(CoterieError) -> any JobProcess {
-        let process = Process(scratch: try makeScratch(in: options.scratch), mark: "\(mark)/\(job.lease)")
+        let process = Process(
+            scratch: try makeScratch(in: options.scratch), mark: "\(mark)/\(job.lease)", report: report)
         do throws(CoterieError) {
             let path = process.scratch + "/item"
             let item = try writeItem(path, job.body)
@@ -70,12 +77,12 @@ final class CommandLauncher: JobLauncher {
         // Processes that the command left in its session must not continue without a lease.
         process.child?.kill()
         var exit = JobExit(code: code, standardError: process.errors?.finish() ?? [])
-        exit.mishap = process.memory.mishap(code: code)
+        exit.abnormalEnd = process.memory.abnormalEnd(code: code)
         guard code == 0 else { return exit }
         let path = process.scratch + "/" + CommandLauncher.resultName
         if access(path, F_OK) == 0 { exit.result = readPrefix(ofFile: path, limit: QueueLimits.resultBytes + 1) }
         if exit.result.count > QueueLimits.resultBytes {
-            exit.mishap = .hopeless("its result is larger than \(QueueLimits.resultBytes) bytes")
+            exit.abnormalEnd = .hopeless("its result is larger than \(QueueLimits.resultBytes) bytes")
         }
         if !hasWarned, options.directory == nil,
             let name = directoryEntries(process.scratch).first(where: {

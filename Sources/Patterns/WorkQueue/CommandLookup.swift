@@ -1,10 +1,12 @@
-// Commands run in another directory than the one in which they were typed. This finds their scripts all the same.
+// A job's command runs in a different directory from the one in which the user typed it. This file makes relative
+// script paths absolute, so that they still work.
 import Glibc
 
 private let interpreters: Set<Substring> = ["sh", "bash", "dash", "zsh", "python", "node", "ruby", "perl", "php"]
 
-/// Makes the program's path absolute, or that of an interpreter's script, if it names a file in `directory`. A single
-/// word is a line for the shell, of which only the plain words at the beginning are considered.
+/// Makes the path of the program absolute if it names a file in `directory`. If the program is an interpreter, does the
+/// same for its script: `python job.py` becomes `python DIRECTORY/job.py`. A command of one element is a shell line,
+/// and is examined only up to its first operator, such as `|` or `;`.
 func anchored(_ command: [String], in directory: String) -> [String] {
     let isLine = command.count == 1
     let words: [Substring] =

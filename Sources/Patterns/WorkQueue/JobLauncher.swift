@@ -1,5 +1,5 @@
-// The two ways to run a job have this in common: `CommandLauncher` starts a process for each, and `StreamLauncher` feeds
-// long-lived ones.
+// The interface of the two ways to run a job: `CommandLauncher` starts a process for each job, and `StreamLauncher`
+// feeds jobs to long-lived processes.
 import Glibc
 import Model
 import PatternKit
@@ -8,7 +8,7 @@ import Queues
 protocol JobLauncher: AnyObject {
     /// `ended` is called once, and never during this call.
     func launch(_ job: ReservedJob, ended: @escaping (JobExit) -> Void) throws(CoterieError) -> any JobProcess
-    /// No job runs, and none will.
+    /// Shuts the launcher down. Call this only when no job runs and none will be launched.
     func close(_ done: @escaping () -> Void)
 }
 
@@ -17,14 +17,14 @@ protocol JobProcess: AnyObject {
     var tree: ProcessTree { get }
     /// Signals its process group.
     func signal(_ number: Int32)
-    /// The job has ended and its outcome is reported: removes what is left of it.
+    /// Removes the job's temporary files. Called after the job has ended and its outcome is reported.
     func discard()
 }
 
 struct JobExit {
     /// An end that the exit code does not describe.
-    enum Mishap {
-        /// No job would fare better.
+    enum AbnormalEnd {
+        /// The worker's command is set up wrongly, so every job would fail in the same way.
         case misconfigured(String)
         /// The job has failed, and may be tried again.
         case failed(String, cause: Cause = .other)
@@ -37,13 +37,14 @@ struct JobExit {
     var code: Int32
     var standardError: [UInt8] = []
     var result: [UInt8] = []
-    var mishap: Mishap?
+    var abnormalEnd: AbnormalEnd?
 }
 
 extension MemoryWatch {
-    /// Nil unless a command that ended with this code ran out of memory. Other codes do not count, because the jobs of a worker
-    /// share its control group.
-    func mishap(code: Int32) -> JobExit.Mishap? {
+    /// Returns an out-of-memory failure if the command ended by SIGKILL and the kernel has killed a process for lack of
+    /// memory; otherwise nil. The exit code must be checked too: all jobs of a worker share one control group, so the
+    /// killed process may belong to another job.
+    func abnormalEnd(code: Int32) -> JobExit.AbnormalEnd? {
         guard code == 128 + SIGKILL, hasKilled else { return nil }
         return .failed(
             "the command ran out of memory and was killed (\(code)); raise the memory limit or lower the concurrency",

@@ -1,4 +1,5 @@
-// One reservation at a worker: waits until the command may run, runs it, and reports the outcome to the queue.
+// Handles one job (also called an item) that a worker has reserved: waits until the command may run, runs it, and
+// reports the outcome to the queue. The reservation is a lease, which must be renewed meanwhile.
 import Client
 import EventLoop
 import Glibc
@@ -8,7 +9,8 @@ import Queues
 
 final class JobRun {
     enum Stage {
-        /// The reservation is not confirmed yet, or the job must run apart and others still run.
+        /// The reservation is not confirmed yet, or the job must run alone (it may have crashed a worker) and other
+        /// jobs still run.
         case waiting
         case running
         /// The command could not start, and it is not known yet whether the job is to blame.
@@ -16,17 +18,18 @@ final class JobRun {
         case reporting
     }
 
-    /// A command that has run this long has started.
+    /// A command that has run this long counts as having started successfully.
     private static let startTime = TimeSpan.seconds(5)
-    /// How many seconds a doubtful job waits for the commands of other jobs.
+    /// How many seconds a job stays in the `doubtful` stage while other jobs' commands run. Their outcomes show whether
+    /// the command can start at all.
     private static let doubtSeconds = 10
 
     private unowned let worker: Worker
     let job: ReservedJob
     private(set) var stage = Stage.waiting
     private var process: (any JobProcess)?
-    private let keeper: ReservationKeeper
-    /// For the next step of the present stage.
+    private let controller: ReservationRenewer
+    /// The timer for the next step of the current stage.
     private let timer: LoopTimer
     private var limitTimer: LoopTimer?
     private var launchedAt = MonotonicTime.zero
@@ -40,16 +43,16 @@ final class JobRun {
     init(_ worker: Worker, _ job: ReservedJob, asked: MonotonicTime) {
         self.worker = worker
         self.job = job
-        keeper = ReservationKeeper(loop: worker.loop, service: worker.service, job: job, asked: asked)
+        controller = ReservationRenewer(loop: worker.loop, service: worker.service, job: job, asked: asked)
         timer = LoopTimer(loop: worker.loop)
     }
 
-    /// Whether it takes one of the worker's places.
+    /// Whether this run counts against the worker's concurrency limit.
     var isActive: Bool { stage == .waiting || stage == .running }
 
-    func start() { keeper.start { [weak self] in self?.obey($0) } }
+    func start() { controller.start { [weak self] in self?.obey($0) } }
 
-    private func obey(_ order: ReservationKeeper.Order) {
+    private func obey(_ order: ReservationRenewer.Order) {
         switch order {
         case .run(let window):
             if stage == .waiting, worker.isStopping { return giveBack() }
@@ -121,7 +124,7 @@ final class JobRun {
         timer.start(after: .seconds(2)) { [weak self] in self?.process?.signal(SIGKILL) }
     }
 
-    /// The worker's grace period is over. A second call kills the command.
+    /// Ends the command because the worker's grace period is over. A second call kills the command at once.
     func hasten() {
         guard stage == .running else { return }
         if isEnded || isOverTime { return process?.signal(SIGKILL) ?? () }
@@ -152,7 +155,7 @@ final class JobRun {
             return fail(failure("the command exceeded the time limit of \(limit)"), .release)
         }
         let ending = "the command ended with \(exit.code)"
-        switch exit.mishap {
+        switch exit.abnormalEnd {
         case nil where exit.code == 0:
             let hasResult = worker.hasLevel2 && !exit.result.isEmpty
             tell(
@@ -185,14 +188,15 @@ final class JobRun {
         }
     }
 
-    /// Buries a doubtful job.
+    /// Buries a job whose command could not start, because the job itself is now taken to be the cause.
     func blame() {
         if stage == .doubtful, let failure { fail(failure, .bury) }
     }
 
     // MARK: - The outcome
 
-    /// Returns the item without blaming it. Below feature level 2 that counts as an attempt all the same.
+    /// Returns the item to the queue without recording a failure. A cluster below feature level 2 lacks the command for
+    /// that, so the item is released instead, which counts as an attempt.
     func giveBack(after delay: TimeSpan = .zero) {
         let delay = UInt64(clamping: delay.milliseconds)
         tell(
@@ -213,7 +217,8 @@ final class JobRun {
         }
     }
 
-    /// The place is free at once, so that the outcome and the next reserve share a log entry.
+    /// Reports the job's outcome to the queue. The worker reserves the next job at once, so that the outcome and the
+    /// reserve request share one entry of the replicated log.
     private func tell(_ command: QueueCommand, _ verdict: WorkerOptions.Verdict) {
         stage = .reporting
         timer.stop()
@@ -252,7 +257,7 @@ final class JobRun {
 
     private func finish() {
         stage = .reporting
-        keeper.close()
+        controller.close()
         timer.close()
         limitTimer?.close()
         process?.discard()

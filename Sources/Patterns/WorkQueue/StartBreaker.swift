@@ -1,12 +1,13 @@
 // Decides who is to blame when a command cannot start (exit code 126 or 127): the job, or the worker's command line.
-// A circuit breaker: after several different jobs in a row it opens, and the worker tries one job now and then.
+// This is a circuit breaker. It opens when several different jobs in a row could not start, and the worker then tries
+// only one job from time to time.
 import Model
 
 struct StartBreaker {
     enum Blame {
-        /// Other jobs have started since this one first failed.
+        /// The job is at fault, because other jobs have started since it first failed.
         case job
-        /// The next jobs will tell.
+        /// The cause is not known until more jobs have been tried.
         case unknown
         case worker
     }
@@ -15,14 +16,15 @@ struct StartBreaker {
     private static let longestPause = TimeSpan.seconds(10)
     private static let remembered = 4_096
 
-    /// The jobs that could not start since one last could, and when the first of them failed.
+    /// The jobs that could not start since the last successful start, and when the first of them failed.
     private var failed: Set<UInt64> = []
     private var since = MonotonicTime.zero
     private var failedEarlier: Set<UInt64> = []
     private var lastPause = TimeSpan.zero
     private(set) var isOpen = false
 
-    /// `isCertain`: the failure cannot depend on the job.
+    /// Records that a job's command could not start, and returns who is to blame. `isCertain` means that the failure
+    /// cannot depend on the job.
     mutating func couldNotStart(_ id: UInt64, isCertain: Bool, now: MonotonicTime) -> Blame {
         if !isCertain, !isOpen, failedEarlier.remove(id) != nil { return .job }
         if failed.isEmpty { since = now }
@@ -31,13 +33,16 @@ struct StartBreaker {
         return isOpen ? .worker : .unknown
     }
 
-    /// A command that was launched at this time has started. Returns whether that clears the worker.
+    /// Records the successful start of a command that was launched at `time`. Returns true if that shows that the
+    /// worker's command line did not cause the recent failures.
     mutating func started(at time: MonotonicTime) -> Bool {
         // A command from before the failures proves nothing: its script may have been removed since.
         guard !failed.isEmpty, time + .seconds(1) >= since else { return false }
         if failedEarlier.count > StartBreaker.remembered { failedEarlier = [] }
         failedEarlier.formUnion(failed)
-        (failed, lastPause, isOpen) = ([], .zero, false)
+        failed = []
+        lastPause = .zero
+        isOpen = false
         return true
     }
 
@@ -46,6 +51,7 @@ struct StartBreaker {
         return lastPause
     }
 
-    /// How long a job stays away that was given back, so that the next try gets another one.
+    /// The delay for a job that is returned to the queue. It outlasts the worker's pause, so that the next try gets a
+    /// different job.
     var jobDelay: TimeSpan { lastPause * 2 }
 }

@@ -1,5 +1,6 @@
-// Feeds jobs to long-lived commands, by the protocol of stream leaves. Each command has one job at a time, so that a crash or
-// a time limit blames exactly one. An answer completes the job and is its result; a command fails a job by exiting.
+// Feeds jobs to long-lived commands, over their standard input and output (see `StreamProcess`). Each command has one
+// job at a time, so that a crash or a time limit blames exactly one. An answer completes the job and is its result; a
+// command fails a job by exiting.
 import EventLoop
 import Glibc
 import Model
@@ -36,7 +37,7 @@ final class StreamLauncher: JobLauncher {
         let child: StreamProcess
         let tree: ProcessTree
         let scratch: String?
-        /// Nil while the command is idle.
+        /// The callback for the end of the current job; nil while the command is idle.
         var ended: ((JobExit) -> Void)?
         var errors = OutputTail(limit: QueueLimits.standardErrorBytes)
         var hasAnswered = false
@@ -71,7 +72,8 @@ final class StreamLauncher: JobLauncher {
             command = try start()
         }
         if command.hasAnswered { command.errors = OutputTail(limit: QueueLimits.standardErrorBytes) }
-        // An empty request has no lines, and would be answered without the command.
+        // Send an empty body as one empty line. A request without lines would count as answered without reaching the
+        // command.
         try command.child.send(job.id, framing != .frames && job.body.isEmpty ? [10] : job.body)
         command.ended = ended
         return command
@@ -81,9 +83,9 @@ final class StreamLauncher: JobLauncher {
         started += 1
         let mark = "\(mark)/stream\(started)"
         let scratch = options.directory == nil ? try makeScratch(in: options.scratch) : nil
-        let memory: MemoryWatch = MemoryWatch()
+        let memory = MemoryWatch()
         var environment: [String: String] = ["COTERIE_NODE": options.node, ProcessTree.variable: mark]
-        // With several tubes, the name would differ from job to job.
+        // Set the tube's name only if there is one tube. With several, the name would differ from job to job.
         if options.tubes.count == 1 { environment["COTERIE_TUBE"] = options.tubes[0] }
         let child: StreamProcess
         do throws(CoterieError) {
@@ -95,7 +97,7 @@ final class StreamLauncher: JobLauncher {
             process.parentDeathSignal = SIGKILL
             child = try StreamProcess(loop: loop, options: process, framing: framing, sizeLimit: QueueLimits.bodyBytes)
         } catch {
-            if let scratch { removeScratch(scratch) }
+            if let scratch { removeRecursively(scratch) }
             throw error
         }
         let command = Command(child, mark: mark, scratch: scratch)
@@ -109,7 +111,8 @@ final class StreamLauncher: JobLauncher {
             command.end(
                 JobExit(
                     code: 0, result: answer,
-                    mishap: isTooLarge ? .hopeless("its result is larger than \(QueueLimits.resultBytes) bytes") : nil))
+                    abnormalEnd: isTooLarge
+                        ? .hopeless("its result is larger than \(QueueLimits.resultBytes) bytes") : nil))
         }
         child.onStall = { error in
             command.stall = error
@@ -122,20 +125,21 @@ final class StreamLauncher: JobLauncher {
 
     private func exited(_ command: Command, _ exit: StreamProcess.Exit, _ memory: MemoryWatch) {
         commands.removeAll { $0 === command }
-        if let scratch = command.scratch { removeScratch(scratch) }
+        if let scratch = command.scratch { removeRecursively(scratch) }
         var end = JobExit(code: exit.status.shellCode, standardError: command.errors.bytes)
-        if command.stall == nil, let mishap = memory.mishap(code: end.code) {
-            end.mishap = mishap
+        if command.stall == nil, let abnormalEnd = memory.abnormalEnd(code: end.code) {
+            end.abnormalEnd = abnormalEnd
         } else if let error = command.stall ?? exit.fault {
-            // The error may quote the command's output. Reasons are public, standard error is not.
+            // The error may quote the command's output, which can be confidential. So add it to the job's standard
+            // error, to which access is restricted, and not to the failure's reason, which is public.
             let text = Array("\(error)\n".utf8)
             end.standardError += text
             _ = writeAll(2, text)
             let reason = "the command broke the stream protocol"
-            end.mishap = command.hasAnswered ? .failed(reason) : .misconfigured(reason)
+            end.abnormalEnd = command.hasAnswered ? .failed(reason) : .misconfigured(reason)
         } else if end.code == 0 {
-            // A command may retire after some jobs.
-            end.mishap = command.hasAnswered ? .untouched : .failed("the command exited without an answer")
+            // A command may exit normally after it has answered some jobs. Its current job then has not failed.
+            end.abnormalEnd = command.hasAnswered ? .untouched : .failed("the command exited without an answer")
         }
         command.end(end)
         closeIfDone()

@@ -9,11 +9,12 @@ import Client
 import EventLoop
 import Glibc
 import Model
+import Protocol
 import Queues
 
 public final class Worker: SuppliedContainer, ProgressSource {
-    /// After the grace period, the time for ending the commands and reporting their outcomes. Without this limit, a worker whose
-    /// cluster is gone would never stop.
+    /// After the grace period, the worker gets this much time to end its commands and report their outcomes. Without
+    /// this limit, a worker whose cluster is gone would never stop.
     private static let lastReportTime = TimeSpan.seconds(5)
     /// How often a worker asks again whether the cluster has reached feature level 2.
     private static let levelInterval = TimeSpan.seconds(30)
@@ -23,10 +24,11 @@ public final class Worker: SuppliedContainer, ProgressSource {
     let service: any QueueService
     let report: Report
     let launcher: any JobLauncher
-    /// By lease token: a job can return while the outcome of its last run is still unconfirmed.
+    /// The reserved jobs, by lease token. The job id would not do, because a job can be reserved again while the
+    /// outcome of its last run is still unconfirmed.
     private var runs: [UInt64: JobRun] = [:]
     private let holder: UInt64
-    /// Carried by all commands, so that the guard finds their processes.
+    /// A random text in the environment of all commands, by which the guard (a watchdog process) finds their processes.
     private let mark: String
     private(set) var watchdog: WorkerWatchdog?
     private let timer: LoopTimer
@@ -36,11 +38,12 @@ public final class Worker: SuppliedContainer, ProgressSource {
     private var isAsking = false
     private var isReserveScheduled = false
     private var breaker = StartBreaker()
-    /// What opened the breaker last.
+    /// The failure that last opened `breaker`, for the pod's status.
     private var startFailure: String = ""
     /// Runs while the worker takes no items because its command cannot start.
     private let pauseTimer: LoopTimer
-    /// Whether the cluster keeps failures and results, and takes items back without counting an attempt.
+    /// Whether the cluster has reached feature level 2. From that level on, it stores failures and results, and takes
+    /// items back without counting an attempt.
     private(set) var hasLevel2 = false
     private(set) var sendsCauses: Bool = false
     private var nextLevelCheck = MonotonicTime.zero
@@ -65,7 +68,8 @@ public final class Worker: SuppliedContainer, ProgressSource {
         self.report = report
         var system = SystemRandomNumberGenerator()
         generator = SeededGenerator(seed: system.next())
-        // Odd numbers are those that no agent gives (`ConnectionHolders`).
+        // Choose an odd holder id. The ids that agents assign to their connections are even (`ConnectionHolders`), so
+        // the two cannot collide.
         holder = options.holder ?? system.next() | 1
         mark = String(generator.next(), radix: 16) + String(generator.next(), radix: 16)
         timer = LoopTimer(loop: loop)
@@ -99,15 +103,26 @@ public final class Worker: SuppliedContainer, ProgressSource {
         reserve()
     }
 
-    /// The cluster itself sees a job that runs too long or keeps failing, also with workers that are not ours.
-    public var hindrances: Hindrances {
+    /// Reports only problems of the worker itself. The cluster detects jobs that run too long or keep failing, which
+    /// also works for third-party workers.
+    public var activeNotices: ActiveNotices {
         if breaker.isOpen { return [.cannotWork: "the command does not start: \(startFailure)"] }
         return outage.error(now: loop.now).map { [.cannotWork: $0.message] } ?? [:]
     }
 
+    /// A job that was given back counts as failed here, and is taken again.
+    public var flows: [FlowAccount] {
+        var account = FlowAccount(options.tubes.joined(separator: ","), unit: "jobs", policy: .backlogOnly)
+        account.delivered = Int(deleted)
+        account.failed = Int(released + buried)
+        account.waiting = runs.count
+        return [account]
+    }
+
     // MARK: - Taking items
 
-    /// Reserves at the end of this turn of the loop, for all places that became free in it.
+    /// Sends one reserve request at the end of this turn of the event loop, for all capacity that became free during
+    /// the turn.
     func reserveSoon() {
         guard !isReserveScheduled else { return }
         isReserveScheduled = true
@@ -120,7 +135,8 @@ public final class Worker: SuppliedContainer, ProgressSource {
     private var freePlaces: Int {
         let active = runs.values.filter(\.isActive)
         guard !pauseTimer.isActive, !active.contains(where: \.job.isSuspect) else { return 0 }
-        // Outcomes that the queue has not confirmed take no place, but must not pile up.
+        // A finished run stays in `runs` until the queue confirms its outcome. Such runs do not count against the
+        // concurrency, so limit the total number of runs separately.
         let room = 2 * options.concurrency + StartBreaker.streak - runs.count
         return min((breaker.isOpen ? 1 : options.concurrency) - active.count, room)
     }
@@ -133,10 +149,13 @@ public final class Worker: SuppliedContainer, ProgressSource {
         reserveFromAll(count: free)
     }
 
-    /// Asks for one more tube at a time, without waiting. The earlier tubes are named too: they were empty a moment ago.
+    /// Reserves from the tubes in strict order. The first request names only the first tube. While nothing is found,
+    /// each further request adds the next tube. No request waits for jobs. Including the earlier tubes is harmless,
+    /// because they were empty a moment ago.
     private func reserve(inOrderFrom index: Int) {
         guard !isStopping, case let free = freePlaces, free > 0 else { return isAsking = false }
-        // All are empty, so the next job to come is the right one. For those after it, the order counts again.
+        // All tubes are empty, so wait for a single job from any of them. Further jobs are reserved in strict order
+        // again.
         guard index < options.tubes.count else { return reserveFromAll(count: 1) }
         let asked: MonotonicTime = loop.now
         service.queue(.reserve(tubes: Array(options.tubes[...index]), holder: holder, count: free), wait: nil) {
@@ -206,7 +225,7 @@ public final class Worker: SuppliedContainer, ProgressSource {
         timer.start(after: backOff.next(using: &generator)) { [weak self] in self?.reserve() }
     }
 
-    /// Delayed items count, because they may be retries.
+    /// Stops the worker if no tube has a ready or delayed item. Delayed items count, because they may be retries.
     private func stopIfEmpty(from index: Int = 0) {
         guard index < options.tubes.count else { return stop {} }
         service.waitingJobs(in: options.tubes[index]) { [weak self] result in
@@ -219,7 +238,7 @@ public final class Worker: SuppliedContainer, ProgressSource {
 
     var isRunningCommands: Bool { runs.values.contains { $0.stage == .running } }
 
-    /// A suspect may kill the worker, and must take no other item with it.
+    /// A job that is suspected of having crashed a worker must run alone, so that another crash affects no other job.
     func mayLaunch(_ job: ReservedJob) -> Bool { !job.isSuspect || !isRunningCommands }
 
     func count(_ verdict: WorkerOptions.Verdict) {

@@ -1,4 +1,4 @@
-// What a worker is told to do, and the rules that follow from it.
+// The options of a queue worker, and its rules for exit codes and retry delays.
 import Client
 import Model
 import PatternKit
@@ -10,7 +10,7 @@ public struct WorkerOptions: Sendable {
 
     /// Jobs are taken by priority and then by age, whichever of these tubes they are in.
     public var tubes: [String]
-    /// A job is taken only if the tubes before its own have no ready job.
+    /// If true, a job is taken from a tube only when all earlier tubes in `tubes` have no ready job.
     public var hasStrictOrder: Bool = false
     /// The number of items processed at the same time, from 1 to ``concurrencyLimit``.
     public var concurrency = 1
@@ -20,7 +20,8 @@ public struct WorkerOptions: Sendable {
     public var scratch: String = environmentVariable("TMPDIR") ?? "/tmp"
     /// The working directory of the command; nil for a scratch directory.
     public var directory: String?
-    /// With this, long-lived commands answer one job after another.
+    /// If set, long-lived commands answer one job after another in this framing. If nil, each job starts its own
+    /// process.
     public var stream: Stream?
     /// How long the command may take for one item.
     public var timeLimit: TimeSpan?
@@ -35,10 +36,11 @@ public struct WorkerOptions: Sendable {
     public var grace: TimeSpan = .seconds(20)
     /// How long one reserve request waits for an item.
     public var wait: TimeSpan = .seconds(20)
-    /// See ``ProgramIdentity/holder``.
+    /// The id under which the queue records this worker's reservations. In a pod, the node provides it (see
+    /// ``ProgramIdentity/holder``). If nil, the worker chooses a random id.
     public var holder = ProgramIdentity.current.holder
-    /// How the guard returns the reserved items when this process was killed; nil to leave that to the end of their
-    /// leases.
+    /// The command with which the guard (a watchdog process) returns the reserved items if this process is killed. If
+    /// nil, their leases are left to expire.
     public var ifKilled: ReturnCommand?
 
     public init(tubes: [String], command: [String]) {

@@ -1,10 +1,12 @@
-// Keeps a deadline at the worker's guard, so that commands stop in time even if the worker's process is frozen.
+// Maintains the deadline at which the worker's guard, a separate watchdog process, kills the commands. So commands stop
+// in time even if the worker's process is frozen.
 import PatternKit
 import EventLoop
 import Model
 
-/// Each new deadline costs the guard two processes. So a reservation names a window of acceptable times, and the guard
-/// hears of it only if its present deadline is outside the earliest window.
+/// Each new deadline makes the guard start two processes. To save that cost, each reservation names a window of
+/// acceptable kill times instead of an exact time. The guard gets a new deadline only if its current one lies outside
+/// the window that ends first.
 final class WorkerWatchdog {
     private let loop: EventLoop
     private let treeGuard: TreeGuard
@@ -33,7 +35,7 @@ final class WorkerWatchdog {
         treeGuard.dismiss()
     }
 
-    /// Not at once, because the next job can often use the same deadline.
+    /// Cancels the guard's deadline after a delay, because the next job can often use the same deadline.
     private func disarmSoon() {
         guard let armed else { return }
         idleTimer.start(after: min((armed - loop.now) / 4, .seconds(1))) { [weak self] in

@@ -47,6 +47,9 @@ static const unsigned char usage_js[] = {
 static const unsigned char shards_js[] = {
 #embed "Page/shards.js"
 };
+static const unsigned char timings_js[] = {
+#embed "Page/timings.js"
+};
 static const unsigned char details_js[] = {
 #embed "Page/details.js"
 };
@@ -58,6 +61,9 @@ static const unsigned char logs_js[] = {
 };
 static const unsigned char problems_js[] = {
 #embed "Page/problems.js"
+};
+static const unsigned char flows_js[] = {
+#embed "Page/flows.js"
 };
 static const unsigned char traffic_js[] = {
 #embed "Page/traffic.js"
@@ -80,10 +86,12 @@ static const struct coterie_page_file files[] = {
     FILE_OF("events.js", "text/javascript", events_js),
     FILE_OF("usage.js", "text/javascript", usage_js),
     FILE_OF("shards.js", "text/javascript", shards_js),
+    FILE_OF("timings.js", "text/javascript", timings_js),
     FILE_OF("details.js", "text/javascript", details_js),
     FILE_OF("workloads.js", "text/javascript", workloads_js),
     FILE_OF("logs.js", "text/javascript", logs_js),
     FILE_OF("problems.js", "text/javascript", problems_js),
+    FILE_OF("flows.js", "text/javascript", flows_js),
     FILE_OF("traffic.js", "text/javascript", traffic_js),
 };
 

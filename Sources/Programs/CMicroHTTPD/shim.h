@@ -1,7 +1,7 @@
 // libmicrohttpd, and wrappers for its variadic functions, which Swift cannot call.
 #include <microhttpd.h>
 
-// How Swift names the library's enumerators depends on its version.
+// Constants with fixed names, because the names that Swift gives the library's enumerators depend on the version.
 static const enum MHD_Result coterie_http_yes = MHD_YES;
 static const enum MHD_Result coterie_http_no = MHD_NO;
 static const enum MHD_ValueKind coterie_http_header = MHD_HEADER_KIND;

@@ -1,15 +1,16 @@
-// Clients with a credential that this node does not know. The credential may be so new that the entry with it has not
-// arrived here yet, so a linearizable read comes first. There is one such read at a time, whatever the number of clients:
-// whoever has a revoked credential must not be able to keep the leader busy.
+// Holds clients whose credential this node does not know. The credential may be so new that its Raft log entry has not
+// arrived here yet, so the node makes a linearizable read before it decides. Only one such read runs at a time, however
+// many clients wait, so that the holder of a revoked credential cannot keep the leader busy.
 import Model
 
 struct Admissions {
-    /// Reads for admissions are numbered from here, apart from those of the queue protocol and of snapshots.
+    /// The first id of this type's linearizable reads. Queues and snapshots start such reads too, and the ids must not
+    /// collide.
     static let firstRead: UInt64 = 1 << 62
 
     typealias Client = (CredentialID, (CoterieError?) -> Void)
 
-    /// Clients for which the read under way is recent enough, and those that came later.
+    /// `served` holds the clients that arrived before the current read began. Those in `later` need the next read.
     private var served: [Client] = []
     private var later: [Client] = []
     private var read: UInt64?
@@ -21,7 +22,8 @@ struct Admissions {
         return read == nil ? begin() : nil
     }
 
-    /// Returns the clients to decide on, and the number of the next read to start. Nil if the read is somebody else's.
+    /// Ends a read. Returns the clients that waited for it, and the id of the next read to start, if one is needed.
+    /// Returns nil if `id` is not the current read for admissions.
     mutating func done(_ id: UInt64) -> (clients: [Client], next: UInt64?)? {
         guard id == read else { return nil }
         let clients = served
@@ -31,7 +33,8 @@ struct Admissions {
     }
 
     private mutating func begin() -> UInt64 {
-        (served, later) = (later, [])
+        served = later
+        later = []
         defer { next += 1 }
         read = next
         return next

@@ -1,9 +1,10 @@
-// The order `handover` tells what is still on a node that is drained, leaves, or becomes a worker. Only the node itself knows its
-// logs and images, so other nodes pass the question on.
+// Answers the admin request `handover`, which reports what is still on a node that is being drained, is leaving, or is
+// becoming a worker. Only that node knows its logs and images, so other nodes forward the request to it.
 import CentralLogs
 import Client
 import Model
 import NodeCore
+import NodeFiles
 import Protocol
 import Wire
 
@@ -11,10 +12,11 @@ extension Agent {
     private struct Stores {
         var logBytes: Int = 0
         var images: [String] = []
-        var obstacle: String?
+        var blocker: String?
     }
 
-    /// Called twice a second.
+    /// Checks whether this node, which is changing from a full member to a worker node, has copied all its logs and
+    /// images to other nodes. If so, records that on disk and tells the core. Called twice a second.
     func followHandover() {
         guard core.givesUpCopies(directory.id), core.isCurrent else { return }
         askStores { [weak self] stores in
@@ -42,18 +44,17 @@ extension Agent {
                     core.handoverMembers(of: node) + [
                         .init("logBytes", JSONValue(stores.logBytes)),
                         .init("images", .array(stores.images.map { .string($0) })),
-                        .init("obstacle", JSONValue(stores.obstacle)),
+                        .init("obstacle", JSONValue(stores.blocker)),
                     ])
             }
         }
         guard order["forwarded"] != true, core.givesUpCopies(node), let member = core.membership.member(node),
             member.state.isPresent
         else { return respond(core.handoverMembers(of: node)) }
-        let other: ClusterClient = ClusterClient(
-            loop: loop, endpoints: [member.address], key: broker.key, origin: member.name, timeout: .seconds(5))
-        other.stayWithGivenNodes()
+        let peers = PeerClients(loop: loop, origin: member.name, timeout: .seconds(5))
+        let other: ClusterClient = peers.client(at: member.address, key: broker.key)
         other.admin(["verb": "handover", "node": .string(node.description), "forwarded": true]) { [self] answer in
-            other.close()
+            peers.close()
             switch answer {
             case .success(let document): respond(document.objectValue ?? [])
             case .failure(let error):
@@ -67,19 +68,19 @@ extension Agent {
 
     private func askStores(then: @escaping (Stores) -> Void) {
         followLogs()
-        var stores: Stores = Stores(images: imageHandover.follow(core.images ?? [], homes: core.homes))
-        stores.obstacle = stores.images.isEmpty ? nil : imageHandover.obstacle
+        var stores = Stores(images: imageHandover.follow(core.images ?? [], homes: core.homes))
+        stores.blocker = stores.images.isEmpty ? nil : imageHandover.blocker
         func askContent() {
             guard let content = scatter.content else { return then(stores) }
-            content.askObstacle(on: loop) { obstacle in
-                stores.obstacle = obstacle ?? stores.obstacle
+            content.askBlocker(on: loop) { blocker in
+                stores.blocker = blocker ?? stores.blocker
                 then(stores)
             }
         }
         guard let logs else { return askContent() }
-        logs.askUnsafe(on: loop) { bytes, obstacle in
+        logs.askUnsafe(on: loop) { bytes, blocker in
             stores.logBytes = bytes
-            if bytes > 0 { stores.obstacle = obstacle ?? stores.obstacle }
+            if bytes > 0 { stores.blocker = blocker ?? stores.blocker }
             askContent()
         }
     }

@@ -38,15 +38,33 @@ extension Agent {
         } catch { clients.respond(id, .failure(error)) }
     }
 
-    /// Stores the end of the logs of a Job's pod that did not succeed, because the Job replaces or deletes the pod.
+    /// Stores the last log lines of a failed pod if it belongs to a Job. The Job will replace or delete the pod, and
+    /// its log files would be lost.
     func keepLogs(ofFailed pod: PodRecord, in directory: String) {
         if logSource(of: pod.name, pod).workloads.first?.hasPrefix("job/") == true { keepLogs(of: pod, in: directory) }
     }
 
     /// Stores the end of the logs of a pod that has stopped. The store drops the lines that it has already.
     func keepLogs(of pod: PodRecord, in directory: String) {
-        let source: LogSource = logSource(of: pod.name, pod)
         let tail = LogTail(directory: directory, containers: pod.spec.allContainers.map(\.name))
+        keep(tail, from: logSource(of: pod.name, pod))
+    }
+
+    /// Arranges that the logs of pods with a log sidecar are stored after a crash of this host. See ``LeftLogs``.
+    func wireLeftLogs() {
+        pods.onStarted = { [weak self] key, pod, logs in
+            guard let self, pod.spec.hasLogSidecar else { return }
+            let source: LogSource = logSource(of: pod.name, pod)
+            let names: [String] = pod.spec.allContainers.map(\.name)
+            guard !leftLogs.writeNote(key: key, source: source, logs: logs, containers: names) else { return }
+            log(.warning, "the logs of the pod \(pod.name) will not be stored after a crash: \(errnoText())")
+        }
+        pods.onTakenOver = { [weak self] running in
+            for (source, tail) in self?.leftLogs.take(except: running) ?? [] { self?.keep(tail, from: source) }
+        }
+    }
+
+    private func keep(_ tail: LogTail, from source: LogSource) {
         loop.blocking {
             tail.entries()
         } then: { [weak self] entries in
@@ -57,7 +75,8 @@ extension Agent {
         }
     }
 
-    /// Called twice a second. Stored logs expire and are repaired even if no pod writes any.
+    /// Keeps the log store running if the disk has stored logs, so that they expire and are replicated even if no pod
+    /// writes any. Called twice a second.
     func followLogs() {
         guard logs != nil || access(directory.logsPath, F_OK) == 0 else { return }
         _ = try? logStore()
@@ -72,7 +91,8 @@ extension Agent {
             $0.id != directory.id && $0.state != .left && ($0.state.isPresent || !core.isWorker($0.id))
         }
         let peers: [ReplicaPeer] = others.map { member in
-            // A suspected node is still asked, because logs would otherwise be confirmed with one copy, or read incompletely.
+            // A node that gossip only suspects still counts as alive. Otherwise the store would acknowledge new log
+            // lines with only one copy, and queries would miss the lines that this node holds.
             let isAlive: Bool = member.state.isPresent && !core.isUnreached(member.id)
             var peer = ReplicaPeer(id: member.id, name: member.name, address: member.address, isAlive: isAlive)
             peer.keepsCopies = !core.givesUpCopies(member.id)

@@ -1,29 +1,27 @@
-// What the agent adds to the list of problems: the wall clock, and what it finds on its host.
+// What the agent adds to the list of problems: the wall clock, the flows, and what it finds on its host.
 import Glibc
 import Model
 import NodeCore
+import NodeFiles
 import Pods
 import Protocol
 
-/// Milliseconds since 1970.
-func wallClockMilliseconds() -> UInt64 {
-    var clock = timespec()
-    clock_gettime(CLOCK_REALTIME, &clock)
-    return UInt64(clamping: clock.tv_sec) * 1_000 + UInt64(clamping: clock.tv_nsec / 1_000_000)
-}
-
 extension Agent {
-    func problems(for authority: Authority) -> ClientResponse {
-        switch core.problems(for: authority, wallClock: wallClockMilliseconds()) {
-        case .success(let document): .success(document.utf8)
-        case .failure(let error): .failure(error)
+    func answerProblems(for id: RequestID, _ authority: Authority) {
+        findTroubledFlows { [self] troubled in
+            let now: UInt64 = wallClockMilliseconds()
+            switch core.problems(for: authority, wallClock: now, flows: troubled, shippers: flows.shippers) {
+            case .success(let document): clients.respond(id, .success(document.utf8))
+            case .failure(let error): clients.respond(id, .failure(error))
+            }
         }
     }
 
-    /// Called twice a second.
+    /// Refreshes the notices of pods and the flows, and checks whether the host lacks nftables. Called twice a second.
     func lookForProblems() {
         pods.reviewNotices()
-        // These are the places where `coterie-init` looks.
+        followFlows()
+        // Look for `nft` at the same paths as `coterie-init` does.
         let isMissing: Bool = !["/usr/sbin/nft", "/sbin/nft"].contains { (path: String) in access(path, X_OK) == 0 }
         let lacksNftables: Bool = isMissing && options.sandbox != .none
         if lacksNftables != core.lacksNftables { input(.lacksNftables(lacksNftables)) }

@@ -8,7 +8,8 @@ extension Agent {
         if let limit = options.queueJobBytes {
             queueServer.jobLimit = limit
         } else {
-            // Sessions are values that may cross threads, but this agent's stay on its loop.
+            // Queue sessions are `Sendable` and need a `Sendable` closure, but this agent uses them only on its own
+            // loop.
             nonisolated(unsafe) let jobSize = { [weak self] (tube: String) in self?.core.jobSize(ofTube: tube) ?? 0 }
             queueServer.jobSizeOfTube = { jobSize($0) }
         }

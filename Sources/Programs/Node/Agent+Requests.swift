@@ -1,9 +1,11 @@
 // Requests that the agent answers itself, because the core knows neither files nor clocks nor keys: watches, metrics,
-// snapshots, keys of credentials. Whether the client may ask is decided by the core, as for all other requests.
+// snapshots, keys of credentials. The core still checks the client's permission, as for all other requests.
 import Credentials
 import Glibc
 import Model
 import NodeCore
+import NodeFiles
+import NodePods
 import Protocol
 import Security
 import Transport
@@ -21,7 +23,7 @@ extension Agent {
             switch (request, asked) {
             case (.watch, .query(let query)): { self.watches.start(id, query, authority: authority) }
             case (_, .query(let query)): handler(of: query, id, authority)
-            case (.admin(let order), _): handler(ofOrder: order, id, authority)
+            case (.admin(let order), _): handler(ofAdminRequest: order, id, authority)
             default: nil
             }
         guard let serve else {
@@ -32,18 +34,19 @@ extension Agent {
         if let refusal = decide(asked, authority, from: .request(id)) { refuse(refusal) } else { serve() }
     }
 
-    /// What answers the query once it is allowed; nil if the core does.
+    /// Returns the closure that answers the query after the access check; nil if `NodeCore` answers the query.
     private func handler(of query: Query, _ id: RequestID, _ authority: Authority) -> (() -> Void)? {
         func respond(_ answer: @escaping @autoclosure () -> ClientResponse) -> () -> Void {
             { self.clients.respond(id, answer()) }
         }
         switch query {
-        case .problems: return respond(self.problems(for: authority))
+        case .problems: return { self.answerProblems(for: id, authority) }
         case .metrics: return respond(.success(self.metricsDocument.utf8))
-        case .usage(let question): return { self.answerUsage(question, for: id) }
+        case .usage(let parameters): return { self.answerUsage(parameters, for: id) }
         case .queueHistory(let name):
             return respond(.success(self.usage.history.queueDocument(name, now: self.loop.now).utf8))
         case .runningErrors(let gather): return { self.answerRunningErrors(of: gather, for: id) }
+        case .shardTimings(let gather): return { self.answerShardTimings(of: gather, for: id) }
         case .tubeUse: return respond(.success(RemoteTubeUse.document(of: self.queueServer.tubeUse).utf8))
         case .reservations(let after):
             return respond(.success(self.core.reservationsDocument(after: after, now: self.loop.now).utf8))
@@ -51,7 +54,7 @@ extension Agent {
         case .snapshot: return { self.input(.localRead(self.exports.begin(id))) }
         case .snapshotPiece(let export, let offset): return respond(self.exports.piece(of: export, at: offset))
         case .attempts(let gather, let after, let isLocal):
-            return { self.findAttempts(AttemptQuestion(gather: gather, after: after), isLocal: isLocal, for: id) }
+            return { self.findAttempts(AttemptRequest(gather: gather, after: after), isLocal: isLocal, for: id) }
         case .ownArchive(let digest): return respond(self.ownArchive(digest, of: authority))
         case .ownPod: return respond(self.ownPod(of: authority))
         case .notice(let container, let kind, let text):
@@ -60,15 +63,18 @@ extension Agent {
         case .ownTraffic(let report):
             return respond(self.ownPod(of: authority) { self.traffic.add(report, of: $0, now: self.loop.now) })
         case .traffic(let isLocal): return { self.findTraffic(isLocal: isLocal, for: id) }
+        case .ownFlow(let container, let account):
+            return respond(self.ownPod(of: authority) { self.note(account, of: $0, container: container) })
+        case .flows(let scope): return { self.findFlows(scope, for: id) }
         case .storedLogs(let parameters): return { self.queryLogs(parameters, for: id) }
         default: return nil
         }
     }
 
-    /// What carries out the order once it is allowed; nil if the core does.
-    private func handler(ofOrder order: JSONValue, _ id: RequestID, _ authority: Authority) -> (() -> Void)? {
+    /// Returns the closure that handles the admin request after the access check; nil if `NodeCore` handles it.
+    private func handler(ofAdminRequest order: JSONValue, _ id: RequestID, _ authority: Authority) -> (() -> Void)? {
         switch order["verb"]?.stringValue ?? "" {
-        case let verb where TokenDesk.verbs.contains(verb): return { self.tokenOrder(order, id, authority) }
+        case let verb where TokenRequests.verbs.contains(verb): return { self.tokenRequest(order, id, authority) }
         case "credential-key": return { self.clients.respond(id, self.credentialKey(order)) }
         case "log-level": return { self.clients.respond(id, self.logLevel(order)) }
         case "handover": return { self.answerHandover(order, id) }
@@ -85,13 +91,14 @@ extension Agent {
 
     /// Asks the core whether the client may do this. Returns the reason if not.
     func decide(_ request: AccessRequest, _ authority: Authority, from source: AuditSource) -> CoterieError? {
-        // The decision may be worth a line in the audit log, which is one of the core's effects.
+        // The decision may produce an audit log line. That is an effect of the core, so the effects must be flushed.
         defer { scheduleFlush() }
         return core.decide(request, by: authority, from: source)
     }
 
     /// Tells a pod the state of its containers, as this node sees it now.
-    /// - Parameter note: records what the pod has told, and gets its name.
+    ///
+    /// - Parameter note: called with the pod's name, to record what the pod has reported in its request.
     private func ownPod(of authority: Authority, note: (String) -> Void = { _ in }) -> ClientResponse {
         guard case .pod(let name) = authority else {
             return .failure(CoterieError(.badInput, "only a pod can ask for its own containers"))
@@ -120,7 +127,7 @@ extension Agent {
         }
         let workloads: [JSONValue] = logSource(of: name, pods.lastRecord(of: name)).workloads.map { .string($0) }
         return .success(
-            JSONValue.object([.init("containers", .array(containers)), .init("workloads", .array(workloads))]).utf8)
+            (["containers": .array(containers), "workloads": .array(workloads)] as JSONValue).utf8)
     }
 
     func address(of source: AuditSource) -> String {
@@ -135,22 +142,24 @@ extension Agent {
 
     var seconds: UInt64 { UInt64(max(0, time(nil))) }
 
-    /// Makes a new key for the cluster, sealed, as the command that the client sends into the log.
+    /// Generates a new cluster key or credential-issuing key. The answer is a command that contains the encrypted key;
+    /// the client then submits that command to the Raft log.
     private func replacementKey(_ order: JSONValue) -> ClientResponse {
         do throws(CoterieError) {
             keys.follow(core.keyRegister)
             var writer = ByteWriter()
             try keys.replacement(order, core.keyRegister, seconds: seconds).encode(into: &writer)
-            return .success(JSONValue.object([.init("replacement", .string(Base64.encode(writer.bytes)))]).utf8)
+            return .success((["replacement": .string(Base64.encode(writer.bytes))] as JSONValue).utf8)
         } catch { return .failure(error) }
     }
 
-    /// Goes on with other keys in all parts of the agent.
+    /// Switches all parts of the agent to the keys of this keyring.
     func use(_ keyring: Keyring) {
         clients.use(keyring)
         peers.keys = keyring.keys
-        pods.doors.use(keyring)
-        (broker.key, watches.key) = (keyring.oldest, keyring.oldest)
+        pods.listeners.use(keyring)
+        broker.key = keyring.oldest
+        watches.key = keyring.oldest
         do {
             try datagrams.use(keyring)
             try seals.use(keyring)
@@ -158,7 +167,7 @@ extension Agent {
         } catch { log(.error, "the cluster's new keys cannot be used: \(error)") }
     }
 
-    /// Computes the key of a credential. It opens no door before the credential is in the replicated state.
+    /// Computes the key of a credential. The key grants no access until the credential is in the replicated state.
     private func credentialKey(_ order: JSONValue) -> ClientResponse {
         guard let id = order["credential"]?.stringValue.flatMap({ CredentialID(text: $0) }) else {
             return .failure(CoterieError(.badInput, "credential-key needs the id of a credential"))
@@ -173,7 +182,8 @@ extension Agent {
         }
     }
 
-    /// Decides whether a client with this credential is let in. `issuer` is the issuing key that made its key.
+    /// Decides whether a client with this credential may connect. `issuer` names the key from which the credential's
+    /// key was derived.
     func admit(_ credential: CredentialID, issuer: String, _ answer: @escaping (CoterieError?) -> Void) {
         let done = { [weak self] (error: CoterieError?) in
             answer(error ?? self?.core.refusal(of: credential, issuedBy: issuer))
@@ -183,7 +193,8 @@ extension Agent {
         if let read = admissions.add((credential, done)) { input(.localRead(read)) }
     }
 
-    /// Returns false if the read was not for admissions.
+    /// Admits or refuses the clients that waited for this linearizable read. Returns false if the read had another
+    /// purpose.
     func admitted(after read: UInt64, _ error: CoterieError?) -> Bool {
         guard let (clients, next) = admissions.done(read) else { return false }
         if let next { input(.localRead(next)) }
@@ -191,7 +202,8 @@ extension Agent {
         return true
     }
 
-    /// Follows the cluster's keys, and ends the connections of credentials that were revoked or have expired.
+    /// Applies changes of the cluster's keys, and ends the connections of credentials that were revoked or have
+    /// expired.
     func followAccess() {
         keys.follow(core.keyRegister)
         clients.endStreams { core.refusal(of: $0, seconds: seconds)?.error }
@@ -207,14 +219,16 @@ extension Agent {
 
     private func askForQueues(at leader: SocketAddress, _ id: RequestID, _ authority: Authority) {
         let own = { [weak self] in _ = self?.input(.request(id, .query(path: Query.localQueues.path), authority)) }
-        // The leader may have changed meanwhile, so the node that is asked answers by itself.
-        leaderDocuments.query(.localQueues, at: leader, key: watches.key) { [weak self] answer in
+        leaderClient.close(except: [leader])
+        // Ask the leader for its local view of the queues. That query is never forwarded, even if another node has
+        // become the leader meanwhile.
+        leaderClient.client(at: leader, key: watches.key).query(.localQueues) { [weak self] answer in
             guard case .success(let document) = answer else { return own() }
             self?.clients.respond(id, .success(document.utf8))
         }
     }
 
-    /// Keeps what the root of a gather tells of its shards.
+    /// Stores the shard attempts that the root pod of a gather (a scatter job) reports.
     private func recordAttempts(_ order: JSONValue) -> ClientResponse {
         guard let gather = order["gather"]?.stringValue, let lines = order["lines"]?.stringValue else {
             return .failure(CoterieError(.badInput, "attempts need a gather and lines"))
@@ -223,11 +237,11 @@ extension Agent {
         return .done
     }
 
-    /// Answers with the record of a gather's shards. The node of its root has the record: this one, the one where the root's pod is,
-    /// or any one once that pod is gone.
-    private func findAttempts(_ question: AttemptQuestion, isLocal: Bool, for id: RequestID) {
-        let root = core.rootPod(ofGather: question.gather).flatMap { locate($0) }
-        if let found = attempts.document(question.gather, after: question.after), root == nil || root == .here {
+    /// Answers with the record of a gather's shard attempts, which is kept by the node that ran the gather's root pod.
+    /// If that is not this node, asks the root pod's node, or all live nodes if the pod's location is no longer known.
+    private func findAttempts(_ parameters: AttemptRequest, isLocal: Bool, for id: RequestID) {
+        let root = core.rootPod(ofGather: parameters.gather).flatMap { locate($0) }
+        if let found = attempts.document(parameters.gather, after: parameters.after), root == nil || root == .here {
             return clients.respond(id, .success(found.utf8))
         }
         var nodes: [SocketAddress] = []
@@ -235,14 +249,20 @@ extension Agent {
         if root == nil {
             nodes = core.membership.members.filter { $0.id != directory.id && $0.state == .alive }.map(\.address)
         }
-        guard !isLocal, core.rootPod(ofGather: question.gather) != nil else {
-            return clients.respond(id, .failure(question.unknown))
+        guard !isLocal, core.rootPod(ofGather: parameters.gather) != nil else {
+            return clients.respond(id, .failure(parameters.unknown))
         }
-        AttemptSearch(question, at: nodes, loop: loop, key: keys.keyring.oldest) { [weak self] answer in
-            switch answer {
-            case .success(let document): self?.clients.respond(id, .success(document.utf8))
-            case .failure(let error): self?.clients.respond(id, .failure(error))
-            }
+        let peers = PeerClients(loop: loop, origin: "the root's node", timeout: .seconds(2))
+        let query: Query = .attempts(gather: parameters.gather, after: parameters.after, isLocal: true)
+        var isFound = false
+        peers.query(query, atEach: nodes, key: keys.keyring.oldest) { [weak self] document in
+            guard !isFound else { return }
+            isFound = true
+            self?.clients.respond(id, .success(document.utf8))
+            peers.close()
+        } then: { [weak self] in
+            if !isFound { self?.clients.respond(id, .failure(parameters.unknown)) }
+            peers.close()
         }
     }
 
@@ -265,5 +285,16 @@ extension Agent {
             else { return }
             self.clients.respond(request, .success(document.utf8))
         }
+    }
+}
+
+extension Agent {
+    /// Handles the admin request `stop`. If its field `left` is true, the node has left its cluster, and writes a file
+    /// that keeps it from starting again.
+    func stop(by order: JSONValue) {
+        if order["left"] == .bool(true) {
+            do { try LeftFile.write(in: directory.path) } catch { log(.warning, "\(error)") }
+        }
+        stop {}
     }
 }

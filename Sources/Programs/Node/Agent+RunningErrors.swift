@@ -1,5 +1,6 @@
-// Shows readers the end of what running shards have written to standard error, as the record of attempts does for finished ones.
-// A reader may not reach the job's root, which also hands out output and input, so the agent asks it and passes on only this.
+// Answers queries for the last standard error output of a scatter job's running shards. The job's root has that output,
+// but clients with only read permission may not connect to the root, because it also serves the shards' input and
+// output. So the agent queries the root and passes on only standard error.
 import API
 import Client
 import EventLoop
@@ -12,13 +13,13 @@ import Wire
 extension Agent {
     private static let runningErrorBytes: Int = 1_024
     private static let runningShardLimit: Int = 100
-    /// The root waits two seconds for a silent leaf.
-    private static let rootPatience: TimeSpan = .seconds(4)
+    /// How long to wait for the root. The root itself waits up to two seconds for a leaf that does not answer.
+    private static let rootTimeout: TimeSpan = .seconds(4)
 
     func answerRunningErrors(of gather: String, for id: RequestID) {
         let client = ClusterClient(
             loop: loop, endpoints: [SocketAddress(host: .unix(path: directory.socketPath), port: 0)], key: nil,
-            origin: "this node", timeout: Agent.rootPatience)
+            origin: "this node", timeout: Agent.rootTimeout)
         loop.spawn { [self] in
             defer { client.close() }
             do throws(CoterieError) {
@@ -43,21 +44,22 @@ extension Agent {
             root.close()
             handle.close()
         }
-        deadline.start(after: Agent.rootPatience) {
+        deadline.start(after: Agent.rootTimeout) {
             handle.close(
-                CoterieError(.deadline, "the root of gather \(gather) did not answer within \(Agent.rootPatience)"))
+                CoterieError(.deadline, "the root of gather \(gather) did not answer within \(Agent.rootTimeout)"))
         }
-        var question = Inspection.Question()
-        question.tailBytes = Agent.runningErrorBytes
-        return try await root.running(question)
+        var request = Inspection.Request()
+        request.tailBytes = Agent.runningErrorBytes
+        return try await root.running(request)
     }
 }
 
 extension ShardActivity {
-    /// Time and text are null if the shard's leaf has not answered.
+    /// The running shard with the end of its standard error, as JSON. Time and text are null if the shard's leaf has
+    /// not answered.
     fileprivate var errors: JSONValue {
         let hasAnswered: Bool = milliseconds > 0
-        let text: String = String(ending: standardError.bytes, limit: standardError.bytes.count)
+        let text = String(ending: standardError.bytes, limit: standardError.bytes.count)
         return [
             "shard": JSONValue(shard), "attempt": JSONValue(attempt), "node": .string(node),
             "milliseconds": hasAnswered ? JSONValue(milliseconds) : .null,

@@ -2,6 +2,7 @@
 import Glibc
 import Model
 import NodeCore
+import NodeFiles
 import Pods
 import Transport
 
@@ -23,7 +24,8 @@ extension Agent {
         settings.queueMemory = options.queueMemory
         settings.queueJobBytes = options.queueJobBytes
         settings.highestLevel = options.highestLevel
-        // The log keeps what was written since the last snapshot in memory, also of jobs that are gone.
+        // Take snapshots earlier if the memory budget for queues is small. The Raft log keeps all entries since the
+        // last snapshot in memory, even those of deleted queue jobs.
         settings.snapshotBytes = min(settings.snapshotBytes, max(options.queueMemory / 2, 8 << 20))
         settings.dataDirectory = absolutePath(options.dataDirectory)
         settings.deadVoterGrace = options.deadVoterGrace
@@ -54,7 +56,8 @@ extension Agent {
         input(.ailment(ailment))
     }
 
-    /// Tells the core the wall clock, and when it reaches another minute. Then the console's certificate is checked too.
+    /// Passes the wall clock time to the core. When a new minute begins, also tells the core so, and renews the
+    /// console's certificate if that is due.
     func tellTime() {
         var clock = timespec()
         clock_gettime(CLOCK_REALTIME, &clock)

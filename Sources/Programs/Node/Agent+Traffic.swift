@@ -1,5 +1,5 @@
-// Collects the traffic of standing services from the nodes of their roots, when a client asks. Raft has no part in it.
-import Client
+// Collects the request statistics of standing services (ScatterGathers whose shards keep running and answer requests).
+// When a client asks, the agent queries the nodes that run the services' roots. Raft is not involved.
 import Model
 import NodeCore
 import Wire
@@ -11,23 +11,14 @@ extension Agent {
         var all: TrafficReports = traffic
         all.forgetOld(now: loop.now)
         guard !isLocal else { return clients.respond(id, .success(all.document.utf8)) }
-        let others: [ClusterClient] = core.otherNodesWithRoots.map {
-            ClusterClient(
-                loop: loop, endpoints: [$0], key: keys.keyring.oldest, origin: "a root's node",
-                timeout: Agent.trafficTimeout)
-        }
-        guard !others.isEmpty else { return clients.respond(id, .success(core.trafficDocument(all).utf8)) }
-        var left: Int = others.count
-        for client in others {
-            client.stayWithGivenNodes()
-            client.query(.traffic(isLocal: true), deadline: Agent.trafficTimeout) { [self] answer in
-                // The document counts the roots without a report, as on a node that is silent or of an earlier release.
-                if case .success(let document) = answer { all.add(document: document, now: loop.now) }
-                left -= 1
-                guard left == 0 else { return }
-                clients.respond(id, .success(core.trafficDocument(all).utf8))
-                for client in others { client.close() }
-            }
+        let peers = PeerClients(loop: loop, origin: "a root's node", timeout: Agent.trafficTimeout)
+        peers.query(.traffic(isLocal: true), atEach: core.otherNodesWithRoots, key: keys.keyring.oldest) { [self] in
+            all.add(document: $0, now: loop.now)
+        } then: { [self] in
+            // Answer even if some roots have no report, because their node did not answer or runs an earlier release.
+            // The document shows that by giving both the number of roots and the number that reported.
+            clients.respond(id, .success(core.trafficDocument(all).utf8))
+            peers.close()
         }
     }
 }

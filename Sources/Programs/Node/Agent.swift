@@ -7,6 +7,8 @@ import Images
 import Membership
 import Model
 import NodeCore
+import NodeFiles
+import NodePods
 import Pods
 import Protocol
 import Queues
@@ -19,7 +21,7 @@ public final class Agent {
     let loop: EventLoop
     let options: AgentOptions
     let directory: DataDirectory
-    let keys: KeyKeeper
+    let keys: KeyController
     let seals: SecretSeals
     let storage: Storage
     var core: NodeCore
@@ -30,14 +32,14 @@ public final class Agent {
     let broker: StreamBroker
     let pods: PodAgent
     let scatter = ScatterHost()
-    /// Started when it is first needed.
+    /// The thread of the log store, started when it is first needed.
     var logs: LogThread?
     lazy var imageHandover: ImageHandover = ImageHandover(
         loop: loop, directory: directory, program: options.programs.coterie)
     var hasHandedOver: Bool = false
     lazy var portProbe: PortProbe = PortProbe(loop: loop)
     lazy var gpuWatch: GPUWatch = GPUWatch(loop: loop, options: options)
-    lazy var usage: UsageKeeper = UsageKeeper(loop: loop, directory: directory) { [pods] in
+    lazy var usage: UsageController = UsageController(loop: loop, directory: directory) { [pods] in
         pods.runtime?.usageSources ?? []
     }
     let watches: Watches
@@ -45,16 +47,19 @@ public final class Agent {
     var exports = SnapshotDownloads()
     var attempts = AttemptRecords()
     var traffic: TrafficReports = TrafficReports()
-    let leaderDocuments: LeaderDocuments
+    let flows: FlowController
+    var leftLogs: LeftLogs
+    let leaderClient: PeerClients
     var admissions = Admissions()
-    var tokens = TokenDesk()
+    var tokens = TokenRequests()
     let joinWatch: JoinWatch
     let knownPeers: KnownPeers
-    /// More seeds, for a node that was reset.
+    /// The addresses of the peers that this node had before it was reset. They serve as additional seed addresses.
     let formerPeers: [SocketAddress]
     let disk: DiskWatch
     var toldAilment: Ailment?
-    /// The last read for the leases of pods. Numbered apart from those of the queue protocol, of snapshots and of admissions.
+    /// The id of the latest linearizable read that was started to renew the leases of pods. Queues, snapshots and
+    /// client admission start such reads too, and the ids must not collide.
     private var podRead: UInt64 = 1 << 61
     private let audit: AuditLog
     let consoleSettings: ConsoleSettings?
@@ -65,7 +70,7 @@ public final class Agent {
     private let lastWordsTimer: LoopTimer
     private var flushScheduled = false
     private var armedFor = MonotonicTime.distantFuture
-    /// The minute that the core was last told.
+    /// The minute (since 1970) that was last passed to the core.
     var minute: UInt64 = 0
     private var stopping: (() -> Void)?
     private(set) var stopped = false
@@ -89,9 +94,10 @@ public final class Agent {
                 hint: "get it with coterie join, or make one with coterie keygen FILE "
                     + "and start every node with --key FILE")
         }
-        // If several nodes found a cluster on loopback, none of them may create a key of its own.
+        // Only a node that bootstraps a cluster alone may generate a cluster key. Several nodes that bootstrap
+        // together, even on loopback, would otherwise end up with different keys.
         let kept = try directory.keys(importing: options.keyFile, mayCreate: !joins && (options.expect ?? 1) <= 1)
-        keys = KeyKeeper(loop: loop, directory: directory.path, keys: kept)
+        keys = KeyController(loop: loop, directory: directory.path, keys: kept)
         let keyring = kept.keyring
         seals = try SecretSeals(keyring)
 
@@ -141,11 +147,13 @@ public final class Agent {
             agreedProtocol: Hello.maximumProtocol, node: directory.id, name: options.name, process: process)
         clients = ClientServer(loop: loop, key: keyring, welcome: welcome, clusterName: options.cluster, peers: peers)
         broker = StreamBroker(loop: loop, key: keyring.oldest, self: directory.id)
+        flows = FlowController(loop: loop, node: options.name)
+        leftLogs = LeftLogs(podsPath: directory.podsPath)
         pods = try PodAgent(
             loop: loop, options: options, directory: directory, address: advertise, keys: keyring, seals: seals)
         queueServer = QueueServer(loop: loop, nodeID: directory.id, version: options.version, holders: holders)
         watches = Watches(loop: loop, node: options.name, key: keyring.oldest)
-        leaderDocuments = LeaderDocuments(loop: loop)
+        leaderClient = PeerClients(loop: loop, origin: "the leader", timeout: .seconds(1))
         joinWatch = JoinWatch(loop: loop)
         disk = DiskWatch(loop: loop, path: directory.path, minimum: options.minimumFreeDisk)
         audit = AuditLog(loop: loop, path: directory.auditPath)
@@ -211,6 +219,7 @@ public final class Agent {
             self?.broker.handle(link, kind, frame, authority)
         }
         broker.locate = { [weak self] pod in self?.locate(pod) }
+        broker.downNodes = { [weak self] in self?.core.downNodes ?? [:] }
         broker.refusal = { [weak self] request, authority, link in
             guard let self else { return CoterieError(.unavailable, "the node is stopping") }
             return decide(request, authority, from: .stream(link.stream.stream.peerText))
@@ -237,7 +246,7 @@ public final class Agent {
         broker.connect = { [weak self] pod, port, then throws(CoterieError) in
             try self?.pods.connect(pod, port, then: then)
         }
-        clients.onPodPassage = { [weak self] descriptor, bytes in self?.pods.doors.pass(descriptor, bytes) }
+        clients.onPodTunnel = { [weak self] descriptor, bytes in self?.pods.listeners.pass(descriptor, bytes) }
         clients.onShareExceeded = { [weak self] in
             self?.log(.warning, "credential \($0) was refused: its share of the connections is in use")
         }
@@ -259,6 +268,7 @@ public final class Agent {
         pods.cronJob = { [weak self] in self?.core.cronJob(of: $0) }
         pods.runtime?.onLastUsage = { [weak self] in self?.recordLastUsage(of: $0) }
         pods.leads = { [weak self] in self?.core.leads($0) ?? false }
+        pods.runtime?.ownerAccess = { [weak self] in self?.ownerAccess(ofPod: $0) ?? OwnerAccess() }
         pods.startTurn = { [weak self] in self?.startTurn(of: $0) }
         pods.waivedLimits = { [weak self] in self?.waivedLimits(of: $0) ?? [] }
         wirePodNeeds()
@@ -282,8 +292,8 @@ public final class Agent {
         clients.serve(streams: bound.streams)
         clients.serve(local: bound.local, owner: UInt32(geteuid()))
         queueServer.onInput = { [weak self] input in self?.input(input) }
-        queueServer.answer = { [weak self] query, figures, authority in
-            self?.core.queueAnswer(query, node: figures, by: authority) ?? .unavailable
+        queueServer.answer = { [weak self] query, statistics, authority in
+            self?.core.queueAnswer(query, node: statistics, by: authority) ?? .unavailable
         }
         queueServer.onRefused = { [weak self] in self?.refusedQueueUser() }
         wireQueuePort()
@@ -292,7 +302,7 @@ public final class Agent {
         }
     }
 
-    /// The images and Services that pods need beside their assignments.
+    /// Gives the pod agent access to the cluster state that pods need: images, Secrets, Services and network settings.
     private func wirePodNeeds() {
         pods.images.find = { [weak self] in self?.core.image(named: $0) }
         pods.images.names = { [weak self] in self?.core.images }
@@ -303,11 +313,12 @@ public final class Agent {
         pods.secret = { [weak self] in self?.core.secret(named: $0) }
         pods.podNetwork = { [weak self] in self?.core.podNetwork }
         pods.services = { [weak self] in self?.core.services }
-        // The port that the node has bound may be another than the one that it advertises.
+        // Pods must not reach the ports of nodes. The core knows only the advertised ports, so add this node's bound
+        // port, which may differ.
         pods.clusterPorts = { [weak self, port = socket.localAddress?.port ?? 0] in
             self?.core.clusterPorts.union([.loopback(port: port)]) ?? []
         }
-        pods.doors.onLog = { [weak self] level, text in self?.log(level, text) }
+        pods.listeners.onLog = { [weak self] level, text in self?.log(level, text) }
         pods.images.onLog = { [weak self] level, text in self?.log(level, text) }
     }
 
@@ -324,6 +335,8 @@ public final class Agent {
         beginJoining()
         disk.measure()
         input(.cannotEnforce(pods.unenforced))
+        wireFlows()
+        wireLeftLogs()
         pods.start()
         // Check the streams to the voters regularly, because streams break and voters return.
         streamTimer.start(every: .milliseconds(500)) { [weak self] in
@@ -353,7 +366,7 @@ public final class Agent {
         flush()
     }
 
-    /// Adds the address that one of ``AgentOptions/joinNames`` has got.
+    /// Adds a seed address, after one of the host names in ``AgentOptions/joinNames`` has been resolved to it.
     public func join(_ address: SocketAddress, named name: String) {
         guard stopping == nil else { return }
         joinWatch.unresolved.removeAll { $0 == name }
@@ -420,8 +433,8 @@ public final class Agent {
         guard !stopped else { return }
         for effect in core.takeUrgentEffects() { perform(effect) }
         guard core.hasBacklog else { return endTurn() }
-        // Send the answers first and apply committed entries afterwards. While the disk is writing entries, wait a
-        // moment longer.
+        // Committed entries are waiting to be applied. Do that later, so that the answers above are sent first: at the
+        // end of this turn of the loop, or after 1 ms if the disk is busy writing entries.
         if storage.isBusy {
             if !applyTimer.isActive {
                 applyTimer.start(after: .milliseconds(1)) { [weak self] in self?.endTurn() }
@@ -486,7 +499,8 @@ public final class Agent {
             guard let request = exports.requestWaiting(for: id) else { return queueServer.readReady(id, error) }
             export(for: request, error)
         case .assignments(let records):
-            // Their Secrets may need a key that came with the same entries of the log.
+            // The Secrets of these pods may need a key that arrived in the same Raft log entries, so update the keys
+            // first.
             keys.follow(core.keyRegister)
             if let pool = scatter.pool { pool.assigned(records) } else { pods.assigned(records) }
         case .event(let event): watches.publish(event, now: loop.now)
@@ -532,20 +546,21 @@ public final class Agent {
     public var summary: String {
         guard case .success(let status) = core.document(.status), let role = status["node"]?["role"]?.stringValue,
             role != "none"
-        else { return "belongs to no cluster yet" + (core.joinObstacle.map { ": \($0.message)" } ?? "") }
+        else { return "belongs to no cluster yet" + (core.joinBlocker.map { ": \($0.message)" } ?? "") }
         let leader = status["leader"]?["name"]?.stringValue
-        let standing = role == "leader" ? role : "\(role), \(leader.map { "led by \($0)" } ?? "no leader")"
+        let position = role == "leader" ? role : "\(role), \(leader.map { "led by \($0)" } ?? "no leader")"
         let members = ["alive", "suspect", "dead", "left"].compactMap { state -> String? in
             let count = status["members"]?[state]?.intValue ?? 0
             return count > 0 ? "\(count) \(state)" : nil
         }
-        return "\(standing); members: \(members.joined(separator: ", "))"
+        return "\(position); members: \(members.joined(separator: ", "))"
     }
 
     // MARK: - Stopping
 
-    /// Stops the node in order, for example after SIGTERM: hands leadership over, tells the members that it leaves, and calls
-    /// `done`. The pods end within their grace periods, or with `keepingPods` go on for the next agent.
+    /// Stops the node gracefully, for example after SIGTERM: hands leadership over, tells the members that it leaves,
+    /// and calls `done`. The pods end within their grace periods. If `keepingPods` is true, they keep running instead,
+    /// and the next agent takes them over.
     public func stop(keepingPods: Bool = false, _ done: @escaping () -> Void) {
         guard stopping == nil else { return }
         stopping = done
@@ -576,20 +591,22 @@ public final class Agent {
         finishIfDone()
     }
 
-    /// How long to wait until the reports about the pods are in the log. With them, the pods start elsewhere at once.
-    /// Without a leader, longer waiting is useless: the next leader finds out by itself.
-    private static let lastWordsPatience = TimeSpan.seconds(1)
+    /// How long a stopping agent waits for the final status reports of its pods to be committed. Those reports let the
+    /// pods start elsewhere at once. The wait is short because nothing can be committed without a leader, and the next
+    /// leader notices the stopped node by itself.
+    private static let lastWordsTimeout = TimeSpan.seconds(1)
     private var lastWordsUntil: MonotonicTime?
 
     private func finishIfDone() {
         guard coreIsDone, podsAreGone, !stopped, !isDraining else { return }
         if pods.hasHandedBack {
-            let until = lastWordsUntil ?? loop.now + Agent.lastWordsPatience
+            let until = lastWordsUntil ?? loop.now + Agent.lastWordsTimeout
             if lastWordsUntil == nil {
                 lastWordsUntil = until
                 lastWordsTimer.start(at: until) { [weak self] in self?.finishIfDone() }
             }
-            // The core receives the reports of this turn of the loop only at the end of the turn.
+            // Wait until the pods' reports are committed. Check for unsent reports too, because the core receives them
+            // only at the end of this turn of the loop.
             if loop.now < until, pods.hasUnsentReports || core.hasOwnCommands { return }
         }
         lastWordsTimer.close()
@@ -607,7 +624,8 @@ public final class Agent {
         joinWatch.stop()
         queueServer.stop()
         watches.stop()
-        leaderDocuments.close()
+        leaderClient.close()
+        flows.stop()
         broker.stop()
         scatter.stop()
         logs?.stop()

@@ -1,22 +1,21 @@
-// The attempts at the shards of gathers and their outcomes, for the console. The root of a gather tells its own node, in memory
-// only: 10,000 shards would be 10,000 entries of the log. Other nodes ask that node.
-import Client
-import EventLoop
+// Records the shard attempts of gathers (scatter jobs) and their outcomes, for the console. The root pod of a gather
+// reports them to its own node, which keeps them in memory only: replicating 10,000 shards would take 10,000 Raft log
+// entries. Other nodes query that node.
 import Model
 import NodeCore
-import Security
 import Wire
 
-/// The records of the gathers whose roots ran on this node. Each piece is text from a pod, with one JSON array on each line; nobody
-/// but the reader looks into it.
+/// The attempt records of the gathers whose roots ran on this node. A record is a list of "pieces", one for each report
+/// of the root. A piece is text with one JSON array on each line; only the client that reads the record parses it.
 struct AttemptRecords {
-    /// The most bytes of all gathers together, of one gather, of one answer, and of one piece.
+    /// The size limits in bytes: for the records of all gathers together, for one gather's record, for one answer, and
+    /// for one piece.
     static let (limit, gatherLimit, answerLimit, pieceLimit) = (32 << 20, 8 << 20, 1 << 20, 512 << 10)
 
     private struct Gather {
         var id: String
         var pieces: [String] = []
-        /// How many pieces were forgotten before the first of `pieces`.
+        /// How many of the oldest pieces were dropped and are no longer in `pieces`.
         var forgotten = 0
         var bytes = 0
 
@@ -26,7 +25,7 @@ struct AttemptRecords {
         }
     }
 
-    /// The gather that was told of last stands last.
+    /// Ordered by the time of the latest report, oldest first.
     private var gathers: [Gather] = []
     private var bytes = 0
 
@@ -46,8 +45,9 @@ struct AttemptRecords {
         while bytes > AttemptRecords.limit, gathers.count > 1 { bytes -= gathers.removeFirst().bytes }
     }
 
-    /// `{"next","missed","lines"}`: the pieces after the first `after` ones; nil if the gather is unknown here. `next` is where the
-    /// reader goes on, and `missed` says how many pieces were forgotten before they could be read.
+    /// Returns `{"next","missed","lines"}`, or nil if the gather is unknown here. `lines` has the record's pieces,
+    /// skipping the first `after`. `next` is the value of `after` for the reader's next request. `missed` counts the
+    /// pieces that were dropped before the reader got them.
     func document(_ id: String, after: Int) -> JSONValue? {
         guard let gather = gathers.last(where: { $0.id == id }) else { return nil }
         let start = min(max(after, gather.forgotten), gather.forgotten + gather.pieces.count)
@@ -63,51 +63,10 @@ struct AttemptRecords {
     }
 }
 
-/// A question for the pieces of a gather's record after the first `after` ones.
-struct AttemptQuestion {
+/// A request for a gather's attempt record, skipping the first `after` pieces.
+struct AttemptRequest {
     var gather: String
     var after: Int
 
     var unknown: CoterieError { CoterieError(.notFound, "no node has a record of the shards of \(gather)") }
-}
-
-/// Asks other nodes for a record, all at once, and answers with the first that has it.
-final class AttemptSearch {
-    private var clients: [ClusterClient] = []
-    private var left: Int
-    private var then: ((Result<JSONValue, CoterieError>) -> Void)?
-
-    /// The object keeps itself until every node has answered, or one has found the record.
-    @discardableResult
-    init(
-        _ question: AttemptQuestion, at nodes: [SocketAddress], loop: EventLoop, key: ClusterKey,
-        then: @escaping (Result<JSONValue, CoterieError>) -> Void
-    ) {
-        left = nodes.count
-        self.then = then
-        if nodes.isEmpty { finish(.failure(question.unknown)) }
-        clients = nodes.map {
-            ClusterClient(loop: loop, endpoints: [$0], key: key, origin: "the root's node", timeout: .seconds(2))
-        }
-        for client in clients {
-            client.stayWithGivenNodes()
-            client.query(.attempts(gather: question.gather, after: question.after, isLocal: true)) { answer in
-                self.left -= 1
-                switch answer {
-                case .success: self.finish(answer)
-                case .failure: if self.left == 0 { self.finish(.failure(question.unknown)) }
-                }
-            }
-        }
-    }
-
-    private func finish(_ answer: Result<JSONValue, CoterieError>) {
-        guard let then else { return }
-        self.then = nil
-        then(answer)
-        // Closing answers the questions that are still open.
-        let all = clients
-        clients = []
-        for client in all { client.close() }
-    }
 }

@@ -1,18 +1,20 @@
 // The audit log of a node: who changed what through this node, or tried to, as lines of JSON in `audit.log` of the data
 // directory.
 //
-// A flood must neither fill the disk nor bury the rest. So equal facts are written once, counted for a minute, and then
-// told with their number; one client has so many different facts a minute; and the file is replaced when it is full.
+// A flood of requests must neither fill the disk nor hide other entries. So a repeated event (an `AuditFact`) is
+// written once, and its repetitions are counted and written as one line after a minute. Each client may log only a
+// limited number of distinct events a minute, and the file is rotated when it is full.
 import EventLoop
 import Glibc
 import Model
 import NodeCore
+import NodeFiles
 import Wire
 
-/// Decides which lines to write. Knows no file and no clock.
+/// Decides which audit lines to write. Does no I/O and reads no clock.
 struct AuditLines {
     static let interval = TimeSpan.seconds(60)
-    /// How many different facts of one client are written in an interval. The rest is counted.
+    /// The most distinct events that are written for one client in an interval. Further events are only counted.
     static let clientLimit = 64
     static let operatorLimit = 1_024
     static let clients = 1_024
@@ -25,11 +27,13 @@ struct AuditLines {
     /// How often each fact was repeated after its line was written.
     private var repeats: [Entry: Int] = [:]
     private var facts: [Authority: Int] = [:]
-    /// Facts that were not written, by client. Nil stands for all clients beyond the limit.
+    /// The number of events that were not written, by client. The number of tracked clients is limited too; the key nil
+    /// stands for all untracked clients.
     private var unwritten: [Authority?: Int] = [:]
     private var intervalEnd = MonotonicTime.zero
 
-    /// The line for a fact, or nil if it is only counted. `time` is asked for only if there is a line.
+    /// Returns the line for an event, or nil if the event is only counted. The closure `time` is called only if there
+    /// is a line.
     mutating func note(_ fact: AuditFact, from: String, time: () -> String) -> JSONValue? {
         let entry = Entry(fact: fact, from: from)
         if let count = repeats[entry] {
@@ -49,13 +53,13 @@ struct AuditLines {
         return AuditLines.line(entry, time: time(), repeated: 0)
     }
 
-    /// The counts of the last interval, if it is over.
+    /// If the interval is over, starts the next one and returns the lines that report repeated and unwritten facts.
     mutating func endInterval(now: MonotonicTime, time: () -> String) -> [JSONValue] {
         guard now >= intervalEnd else { return [] }
         return end(now: now, time: time)
     }
 
-    /// The counts since the last interval ended.
+    /// Starts a new interval, and returns the lines that report the repeated and unwritten facts of the previous one.
     mutating func end(now: MonotonicTime, time: () -> String) -> [JSONValue] {
         intervalEnd = now + AuditLines.interval
         guard !facts.isEmpty else { return [] }
@@ -67,19 +71,21 @@ struct AuditLines {
                 "unwritten": JSONValue(count),
             ])
         }
-        (repeats, facts, unwritten) = ([:], [:], [:])
+        repeats = [:]
+        facts = [:]
+        unwritten = [:]
         return lines
     }
 
     private static func line(_ entry: Entry, time: String, repeated: Int) -> JSONValue {
-        var members: [JSONValue.Member] = [
-            .init("time", .string(time)), .init("who", .string(name(entry.fact.who))),
-            .init("from", .string(entry.from)), .init("action", .string(entry.fact.action)),
-            .init("object", .string(entry.fact.object)), .init("allowed", .bool(entry.fact.refusal == nil)),
-        ]
-        if let account = entry.fact.account { members.append(.init("account", .string(account))) }
-        if let refusal = entry.fact.refusal { members.append(.init("refusal", .string(refusal))) }
-        if repeated > 0 { members.append(.init("repeated", JSONValue(repeated))) }
+        var members: JSONMembers = .pairs([
+            "time": .string(time), "who": .string(name(entry.fact.who)), "from": .string(entry.from),
+            "action": .string(entry.fact.action), "object": .string(entry.fact.object),
+            "allowed": .bool(entry.fact.refusal == nil),
+        ])
+        members.text("account", entry.fact.account)
+        members.text("refusal", entry.fact.refusal)
+        if repeated > 0 { members.value("repeated", JSONValue(repeated)) }
         return .object(members)
     }
 
@@ -99,7 +105,7 @@ struct AuditLines {
 final class AuditLog {
     /// When the file has this size, it becomes `audit.log.1`, and a new one begins.
     static let fileBytes = 8 << 20
-    /// Lines that wait for a slow disk. Further ones are lost.
+    /// The most bytes of lines that may wait for a slow disk. Further lines are dropped.
     static let waitingBytes = 1 << 20
 
     private let loop: EventLoop
@@ -120,7 +126,7 @@ final class AuditLog {
         if let line = lines.note(fact, from: from, time: wallTime) { add([line]) }
     }
 
-    /// Called regularly.
+    /// Writes the counts of repeated facts when their interval is over. Call it regularly.
     func tick() { add(lines.endInterval(now: loop.now, time: wallTime)) }
 
     /// Writes what is left, before the process ends.
@@ -134,7 +140,8 @@ final class AuditLog {
         for document in documents where waiting.count < AuditLog.waitingBytes { waiting += document.utf8 + [10] }
         guard !isWriting, !isLast, !waiting.isEmpty else { return }
         isWriting = true
-        let (bytes, path) = (waiting, path)
+        let bytes = waiting
+        let path = path
         waiting = []
         loop.blocking {
             AuditLog.write(bytes, to: path)

@@ -9,6 +9,7 @@
 import EventLoop
 import Model
 import NodeCore
+import NodeFiles
 import Protocol
 import Security
 import Transport
@@ -23,14 +24,14 @@ final class ClientServer {
     /// Additional connections for `agent.sock`, so that the owner gets in even when the node is full.
     static let localReserve = 256
     /// Maximum number of connections to the stream port that have not sent a hello yet. A further one replaces the
-    /// oldest. So strangers, who can only connect and wait, cannot block clients that have the key.
-    var strangerLimit = 512
+    /// oldest. So unauthenticated peers, which can only connect and wait, cannot block clients that have the key.
+    var unauthenticatedLimit = 512
     /// Maximum number of unanswered requests, both for one connection and for all connections of one pod.
     static let requestLimit = 8_192
     /// Maximum number of streams of one pod, for requests, queues and services together.
     var podStreamLimit = 2_048
-    /// Number of connections of one pod that may send large frames. Further connections are meant for services and
-    /// limited to ``smallFrameBytes``.
+    /// Maximum number of connections of one pod that may send large frames. The pod's further connections are limited
+    /// to frames of ``smallFrameBytes``; they are meant for streams to services.
     static let podLargeLimit = 64
     static let smallFrameBytes = 64 << 10
     /// Maximum size of the answers queued for a peer that does not read them. While answers are queued, the node reads
@@ -47,19 +48,20 @@ final class ClientServer {
     /// Number of refused connections since the last report. Counted instead of logged, because an outsider must not be
     /// able to fill the log.
     private(set) var refused: UInt64 = 0
-    /// The content of requests and answers, without encryption.
+    /// Counts the payload bytes of requests and answers, without the overhead of encryption.
     private(set) var traffic = Traffic()
     private var listeners: [Listener] = []
-    private var strangers: Set<UInt64> = []
+    private var unauthenticated: Set<UInt64> = []
     private var pods: [String: PodUse] = [:]
-    /// Open streams whose client has a credential, also those that now serve a queue or a service.
+    /// The open streams of clients that have a credential, including streams that were handed over to the queue server
+    /// or to a service.
     private var credentialStreams: [UInt64: (credential: CredentialID, stream: WeakStream)] = [:]
-    /// The same streams, counted by credential.
+    /// The number of streams in `credentialStreams` for each credential.
     private var credentialShares: SharedLimit<CredentialID> = SharedLimit(capacity: ClientServer.connectionLimit)
-    /// Called at most once a minute.
+    /// Reports a credential that was refused for exceeding its share of the connections. Called at most once a minute.
     var onShareExceeded: ((CredentialID) -> Void)?
     private var nextShareReport: MonotonicTime = .zero
-    /// Why this node takes no part in its cluster; nil if it does.
+    /// Why this node has withdrawn from its cluster (see ``withdraw(_:)``); nil while it takes part.
     private var withdrawal: CoterieError?
 
     /// The resources in use by one pod.
@@ -69,20 +71,22 @@ final class ClientServer {
         var large = 0
     }
 
-    /// Decides whether a credential, whose key an issuing key of this name made, opens the door. Calls back with the reason if it
-    /// does not.
+    /// Decides whether a client with this credential may connect. `issuer` names the key from which the credential's
+    /// key was derived. Calls back with nil, or with the reason for the refusal.
     var admit: ((CredentialID, _ issuer: String, @escaping (CoterieError?) -> Void) -> Void)?
-    /// The answer to the query `version`, for the welcome of a client in the network.
+    /// Returns the answer to the query `version`. The node includes it in its reply to the hello of a client on the
+    /// stream port.
     var versionDocument: (() -> String?)?
-    /// Why a node whose release knows feature levels up to this one can not take part; nil if it can.
+    /// Given the highest feature level that a connecting node supports, returns why it cannot take part; nil if it can.
     var levelRefusal: (Int) -> CoterieError? = { _ in nil }
     /// The process id of the console that this agent runs.
     var consoleProcess: (() -> Int32?)?
     var onRequest: ((RequestID, ClientRequest, Authority) -> Void)?
     var onCancel: ((RequestID) -> Void)?
     var onConnectionClosed: ((UInt64) -> Void)?
-    /// A connection from the ambassador of another node, and the bytes that were read of it. It stays open during the call only.
-    var onPodPassage: ((Int32, [UInt8]) -> Void)?
+    /// Receives the descriptor of a tunnel connection from another node's Service proxy, and the bytes already read
+    /// from it. The descriptor stays open only during the call.
+    var onPodTunnel: ((Int32, [UInt8]) -> Void)?
     /// A connection asks to dial, offer or accept a stream to a service. The receiver owns the link from then on.
     var onStreamFrame: ((FrameLink, FrameKind, Frame, Authority) -> Void)?
 
@@ -90,12 +94,12 @@ final class ClientServer {
         let number: UInt64
         let link: FrameLink
         fileprivate(set) var authority: Authority
-        /// For the audit log.
+        /// The client's address, for the audit log.
         let address: String
         var open = false
         /// The hello has arrived, and the credential is being looked up.
         var isAdmitting = false
-        /// A node's hello has arrived, and its process is compared with those that are known.
+        /// A node's hello has arrived, and `PeerNetwork` is checking that no other running process has its id or name.
         var isExamined = false
         /// Whether this is one of the pod's connections for large frames.
         var isLarge = false
@@ -121,7 +125,8 @@ final class ClientServer {
     /// Serves the stream port, for nodes and for clients with the key.
     func serve(streams listener: Listener) { serve(listener, as: .operator, key: nil) }
 
-    /// Serves the port of a pool, whose clients and leaves all show one key.
+    /// Serves the port of a pool (a node that only runs scatter jobs). Its clients and leaves all authenticate with
+    /// `key`.
     func serve(pool listener: Listener, key: any AccessKey) { serve(listener, as: .pool, key: key) }
 
     private func serve(_ listener: Listener, as authority: Authority, key: (any AccessKey)?) {
@@ -174,10 +179,10 @@ final class ClientServer {
         accept(secure, authority: .pod(id), mayBeNode: false)
     }
 
-    private var isFull: Bool { connections.count - strangers.count >= ClientServer.connectionLimit }
+    private var isFull: Bool { connections.count - unauthenticated.count >= ClientServer.connectionLimit }
 
     private func accept(_ stream: SecureStream, authority: Authority, mayBeNode: Bool, reserve: Int = 0) {
-        guard mayBeNode || connections.count - strangers.count < ClientServer.connectionLimit + reserve else {
+        guard mayBeNode || connections.count - unauthenticated.count < ClientServer.connectionLimit + reserve else {
             refused += 1
             return stream.close()
         }
@@ -188,19 +193,19 @@ final class ClientServer {
         let connection = Connection(number: number, link: link, authority: authority)
         connections[number] = connection
         if mayBeNode {
-            if strangers.count >= strangerLimit, let oldest = strangers.min(),
+            if unauthenticated.count >= unauthenticatedLimit, let oldest = unauthenticated.min(),
                 let connection = connections[oldest]
             {
                 refused += 1
                 drop(connection)
             }
-            strangers.insert(number)
+            unauthenticated.insert(number)
             stream.onFirstBytes = { [weak self, weak connection] bytes in
                 let isProbe: Bool = bytes.starts(with: PortProbe.greeting)
-                guard isProbe || bytes.starts(with: PodPassage.preamble) else { return false }
+                guard isProbe || bytes.starts(with: PodTunnel.preamble) else { return false }
                 if let self, let connection {
                     if !isProbe, let descriptor = connection.link.stream.stream.descriptor {
-                        onPodPassage?(descriptor, Array(bytes))
+                        onPodTunnel?(descriptor, Array(bytes))
                     }
                     drop(connection)
                 }
@@ -239,7 +244,7 @@ final class ClientServer {
 
     private func opened(_ frame: Frame, _ connection: Connection, mayBeNode: Bool) {
         func refuse(_ error: CoterieError) { self.refuse(connection, error) }
-        // A connection says nothing between its hello and the welcome.
+        // After its hello, a peer must send nothing until this node has accepted it with a welcome frame.
         guard !connection.isAdmitting, !connection.isExamined else { return drop(connection) }
         guard frame.kind == FrameKind.hello.rawValue, let hello = try? Hello(decoding: frame.payload) else {
             return refuse(CoterieError(.badInput, "the connection did not begin with a hello"))
@@ -257,7 +262,7 @@ final class ClientServer {
             guard !mayBeNode || !isFull else {
                 return refuse(CoterieError(.busy, "this node has too many clients", hint: "ask another node"))
             }
-            strangers.remove(connection.number)
+            unauthenticated.remove(connection.number)
             guard connection.authority != .pool, let shown = connection.link.stream.shownKey,
                 let credential = shown.credential
             else {
@@ -288,7 +293,7 @@ final class ClientServer {
             peers.examine(id, hello.process) { [weak self, weak connection] reason in
                 guard let self, let connection, self.connections[connection.number] != nil else { return }
                 if let reason { return self.refuse(connection, reason) }
-                self.strangers.remove(connection.number)
+                self.unauthenticated.remove(connection.number)
                 self.connections[connection.number] = nil
                 connection.link.raiseFrameLimit(to: Limits.frameBytes)
                 connection.link.send(kind: FrameKind.welcome.rawValue, payload: answer.encoded)
@@ -313,7 +318,8 @@ final class ClientServer {
     }
 
     private func keepTrack(of connection: Connection, _ credential: CredentialID) {
-        let (number, stream) = (connection.number, connection.link.stream)
+        let number = connection.number
+        let stream = connection.link.stream
         credentialStreams[number] = (credential, WeakStream(stream: stream))
         credentialShares.take(credential)
         stream.whileOpen = EndNotice { [weak self] in
@@ -322,7 +328,7 @@ final class ClientServer {
         }
     }
 
-    /// Ends all streams whose credential opens no door any more. Their clients connect again and learn why.
+    /// Ends all streams whose credential is no longer valid. Their clients reconnect and are then told the reason.
     func endStreams(_ refusal: (CredentialID) -> CoterieError?) {
         for (number, held) in credentialStreams.sorted(by: { $0.key < $1.key }) {
             guard let error = refusal(held.credential) else { continue }
@@ -467,13 +473,13 @@ final class ClientServer {
 
     private func forget(_ connection: Connection) {
         guard connections.removeValue(forKey: connection.number) != nil else { return }
-        strangers.remove(connection.number)
+        unauthenticated.remove(connection.number)
         settle(connection)
         onConnectionClosed?(connection.number)
     }
 
-    /// Ends all connections, and from now on refuses those of nodes. Clients connect again, ask again, and learn why they
-    /// get no answer here.
+    /// Takes this node out of service: ends all connections, and from now on refuses those of other nodes. Clients
+    /// reconnect and repeat their requests, which then fail with the reason.
     func withdraw(_ why: CoterieError) {
         withdrawal = why
         peers.stop()
@@ -485,6 +491,6 @@ final class ClientServer {
         listeners = []
         for connection in connections.values { connection.link.close() }
         connections = [:]
-        strangers = []
+        unauthenticated = []
     }
 }

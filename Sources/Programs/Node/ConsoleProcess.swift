@@ -10,7 +10,7 @@ final class ConsoleProcess {
     private let arguments: [String]
     private var child: ChildProcess?
     private let restartTimer: LoopTimer
-    private var backoff = TimeSpan.milliseconds(500)
+    private var backOff = BackOff(first: .milliseconds(500), longest: .seconds(30))
     private var startedAt = MonotonicTime.zero
     private var stopping = false
     /// The unfinished line of the console's standard error.
@@ -34,7 +34,7 @@ final class ConsoleProcess {
             var options = ChildProcess.Options(program: program, arguments: arguments)
             // The kernel ends the console with the agent, however the agent ends.
             options.parentDeathSignal = 15
-            // The console's output stands in the agent's log, in the form of that log.
+            // The console's standard error is copied into the agent's log, in the format of that log.
             options.error = .pipe
             complaints = []
             child = try ChildProcess(loop: loop, options: options) { [weak self] status in self?.ended(status) }
@@ -52,7 +52,7 @@ final class ConsoleProcess {
             onLog?(.error, String(decoding: complaints[..<end], as: UTF8.self))
             complaints.removeFirst(end + 1)
         }
-        // A line without end would fill the memory.
+        // Drop an overlong line, which could otherwise fill the memory.
         if complaints.count > 16 << 10 { complaints = [] }
     }
 
@@ -60,13 +60,12 @@ final class ConsoleProcess {
         child = nil
         guard !stopping else { return }
         onLog?(.warning, "the console ended (\(status)); it is started again")
-        if loop.now - startedAt > .seconds(30) { backoff = .milliseconds(500) }
+        if loop.now - startedAt > .seconds(30) { backOff.reset() }
         scheduleRestart()
     }
 
     private func scheduleRestart() {
-        restartTimer.start(after: backoff) { [weak self] in self?.start() }
-        backoff = min(backoff * 2, .seconds(30))
+        restartTimer.start(after: backOff.next()) { [weak self] in self?.start() }
     }
 
     func stop() {

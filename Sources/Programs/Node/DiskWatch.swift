@@ -7,7 +7,8 @@ final class DiskWatch {
     private let path: String
     private let minimum: UInt64
     private var isMeasuring = false
-    /// Whether less than the minimum is free. Ends only at a quarter above it, so that the state does not flap.
+    /// Whether less than the minimum is free. Becomes false again only at 25 % above the minimum, so that it does not
+    /// flap.
     private(set) var isLow = false
     var onChange: (() -> Void)?
 

@@ -2,6 +2,7 @@
 import Glibc
 import Model
 import NodeCore
+import NodeFiles
 import Wire
 
 /// A buffer of the last ``limit`` events.
@@ -30,17 +31,4 @@ struct EventLog {
     func after(_ index: UInt64) -> [(index: UInt64, document: JSONValue)] {
         events.filter { $0.index > index }
     }
-}
-
-/// The current time as RFC 3339 in UTC, with milliseconds.
-func wallTime() -> String {
-    var clock = timespec()
-    clock_gettime(CLOCK_REALTIME, &clock)
-    var parts = tm()
-    gmtime_r(&clock.tv_sec, &parts)
-    func two(_ value: Int32) -> String { value < 10 ? "0\(value)" : "\(value)" }
-    let milliseconds = clock.tv_nsec / 1_000_000
-    let fraction = String(String(1_000 + milliseconds).dropFirst())
-    return
-        "\(1900 + parts.tm_year)-\(two(parts.tm_mon + 1))-\(two(parts.tm_mday))T\(two(parts.tm_hour)):\(two(parts.tm_min)):\(two(parts.tm_sec)).\(fraction)Z"
 }

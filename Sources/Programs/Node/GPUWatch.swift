@@ -1,7 +1,9 @@
-// At a boot, the driver or its CDI file may come after the agent. So a node looks for further GPUs now and then.
+// Looks for additional GPUs regularly. At boot, the GPU driver or its Container Device Interface (CDI) file may become
+// available only after the agent has started.
 import EventLoop
 import Model
 import NodeCore
+import NodeFiles
 import Pods
 
 final class GPUWatch {
@@ -16,7 +18,8 @@ final class GPUWatch {
         (self.loop, find, known, nextLook) = (loop, options.findGPUs, options.gpus, loop.now)
     }
 
-    /// Calls `then` if the GPUs have changed. Pods may hold the known ones, so none of these may be missing.
+    /// Calls `then` if the GPUs have changed. A result that lacks a known GPU is ignored, because a pod may be using
+    /// that GPU.
     func look(then: @escaping (GPUInventory) -> Void) {
         guard let find, loop.now >= nextLook else { return }
         nextLook = .distantFuture

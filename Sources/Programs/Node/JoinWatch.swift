@@ -1,4 +1,5 @@
-// Asks the seeds over TCP while a node has not joined, so that the core can say why (`JoinDiagnosis`).
+// Queries the seed addresses over TCP while this node has not joined a cluster, so that the core can explain why it has
+// not (see `JoinDiagnosis`).
 import Client
 import EventLoop
 import Model
@@ -7,10 +8,11 @@ import Security
 import Wire
 
 final class JoinWatch {
-    /// A join that works is over by then.
+    /// How long to wait before the first query. A successful join normally finishes within this time.
     private static let silence = TimeSpan.milliseconds(1_000)
-    /// Longer than a connection attempt, so that the error names its outcome.
-    private static let patience = TimeSpan.milliseconds(2_500)
+    /// The timeout of a query. It exceeds that of a connection attempt, so that the error says why the connection
+    /// failed.
+    private static let timeout = TimeSpan.milliseconds(2_500)
     private static let seedLimit = 16
 
     private struct Probe {
@@ -26,20 +28,23 @@ final class JoinWatch {
     /// Since when the node has been joining; nil while it is not.
     private var since: MonotonicTime?
     private var logged: String?
-    /// Seeds whose host names have no address yet.
+    /// The seed host names that have not been resolved to an address yet.
     var unresolved: [String] = []
-    /// A seed has answered over TCP, so gossip should try it again now.
+    /// Called when a seed address has answered over TCP, so that gossip tries it again at once.
     var onReached: ((SocketAddress) -> Void)?
 
-    /// Nil until the host has had the advertised address. Behind NAT it never has.
+    /// Whether this host's interfaces no longer have the advertised address. Nil until an interface has had that
+    /// address, so it stays nil behind NAT.
     private var isAddressLost: Bool?
 
     init(loop: EventLoop) { self.loop = loop }
 
-    /// Returns whether the host lacks the address, if that has changed.
+    /// Returns true if the host has just lost the address, false if it has just got the address back, and nil if
+    /// nothing has changed.
     func addressChange(_ address: SocketAddress) -> Bool? {
         guard !address.isLoopback else { return nil }
-        let (wasLost, isLost) = (isAddressLost, !SocketAddress.Host.ofInterfaces().contains(address.host))
+        let wasLost = isAddressLost
+        let isLost = !SocketAddress.Host.ofInterfaces().contains(address.host)
         guard wasLost != nil || !isLost else { return nil }
         isAddressLost = isLost
         return wasLost == !isLost ? isLost : nil
@@ -52,7 +57,8 @@ final class JoinWatch {
         }
     }
 
-    /// Asks the seeds that are due. Returns the latest answers, or nil if it is too early for a verdict.
+    /// Queries the seed addresses that are due. Returns their latest answers, or nil if it is too early for a
+    /// diagnosis.
     func answers(key: ClusterKey) -> [SeedAnswer]? {
         let began = since ?? loop.now
         since = began
@@ -70,7 +76,7 @@ final class JoinWatch {
         var probe = probes[address] ?? Probe()
         guard probe.client == nil, loop.now >= probe.next else { return }
         let client = ClusterClient(
-            loop: loop, endpoints: [address], key: key, origin: origin, timeout: JoinWatch.patience)
+            loop: loop, endpoints: [address], key: key, origin: origin, timeout: JoinWatch.timeout)
         probe.client = client
         probes[address] = probe
         client.query(.status) { [weak self] status in self?.answered(address, status) }
@@ -89,28 +95,31 @@ final class JoinWatch {
         if isReached { onReached?(address) }
     }
 
-    /// Whether the log has not told this obstacle last.
-    func isNews(_ obstacle: CoterieError) -> Bool {
-        defer { logged = obstacle.message }
-        return logged != obstacle.message
+    /// Whether this reason for not joining differs from the one logged last. Remembers it as logged.
+    func isNews(_ blocker: CoterieError) -> Bool {
+        defer { logged = blocker.message }
+        return logged != blocker.message
     }
 
-    /// Ends all questions. Returns false if the node was not joining.
+    /// Ends all queries. Returns false if the node was not joining.
     @discardableResult func stop() -> Bool {
         guard since != nil else { return false }
         let clients = probes.values.compactMap(\.client)
-        (probes, since, logged) = ([:], nil, nil)
+        probes = [:]
+        since = nil
+        logged = nil
         for client in clients { client.close() }
         return true
     }
 }
 
 extension Agent {
-    /// Looks for the cluster at the given seeds, and at the peers of the previous run.
+    /// Looks for the cluster at the given seed addresses, and at the peers of the previous run.
     func beginJoining() {
         joinWatch.unresolved = options.joinNames
         joinWatch.onReached = { [weak self] in self?.input(.join([$0])) }
-        joinWatch.add(options.join.filter { $0 != ready.address }, origin: "--join")
+        let isOnHosts: Bool = directoryEntries(directory.path).contains(ReplicatedHostList.fileName)
+        joinWatch.add(options.join.filter { $0 != ready.address }, origin: isOnHosts ? "from up --hosts" : "--join")
         let remembered = (knownPeers.load(lineage: core.lineage, seeds: options.join) + formerPeers).filter {
             $0 != ready.address
         }
@@ -123,8 +132,8 @@ extension Agent {
     func watchJoining() {
         if let isLost = joinWatch.addressChange(ready.address) {
             input(.addressLost(isLost))
-            if isLost, let obstacle = core.joinObstacle, joinWatch.isNews(obstacle) {
-                log(.warning, "cannot join: \(obstacle)")
+            if isLost, let blocker = core.joinBlocker, joinWatch.isNews(blocker) {
+                log(.warning, "cannot join: \(blocker)")
             }
             onSummary?(summary)
         }
@@ -134,8 +143,8 @@ extension Agent {
         }
         guard let answers = joinWatch.answers(key: keys.keyring.newest) else { return }
         input(.seedAnswers(answers))
-        guard let obstacle = core.joinObstacle, joinWatch.isNews(obstacle) else { return }
-        log(obstacle.code == .notAllowed ? .error : .warning, "cannot join: \(obstacle)")
+        guard let blocker = core.joinBlocker, joinWatch.isNews(blocker) else { return }
+        log(blocker.code == .notAllowed ? .error : .warning, "cannot join: \(blocker)")
         onSummary?(summary)
     }
 }

@@ -29,10 +29,11 @@ final class PeerNetwork {
     static let probeTime = TimeSpan.milliseconds(200)
 
     private let loop: EventLoop
-    /// The cluster keys that this node accepts, newest first. A peer that was away may have only an older one.
+    /// The cluster keys that this node accepts, newest first. A peer that was down during a key rotation may have only
+    /// an older key.
     var keys: [ClusterKey]
     private let hello: Hello
-    private let questions: PresenceQuestions
+    private let requests: PresenceRequests
     private var outgoing: [NodeID: Outgoing] = [:]
     private var incoming: [ObjectIdentifier: Incoming] = [:]
     private var stopping = false
@@ -43,12 +44,13 @@ final class PeerNetwork {
     /// Reports that a peer refused the hello, for example because the two nodes share no protocol version. Called once
     /// for each new reason, although the stream is tried again every second.
     var onRefused: ((NodeID, CoterieError) -> Void)?
-    /// A peer refuses this node for good: another process has its id or name and still runs, or its release is too old.
+    /// Called when a peer refuses this node permanently: another running process has this node's id or name, or this
+    /// node's release is too old.
     var onDouble: ((CoterieError, NodeID) -> Void)?
-    /// Whether this node belongs to a cluster. Then it refuses newcomers with its own name.
+    /// Whether this node belongs to a cluster. If so, it refuses a new peer that has the same name as this node.
     var isMember: () -> Bool = { false }
     private(set) var dropped: UInt64 = 0
-    /// The content of frames, without encryption.
+    /// Counts the payload bytes of frames, without the overhead of encryption.
     private(set) var traffic = Traffic()
 
     private final class Outgoing {
@@ -61,11 +63,12 @@ final class PeerNetwork {
         var saidGoodbye = false
         /// The reason of the last refusal. Cleared when the peer accepts this node.
         var refusal: String?
-        /// How often the peer refused the key. Each time the next one is tried.
+        /// How often the peer has refused this node's key. After each refusal, the next key in `keys` is tried.
         var refusedKeys = 0
         /// The process that accepted the stream.
         var process: ProcessIdentity?
-        /// An address that gossip names for the peer, although the process at the other end of the stream still runs.
+        /// A new address that gossip reports for the peer. It is not used while the process at the old address still
+        /// answers.
         var doubtful: SocketAddress?
         /// The earliest time for the next attempt, so that a dead peer is not dialled constantly.
         var retryAfter = MonotonicTime.zero
@@ -83,7 +86,7 @@ final class PeerNetwork {
         self.loop = loop
         self.keys = keys
         self.hello = hello
-        questions = PresenceQuestions(loop: loop)
+        requests = PresenceRequests(loop: loop)
     }
 
     func send(_ frame: Frame, to id: NodeID, at address: SocketAddress) {
@@ -118,8 +121,9 @@ final class PeerNetwork {
         if peer.link == nil { dial(id, peer) }
     }
 
-    /// Gossip names a new address for a peer. The address of a process never changes, so the stream to the old address
-    /// stays open as long as its process answers: then a double has announced itself.
+    /// Handles a new address that gossip reports for a peer. A process never changes its address, so the stream to the
+    /// old address stays open as long as that process answers. In that case the new address belongs to a second process
+    /// with the same id.
     private func follow(_ peer: Outgoing, to address: SocketAddress) {
         func move() {
             peer.link?.close()
@@ -133,7 +137,7 @@ final class PeerNetwork {
         guard peer.ready, let link = peer.link, peer.process != nil else { return move() }
         guard peer.doubtful != address else { return }
         peer.doubtful = address
-        questions.ask(link) { [weak peer] isPresent in
+        requests.ask(link) { [weak peer] isPresent in
             if let peer, peer.link === link, !isPresent { move() }
         }
     }
@@ -207,7 +211,7 @@ final class PeerNetwork {
                 }
             case .goodbye: peer.saidGoodbye = true
             case .presenceAsk: link.send(kind: FrameKind.present.rawValue)
-            case .present: self.questions.settle(link, isPresent: true)
+            case .present: self.requests.settle(link, isPresent: true)
             case .refused:
                 link.close()
                 peer.link = nil
@@ -224,10 +228,11 @@ final class PeerNetwork {
         }
         link.onClose = { [weak self, weak peer, weak link] error in
             timer.close()
-            defer { if let link { self?.questions.settle(link, isPresent: false) } }
+            defer { if let link { self?.requests.settle(link, isPresent: false) } }
             guard let self, let peer, !self.stopping else { return }
             let wasReady = peer.ready
-            // Among TLS failures only a wrong key has this code.
+            // Of all TLS failures, only a wrong key gives `notAllowed`. Count it, so that the next attempt uses the
+            // next key.
             if error?.code == .notAllowed { peer.refusedKeys += 1 }
             let orderly = peer.saidGoodbye
             peer.link = nil
@@ -250,8 +255,8 @@ final class PeerNetwork {
         }
     }
 
-    /// Finds out whether a peer's process has died. A broken stream may be the network's fault. A refused connection
-    /// proves it: the peer's host is up, but the process is gone.
+    /// Finds out whether a peer's process has died. A broken stream may be the network's fault. Only a refused
+    /// connection proves the death: the peer's host is up, but the process is gone.
     ///
     /// When a process dies, the kernel closes its sockets one after another, newest first. So the dead process's
     /// listener may accept a connection for a few milliseconds more. If a new connection breaks at once, try again.
@@ -273,7 +278,8 @@ final class PeerNetwork {
         }
     }
 
-    /// Holds a silent connection until `end`. If it breaks earlier, calls `broke` a moment later.
+    /// Keeps the connection open until `end`, without sending anything. If it breaks earlier, calls `broke` a moment
+    /// later.
     private func probe(_ stream: ByteStream, until end: MonotonicTime, broke: @escaping () -> Void) {
         let timer = LoopTimer(loop: loop)
         let over: () -> Void = { [weak self] in
@@ -315,8 +321,9 @@ final class PeerNetwork {
 
     // MARK: - Doubles
 
-    /// Decides whether the process at the other end of a new stream may speak for this node id. Calls `done` at once, or
-    /// after an older process with the same id or name was asked whether it still runs; with the reason if it may not.
+    /// Decides whether the process at the other end of a new stream may act as this node id. Calls `done` with nil, or
+    /// with the reason for the refusal. If an older process has the same id or name, first asks that process whether it
+    /// still runs.
     func examine(_ id: NodeID, _ process: ProcessIdentity?, _ done: @escaping (CoterieError?) -> Void) {
         guard let process else { return done(nil) }
         if case .node(let own, _, _) = hello.role, let me = hello.process, me.run != process.run {
@@ -326,7 +333,7 @@ final class PeerNetwork {
             }
         }
         guard let rival = rival(of: id, process) else { return done(nil) }
-        questions.ask(rival.link) { [weak self] isPresent in
+        requests.ask(rival.link) { [weak self] isPresent in
             guard let self, !self.stopping else { return }
             if isPresent {
                 return done(PeerNetwork.refusal(of: process, sharing: rival.shared, with: rival.process))
@@ -344,7 +351,7 @@ final class PeerNetwork {
         var shared: Shared
     }
 
-    /// Another process with this id or name, to or from which a stream is open.
+    /// Looks among the open streams for another process that has the same node id or name as this one.
     private func rival(of id: NodeID, _ process: ProcessIdentity) -> Rival? {
         func rival(_ otherID: NodeID, _ link: FrameLink?, _ other: ProcessIdentity?) -> Rival? {
             guard let link, let other, other.run != process.run else { return nil }
@@ -360,7 +367,7 @@ final class PeerNetwork {
         return nil
     }
 
-    /// The process at the other end does not answer, and another one has taken its place.
+    /// Closes the stream of a process that no longer answers, so that a new process with its id or name can replace it.
     private func giveUp(_ link: FrameLink) {
         link.close()
         incoming[ObjectIdentifier(link)] = nil
@@ -393,7 +400,7 @@ final class PeerNetwork {
             switch FrameKind(rawValue: frame.kind) {
             case .goodbye: self.incoming[token]?.saidGoodbye = true
             case .presenceAsk: link.send(kind: FrameKind.present.rawValue)
-            case .present: self.questions.settle(link, isPresent: true)
+            case .present: self.requests.settle(link, isPresent: true)
             case .refused:
                 var reader = ByteReader(frame.payload)
                 if let reason = try? CoterieError(decoding: &reader), reason.code == .conflict {
@@ -405,7 +412,7 @@ final class PeerNetwork {
             }
         }
         link.onClose = { [weak self, weak link] _ in
-            defer { if let link { self?.questions.settle(link, isPresent: false) } }
+            defer { if let link { self?.requests.settle(link, isPresent: false) } }
             guard let self, let gone = self.incoming.removeValue(forKey: token), !self.stopping else { return }
             guard !gone.saidGoodbye else { return }
             if let address = self.outgoing[id]?.address { self.confirmDeath(of: id, at: address) }
@@ -415,7 +422,7 @@ final class PeerNetwork {
     /// Sends a goodbye to all peers and closes the streams.
     func stop() {
         stopping = true
-        questions.stop()
+        requests.stop()
         for peer in outgoing.values {
             peer.link?.send(kind: FrameKind.goodbye.rawValue)
             peer.link?.close()

@@ -1,11 +1,12 @@
-// Makes the connections of ``NodeCore/PortWatch``. The kernel accepts them, so a busy or paused agent does not look closed.
+// Checks whether another node's stream port accepts TCP connections, for ``NodeCore/PortWatch``. The kernel accepts
+// them, so the port of a busy or paused agent does not look closed.
 import EventLoop
 import Membership
 import Model
 import NodeCore
 
-final class PortProbe {
-    /// Tells the other node not to count the connection as a refused one.
+package final class PortProbe {
+    /// Sent on each probe connection, so that the other node does not count the connection as a failed handshake.
     static let greeting: [UInt8] = Array("coterie-probe\n".utf8)
 
     private static let pauses: (open: TimeSpan, closed: TimeSpan) = (.seconds(5), .seconds(1))
@@ -19,7 +20,7 @@ final class PortProbe {
         next = loop.now + PortProbe.pauses.open
     }
 
-    /// Does nothing unless an attempt is due.
+    /// Probes the member's port if the next probe is due, and calls `then` with the result.
     func dial(_ member: @autoclosure () -> Member?, then: @escaping (NodeID, _ isOpen: Bool) -> Void) {
         guard loop.now >= next, let member = member() else { return }
         next = .distantFuture

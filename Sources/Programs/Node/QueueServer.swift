@@ -22,12 +22,13 @@ final class QueueServer {
     private var nextConnection: UInt64 = 1
     let holders: ConnectionHolders
     private var nextID: UInt64 = 1
-    /// What `stats` tells of this node. Always up to date, except for what the system counts.
-    private var figures = NodeFigures()
+    /// This node's values for the `stats` command. Always up to date, except for uptime and CPU time, which `measure`
+    /// reads.
+    private var statistics = NodeStatistics()
     private var reads = ReadsAfterClosing()
     private var random = SystemRandomNumberGenerator()
-    /// One timer for all connections. Runs only while commands are under way, because nearly every command is answered
-    /// long before.
+    /// One timer that checks `outcomeTimeout` for all connections. It runs only while commands are under way. Nearly
+    /// every command is answered long before the timeout, so a timer for each would be wasted.
     private let outcomeTimer: LoopTimer
     /// Set while the server drains, before it stops.
     private var drain: Drain?
@@ -35,7 +36,8 @@ final class QueueServer {
     private struct Drain {
         let timer: LoopTimer
         let cutAt: MonotonicTime
-        /// Set when the last connection has closed: how long to wait for its last commands, which return its jobs.
+        /// The deadline for the commands that release the jobs of closed connections. Set when the last connection has
+        /// closed.
         var lastWordsUntil: MonotonicTime?
         var lastWords: Set<UInt64> = []
         let then: () -> Void
@@ -43,46 +45,49 @@ final class QueueServer {
 
     /// How long a stop waits for busy clients.
     static let drainTime = TimeSpan.seconds(2)
-    /// A client that sent something within this time will probably send more. Closing its connection between two
-    /// commands could cross with the next command, so the close waits for the next answer.
+    /// While draining, an idle connection is closed only after this much silence. A client that was active more
+    /// recently may be sending its next command, which a close would lose. So its connection is closed after the next
+    /// answer instead.
     static let drainSilence = TimeSpan.milliseconds(500)
     /// How long a client has to read its last answer before the connection is closed completely.
     static let lingerTime = TimeSpan.milliseconds(250)
 
     let remoteTubes: RemoteTubeUse
+    /// The commands of each pod, by the pod's name.
+    var podFlows: [String: PodQueueFlows] = [:]
     /// The `job-size` of a tube; nil if ``jobLimit`` holds for all tubes.
     var jobSizeOfTube: (@Sendable (String) -> Int)?
     var jobLimit: Int {
-        get { figures.maxJobSize }
-        set { figures.maxJobSize = newValue }
+        get { statistics.maxJobSize }
+        set { statistics.maxJobSize = newValue }
     }
     /// beanstalkd's drain mode: every put is answered with DRAINING.
     var refusesPuts: Bool {
-        get { figures.isDraining }
-        set { figures.isDraining = newValue }
+        get { statistics.isDraining }
+        set { statistics.isDraining = newValue }
     }
-    var tubeUse: [String: TubeUse] { figures.tubes }
+    var tubeUse: [String: TubeUse] { statistics.tubes }
 
     /// See ``BeanstalkSession/usesPipelines``.
     var usesPipelines = false
     var onInput: ((NodeInput) -> Void)?
     /// A connection of another user of this machine was refused.
     var onRefused: (() -> Void)?
-    var answer: ((BeanstalkSession.Query, NodeFigures, Authority) -> BeanstalkSession.Outcome)?
+    var answer: ((BeanstalkSession.Query, NodeStatistics, Authority) -> BeanstalkSession.Outcome)?
 
     init(loop: EventLoop, nodeID: NodeID, version: String, holders: ConnectionHolders) {
         self.loop = loop
         self.holders = holders
         remoteTubes = RemoteTubeUse(loop: loop)
         startedAt = loop.now
-        figures.pid = Int(getpid())
-        figures.version = "1.12+coterie.\(version)"
-        figures.id = nodeID.description
+        statistics.pid = Int(getpid())
+        statistics.version = "1.12+coterie.\(version)"
+        statistics.id = nodeID.description
         var names = utsname()
         if uname(&names) == 0 {
-            figures.hostname = QueueServer.text(&names.nodename)
-            figures.os = QueueServer.text(&names.version)
-            figures.platform = QueueServer.text(&names.machine)
+            statistics.hostname = QueueServer.text(&names.nodename)
+            statistics.os = QueueServer.text(&names.version)
+            statistics.platform = QueueServer.text(&names.machine)
         }
         outcomeTimer = LoopTimer(loop: loop)
     }
@@ -109,15 +114,19 @@ final class QueueServer {
     func serve(_ stream: SecureStream, pending: [UInt8], by authority: Authority = .queuePort) {
         guard connections.count < QueueServer.connectionLimit else { return stream.close() }
         let (number, holder) = nextHolder()
-        figures.totalConnections += 1
+        statistics.totalConnections += 1
         let connection = QueueConnection(
             server: self, number: number, stream: stream, holder: holder,
             session: SessionID(using: &random), authority: authority)
+        if case .pod(let pod) = authority {
+            podFlows[pod] = podFlows[pod] ?? PodQueueFlows()
+            connection.flows = podFlows[pod]
+        }
         connections[number] = connection
         connection.begin(pending)
     }
 
-    /// A number that nobody else has, under which jobs can be reserved.
+    /// Returns a new connection number, and a unique holder id under which that connection reserves jobs.
     private func nextHolder() -> (connection: UInt64, holder: UInt64) {
         defer { nextConnection += 1 }
         return (nextConnection, holders.holder(ofConnection: nextConnection))
@@ -139,7 +148,7 @@ final class QueueServer {
             remoteTubes.refresh { [weak self] in
                 guard let self, asked[id] != nil else { return }
                 var command = command
-                let isUsed = figures.tubes[tube] != nil || remoteTubes.tubes[tube] != nil
+                let isUsed = statistics.tubes[tube] != nil || remoteTubes.tubes[tube] != nil
                 command.command = .queue(.pause(tube: tube, milliseconds: milliseconds, create: isUsed))
                 onInput?(.local(id, command, connection.authority))
             }
@@ -185,9 +194,9 @@ final class QueueServer {
         onInput?(.local(id, command, .operator))
     }
 
-    fileprivate func take(_ counts: BeanstalkCounts) { figures.commands += counts }
+    fileprivate func take(_ counts: BeanstalkCounts) { statistics.commands += counts }
 
-    fileprivate func replace(_ old: ConnectionUse?, by new: ConnectionUse?) { figures.replace(old, by: new) }
+    fileprivate func replace(_ old: ConnectionUse?, by new: ConnectionUse?) { statistics.replace(old, by: new) }
 
     fileprivate func closed(_ number: UInt64) {
         connections[number] = nil
@@ -209,17 +218,17 @@ final class QueueServer {
 
     fileprivate func outcome(of query: BeanstalkSession.Query, by authority: Authority) -> BeanstalkSession.Outcome {
         if query == .stats { measure() }
-        var figures = figures
-        if query.isAboutTubeUse { figures.add(remoteTubes.tubes) }
-        return answer?(query, figures, authority) ?? .unavailable
+        var statistics = statistics
+        if query.isAboutTubeUse { statistics.add(remoteTubes.tubes) }
+        return answer?(query, statistics, authority) ?? .unavailable
     }
 
     private func measure() {
-        figures.uptimeSeconds = Int((loop.now - startedAt).seconds)
+        statistics.uptimeSeconds = Int((loop.now - startedAt).seconds)
         var usage = rusage()
         getrusage(__rusage_who_t(RUSAGE_SELF.rawValue), &usage)
-        figures.userSeconds = Double(usage.ru_utime.tv_sec) + Double(usage.ru_utime.tv_usec) / 1e6
-        figures.systemSeconds = Double(usage.ru_stime.tv_sec) + Double(usage.ru_stime.tv_usec) / 1e6
+        statistics.userSeconds = Double(usage.ru_utime.tv_sec) + Double(usage.ru_utime.tv_usec) / 1e6
+        statistics.systemSeconds = Double(usage.ru_stime.tv_sec) + Double(usage.ru_stime.tv_usec) / 1e6
     }
 
     private static func text<T>(_ field: inout T) -> String {
@@ -285,9 +294,9 @@ final class QueueConnection {
     private let number: UInt64
     private let stream: SecureStream
     private var session: BeanstalkSession
-    /// What the server's figures hold of this connection.
+    /// What this connection currently contributes to the server's statistics.
     private var counted: ConnectionUse?
-    /// Runs while a reserve waits and nobody reads the stream.
+    /// Detects the client's close while a reserve waits and reading from the stream is paused.
     private var endWatcher: EndWatcher?
     private let clientSession: SessionID
     fileprivate let authority: Authority
@@ -295,6 +304,9 @@ final class QueueConnection {
     private var sequence: UInt64 = 0
     /// The command or query under way: its id in the session, its id at the server, and the query if it is one.
     private var underWay: (id: UInt64, asked: UInt64, query: BeanstalkSession.Query?)?
+    /// Counts the commands if the client is a pod, and the command under way for that purpose.
+    fileprivate var flows: PodQueueFlows?
+    private var flowCommand: QueueCommand?
     private let deadlineTimer: LoopTimer
     /// When to give up on the command under way; nil if it may take any time.
     private var outcomeDue: MonotonicTime?
@@ -373,7 +385,8 @@ final class QueueConnection {
         }
     }
 
-    /// A client that sent much after its reserve, and then closed, would otherwise go on waiting for a job.
+    /// Starts or stops watching for the client's close while reading is paused. Without that, the reserve of a client
+    /// that sent much more input and then closed would keep waiting for a job.
     private func watchEnd(_ isNeeded: Bool) {
         guard isNeeded else {
             endWatcher?.close()
@@ -390,6 +403,7 @@ final class QueueConnection {
         case .command(let id, let command, let wait):
             let asked = server.submit(next(.queue(command), wait: wait), for: self)
             underWay = (id, asked, nil)
+            if flows != nil { flowCommand = command }
             // A reserve may wait as long as its client wants.
             if wait == nil { watchOutcome() }
         case .query(let id, let query):
@@ -464,6 +478,7 @@ final class QueueConnection {
         guard let current = underWay, current.asked == asked else { return }
         underWay = nil
         outcomeDue = nil
+        if let command = flowCommand.take() { flows?.count(command, result) }
         let outcome: BeanstalkSession.Outcome
         switch result {
         case .success(.queue(let value)): outcome = .result(value)

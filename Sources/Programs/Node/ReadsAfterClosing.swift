@@ -1,10 +1,13 @@
-// A client that closes its connection and opens another one expects to see there that its jobs are ready again, as with
-// beanstalkd. Here the jobs return through the log, so reads that come after the close wait for that.
+// A client that closes its connection and opens another one expects the jobs that it had reserved to be ready again, as
+// with beanstalkd. Here those jobs are released by a command in the Raft log, so reads that come after the close must
+// wait for that command.
 import Model
 
-/// Orders the reads of the queue port after the commands that return the jobs of closed connections. Ids rise.
+/// Orders the reads of the queue port after the commands that return the jobs of closed connections. Commands and reads
+/// share one increasing sequence of ids.
 struct ReadsAfterClosing {
-    /// Commands under way that return jobs. The heap may also hold finished ones.
+    /// The ids of unfinished commands that release jobs. The heap `oldest` holds the same ids, and may also hold
+    /// finished ones.
     private var returning: Set<UInt64> = []
     private var oldest = MinimumHeap<UInt64>()
     /// Reads that wait, oldest first.

@@ -1,5 +1,5 @@
-// A tube exists while any connection uses or watches it, but only that connection's node knows of it. So a node asks the
-// others before it answers a question about tubes.
+// A tube exists while any connection uses or watches it, but only that connection's node knows of it. So a node asks
+// the other nodes before it answers a query about tubes.
 import EventLoop
 import Model
 import Queues
@@ -8,8 +8,7 @@ import Wire
 
 /// How the queue connections of the other nodes use tubes. A node that does not answer within a second is left out.
 final class RemoteTubeUse {
-    private let loop: EventLoop
-    private var clients: [SocketAddress: LeaderDocuments] = [:]
+    private let clients: PeerClients
     private var isAsking = false
     /// Callers that wait for the next round, because the one under way began before they asked.
     private var waiting: [() -> Void] = []
@@ -19,7 +18,7 @@ final class RemoteTubeUse {
     /// The addresses of the other live nodes, and a key that they accept.
     var peers: (() -> (addresses: [SocketAddress], key: ClusterKey)?)?
 
-    init(loop: EventLoop) { self.loop = loop }
+    init(loop: EventLoop) { clients = PeerClients(loop: loop, origin: "another node", timeout: .seconds(1)) }
 
     static func document(of tubes: [String: TubeUse]) -> JSONValue {
         .array(
@@ -41,42 +40,34 @@ final class RemoteTubeUse {
         let callers = waiting
         waiting = []
         let peers = peers?()
-        for address in clients.keys where peers?.addresses.contains(address) != true {
-            clients.removeValue(forKey: address)?.close()
-        }
+        clients.close(except: peers?.addresses ?? [])
         guard let peers, !peers.addresses.isEmpty else {
             tubes = [:]
             for caller in callers { caller() }
             return
         }
         isAsking = true
-        var open = peers.addresses.count
         var found: [String: TubeUse] = [:]
-        for address in peers.addresses {
-            let client = clients[address] ?? LeaderDocuments(loop: loop)
-            clients[address] = client
-            client.query(.tubeUse, at: address, key: peers.key) { [weak self] answer in
-                for tube in (try? answer.get())?.arrayValue ?? [] {
-                    guard let name = tube["name"]?.stringValue else { continue }
-                    func count(_ key: String) -> Int { Int(Int32(clamping: tube[key]?.intValue ?? 0)) }
-                    found[name, default: TubeUse()].add(
-                        TubeUse(using: count("using"), watching: count("watching"), waiting: count("waiting")))
-                }
-                open -= 1
-                guard open == 0, let self else { return }
-                tubes = found
-                for caller in callers { caller() }
-                isAsking = false
-                if !waiting.isEmpty { ask() }
+        clients.query(.tubeUse, atEach: peers.addresses, key: peers.key) { document in
+            for tube in document.arrayValue ?? [] {
+                guard let name = tube["name"]?.stringValue else { continue }
+                func count(_ key: String) -> Int { Int(Int32(clamping: tube[key]?.intValue ?? 0)) }
+                found[name, default: TubeUse()].add(
+                    TubeUse(using: count("using"), watching: count("watching"), waiting: count("waiting")))
             }
+        } then: { [weak self] in
+            guard let self else { return }
+            tubes = found
+            for caller in callers { caller() }
+            isAsking = false
+            if !waiting.isEmpty { ask() }
         }
     }
 
     func close() {
         peers = nil
         waiting = []
-        for client in clients.values { client.close() }
-        clients = [:]
+        clients.close()
     }
 }
 

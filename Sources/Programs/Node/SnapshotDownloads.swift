@@ -11,7 +11,7 @@ struct SnapshotDownloads {
     static let pieceBytes = 1 << 20
     /// Maximum number of downloads at the same time. A further one replaces the oldest.
     static let limit = 2
-    /// The driver's own reads are numbered from here, separate from those of the queue protocol.
+    /// The first id of the reads for snapshots. Their ids must not collide with those of the queue protocol's reads.
     static let firstRead: UInt64 = 1 << 63
 
     private struct Export {
@@ -91,7 +91,7 @@ struct SnapshotDownloads {
         ]
     }
 
-    /// The last piece ends the download.
+    /// Returns the piece of an export at `offset`. Reading the last piece deletes the export.
     mutating func piece(of id: UInt64, at offset: Int) -> ClientResponse {
         guard let index = exports.firstIndex(where: { $0.id == id }), exports[index].state.indices.contains(offset)
         else { return .failure(CoterieError(.notFound, "there is no such piece of a snapshot", hint: "begin again")) }
@@ -99,6 +99,6 @@ struct SnapshotDownloads {
         let end = min(offset + SnapshotDownloads.pieceBytes, state.count)
         let data = Base64.encode(Array(state[offset..<end]))
         if end == state.count { exports.remove(at: index) }
-        return .success(JSONValue.object([.init("data", .string(data))]).utf8)
+        return .success((["data": .string(data)] as JSONValue).utf8)
     }
 }

@@ -6,6 +6,7 @@ import Glibc
 import Journal
 import Model
 import NodeCore
+import NodeFiles
 import Security
 import Transport
 
@@ -18,7 +19,7 @@ private final class JournalBox: @unchecked Sendable {
     init(_ journal: Journal) { self.journal = journal }
 }
 
-/// The snapshot store, owned by the snapshot thread in the same way.
+/// The snapshot store, owned by the snapshot thread. Sendable without a lock for the same reason as `JournalBox`.
 private final class SnapshotBox: @unchecked Sendable {
     var store: SnapshotStore
     init(_ store: SnapshotStore) { self.store = store }
@@ -77,8 +78,8 @@ final class Storage {
             try store.clean(keep: 2, damaged: damaged)
             var notes = damaged.map { "snapshot \($0) does not check out and is not used" }
             let options = JournalOptions(identity: JournalIdentity(cluster: clusterID, node: directory.id))
-            // The mark shows that a journal once existed. If the journal's directory is gone but the mark is not, this
-            // node may have voted before.
+            // The file `journal-made` shows that a journal once existed. If the file exists but the journal is gone,
+            // this node may have voted before, so it must not start as a fresh node.
             let markPath = directory.path + "/journal-made"
             let mayBeFresh = access(markPath, F_OK) != 0
             let (journal, recovered) = try Journal.open(

@@ -27,18 +27,22 @@ final class StreamBroker {
 
     /// The node on which a pod runs; nil if it runs nowhere.
     var locate: ((String) -> Location?)?
+    /// The nodes that are down, each with the pods that still wait for it.
+    var downNodes: (() -> [SocketAddress: [String]])?
     /// Why the client may not do this; nil if it may.
     var refusal: ((AccessRequest, Authority, FrameLink) -> CoterieError?)?
-    /// The same for a dial that was allowed, each time that it looks for its pod.
+    /// Checks the permission of a waiting dial again, each time that the dial looks for its pod. Returns the reason for
+    /// a refusal.
     var laterRefusal: ((AccessRequest, Authority) -> CoterieError?)?
     /// Receives the streams of clients that run a command in a pod of this node, with their ``Authority/submitter``.
     var onExec: ((_ pod: String, _ submitter: String?, SecureStream, [UInt8]) -> Void)?
     /// Connects to a port on the localhost of a pod of this node.
     var connect:
         ((_ pod: String, UInt16, @escaping (Result<ByteStream, CoterieError>) -> Void) throws(CoterieError) -> Void)?
-    /// Receives streams on which the content of images comes or goes: see ``ImageMessage``.
+    /// Receives streams that upload or download the blobs of images: see ``ImageMessage``.
     var onImageStream: ((SecureStream, [UInt8]) -> Void)?
-    /// Takes a stream if it is for job data, logs, a slot or a pool. Returns false otherwise.
+    /// Called for each stream to a service. Returns true if the receiver takes the stream. It takes those for job data,
+    /// stored logs, slots (turns on the node's cores) and a pool (a node that only runs scatter jobs).
     var onScatterStream: ((String, FrameLink, Authority) throws(CoterieError) -> Bool)?
     /// Receives streams that speak the queue protocol, from pods and clients.
     var onQueueStream: ((SecureStream, [UInt8], Authority) -> Void)?
@@ -52,7 +56,8 @@ final class StreamBroker {
     private final class Dial {
         let link: FrameLink
         let service: String
-        /// Set if the pod's node itself offers the service.
+        /// Set if the service is one that the node provides for the pod (exec or port forwarding), rather than the pod
+        /// itself.
         let ofNode: PodService?
         let deadline: MonotonicTime
         let timer: LoopTimer
@@ -64,7 +69,8 @@ final class StreamBroker {
         var onward: FrameLink?
         var token: UInt64?
         var request: AccessRequest = .listen
-        /// The ``Authority/submitter`` of the client that has dialled, also through another node.
+        /// The ``Authority/submitter`` of the client that has dialled. It is preserved when another node forwards the
+        /// dial.
         var submitter: String?
 
         init(
@@ -147,7 +153,8 @@ final class StreamBroker {
     }
 
     private func accept(_ link: FrameLink, token: UInt64, _ authority: Authority) {
-        // Tokens are easy to guess, so only the dialled pod may accept the stream.
+        // The token of an offered stream is easy to guess, so also check that the accepting pod is the one that was
+        // dialled.
         guard let number = offers[token], let dial = dials[number],
             authority == .pod(String(dial.service.prefix { $0 != "/" }))
         else {
@@ -161,10 +168,15 @@ final class StreamBroker {
         join(dial.link, link)
     }
 
-    private func join(_ a: FrameLink, _ b: FrameLink) {
+    private func join(_ a: FrameLink, _ b: FrameLink, passesResets: Bool = false) {
         let (first, pendingA) = a.becomeRaw()
         let (second, pendingB) = b.becomeRaw()
-        _ = Relay(first, pendingA: pendingA, second, pendingB: pendingB)
+        _ = Relay(first, pendingA: pendingA, second, pendingB: pendingB, passesResets: passesResets)
+    }
+
+    /// Whether the cluster has taken the pod from the node at `address`, which is down.
+    private func hasGivenUp(_ pod: String, at address: SocketAddress) -> Bool {
+        locate?(pod) != .node(address) && downNodes?()[address] != nil
     }
 
     // MARK: - Dialling
@@ -250,7 +262,7 @@ final class StreamBroker {
         waitALittle(number, dial)
     }
 
-    /// Serves a client of what this node offers for its pods.
+    /// Serves a dial for exec or port forwarding, which this node provides for its pods.
     private func serve(_ service: PodService, of pod: String, _ number: UInt64, _ dial: Dial) {
         guard case .port(let port) = service else {
             forget(number)
@@ -259,7 +271,7 @@ final class StreamBroker {
             onExec?(pod, dial.submitter, stream, pending)
             return
         }
-        // From now on the attempt itself has a time limit.
+        // The dial's timer is no longer needed, because the connection attempt has its own timeout.
         dial.timer.stop()
         let connected: (Result<ByteStream, CoterieError>) -> Void = { [weak self] result in
             guard let self, dials[number] != nil else {
@@ -313,8 +325,8 @@ final class StreamBroker {
                 guard let self, let onward, let dial = self.dials[number] else { return }
                 switch FrameKind(rawValue: frame.kind) {
                 case .welcome:
-                    // The other node waits for the listener on our behalf. Limit that to a second, so that this node
-                    // notices if the pod has moved.
+                    // The pod's node waits until the service listens. Limit that wait to a second, so that this node
+                    // looks the pod up again in case it has moved.
                     var writer = ByteWriter()
                     writer.string(dial.service)
                     writer.i64(min(dial.deadline - self.loop.now, .seconds(1)).nanoseconds)
@@ -325,7 +337,9 @@ final class StreamBroker {
                     self.dials[number] = nil
                     dial.timer.close()
                     dial.link.send(kind: FrameKind.connected.rawValue)
-                    self.join(dial.link, onward)
+                    let pod = String(dial.service.prefix { $0 != "/" })
+                    onward.stream.watchPeer { [weak self] in self?.hasGivenUp(pod, at: address) ?? false }
+                    self.join(dial.link, onward, passesResets: true)
                 case .refused where dial.ofNode != nil && StreamBroker.isFinal(frame):
                     self.forget(number)
                     dial.link.send(kind: frame.kind, payload: frame.payload)
@@ -345,7 +359,8 @@ final class StreamBroker {
         }
     }
 
-    /// Whether the pod's node has tried and failed. After other refusals the pod may be found elsewhere, or later.
+    /// Whether a refusal means that the pod's node tried to connect and failed. After any other refusal the dial is
+    /// retried, because the pod may be found on another node, or later.
     private static func isFinal(_ frame: Frame) -> Bool {
         var reader = ByteReader(frame.payload)
         return (try? CoterieError(decoding: &reader))?.code == .failed

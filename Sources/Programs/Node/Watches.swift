@@ -4,17 +4,10 @@ import Client
 import EventLoop
 import Model
 import NodeCore
+import NodePods
 import Protocol
 import Security
 import Wire
-
-/// A request for the logs of a pod on this node.
-struct LogRequest {
-    var query: PodLogQuery
-    /// Receives one line as a JSON document with container, stream and text.
-    var onLine: (JSONValue) -> Void
-    var onEnd: (CoterieError?) -> Void
-}
 
 final class Watches {
     /// Maximum number of watches of all operators together, and of each pod or credential.
@@ -102,7 +95,7 @@ final class Watches {
         case .podLog(let log): startLogs(id, log, authority)
         case .pods, .pod, .workloads, .workload, .workloadHistory, .volumeClaims, .volumeClaim:
             startDocument(id, query, [.pods], authority)
-        case .services, .service: startDocument(id, query, [.pods, .elections], authority)
+        case .services, .service: startDocument(id, query, [.pods, .elections, .members], authority)
         case .gathers, .gather: startDocument(id, query, [.gathers], authority)
         case .scatterRevision, .scatterRecord: startDocument(id, query, [.scatterRecords], authority)
         case .elections, .election: startDocument(id, query, [.elections], authority)

@@ -1,4 +1,5 @@
-// Somebody who uses the console, with the client that has their permissions. The console decides no permission itself.
+// A user of the console, with a cluster client that has this user's permissions. The console checks no permissions
+// itself.
 import API
 import Client
 import EventLoop
@@ -7,26 +8,31 @@ import ScatterClient
 import Wire
 
 final class Caller {
-    /// Handles of open jobs are kept for this long, and up to this number. Each has a stream to the content store.
+    /// The lifetime and the maximum number of cached appenders. An appender is an open handle for adding shards to a
+    /// scatter job, and holds a stream to the node's store of job data.
     static let appenderLife = TimeSpan.seconds(30)
     static let appenderLimit = 16
 
     let loop: EventLoop
     let client: ClusterClient
-    /// Empty for the console's own client.
+    /// The caller's token; empty for the console's own client.
     let token: String
-    /// As the documents of jobs name it; nil for the console's own client.
+    /// The caller's identity, as the field `owner` of a job's document has it; nil for the console's own client.
     let owner: String?
     /// Why the caller may not see what the console shows; nil if it may.
     var readRefusal: CoterieError?
     var activeRequests = 0
     var lastUse = MonotonicTime.zero
-    /// By id.
+    /// The caller's open channels for direct shards, by channel id. Direct shards go straight to a job's root without
+    /// being stored.
     var channels: [String: DirectChannel] = [:]
     private var appenders: [(appender: ShardAppender, since: MonotonicTime)] = []
 
     init(loop: EventLoop, client: ClusterClient, token: String = "", owner: String? = nil) {
-        (self.loop, self.client, self.token, self.owner) = (loop, client, token, owner)
+        self.loop = loop
+        self.client = client
+        self.token = token
+        self.owner = owner
     }
 
     func close() {
@@ -40,13 +46,13 @@ final class Caller {
         return nil
     }
 
-    /// Adds `mine` to the document of a job.
+    /// Adds the field `mine` to the document of a job, which says whether this caller owns the job.
     func markingOwn(_ job: JSONValue) -> JSONValue {
-        guard let owner, let members = job.objectValue else { return job }
-        return .object(members + [.init("mine", .bool(job["owner"] == .string(owner)))])
+        guard let owner, job.objectValue != nil else { return job }
+        return job.adding("mine", .bool(job["owner"] == .string(owner)))
     }
 
-    /// An appender serves one request at a time.
+    /// Takes the cached appender of a job out of the cache, because an appender can serve only one request at a time.
     func takeAppender(of id: String) -> ShardAppender? {
         appenders.lastIndex { $0.appender.handle.id == id }.map { appenders.remove(at: $0).appender }
     }

@@ -1,4 +1,4 @@
-// Answers requests that only read, with data from the agent. ``ConsoleDoor`` decides who gets answers.
+// Answers requests that only read, with data from the agent. ``ConsoleRouter`` decides who gets answers.
 import Client
 import EventLoop
 import Glibc
@@ -13,12 +13,12 @@ final class Console {
     /// Everything that the console shows comes through this caller's client, with its permissions.
     init(_ caller: Caller) { self.caller = caller }
 
-    /// A token that has been revoked since its first use gets 401, like an unknown one.
+    /// Answers with an error. A token that has been revoked since its first use gets 401, like an unknown one.
     private func fail(_ exchange: WebExchange, _ error: CoterieError) {
         caller.loop.spawn { [caller] in
             let isInDoubt: Bool = error.code == .notAllowed && !caller.token.isEmpty
             let refusal: CoterieError? = isInDoubt ? await caller.tokenRefusal() : nil
-            exchange.answer(refusal.map { ConsoleDoor.challenge("\($0)") } ?? HTTPResponse(error))
+            exchange.answer(refusal.map { ConsoleRouter.challenge("\($0)") } ?? HTTPResponse(error))
         }
     }
 
@@ -38,7 +38,8 @@ final class Console {
             return exchange.answer(.text("no such path\n", status: 404))
         }
         guard name == "index.html" else { return exchange.answer(response) }
-        // The page may ask the consoles of other nodes whether they are healthy, and goes on there when this node is silent.
+        // The page checks the health of other nodes' consoles, and switches to one if this node does not answer. So its
+        // Content-Security-Policy must allow their hosts.
         client.query(.members, deadline: .milliseconds(200)) { result in
             let members = (try? result.get())?["members"]?.arrayValue ?? []
             response.headers.append(
@@ -51,7 +52,8 @@ final class Console {
         client.query(.version, deadline: .seconds(1)) { result in
             switch result {
             case .success:
-                // The page of another node reads this, to go on here when its own node is silent.
+                // Allow any origin: the page served by another node reads this, to switch to this console when its own
+                // node does not answer.
                 var response = HTTPResponse.text("ok\n")
                 response.headers.append(("Access-Control-Allow-Origin", "*"))
                 exchange.answer(response)
@@ -60,14 +62,16 @@ final class Console {
         }
     }
 
-    /// Answers the readiness check: ready if the agent answers, is not fenced, and knows a leader.
+    /// Answers the readiness check: ready if the agent answers, knows a leader, and is not fenced (excluded from its
+    /// cluster because its Raft log differs).
     func ready(_ exchange: WebExchange) {
         client.query(.status, deadline: .seconds(1)) { result in
             switch result {
             case .success(let status) where status["leader"]?.isNull == false:
                 exchange.answer(.text("ok\n"))
             case .success(let status) where status["fenced"]?.isNull == false:
-                let (reason, hint) = (status["fenced"]?["reason"]?.stringValue, status["fenced"]?["hint"]?.stringValue)
+                let reason = status["fenced"]?["reason"]?.stringValue
+                let hint = status["fenced"]?["hint"]?.stringValue
                 exchange.answer(.text("\(reason ?? "fenced") (\(hint ?? ""))\n", status: 503))
             case .success: exchange.answer(.text("no leader\n", status: 503))
             case .failure(let error): exchange.answer(self.noAgent(error))
@@ -83,7 +87,7 @@ final class Console {
         queryAll([.status, .raft, .metrics]) { result in
             switch result {
             case .success(let documents):
-                // The other metrics are served also if the usage cannot be measured.
+                // The other metrics are served even if the usage cannot be measured.
                 self.client.query(.usage(UsageQuery(node: documents[0]["node"]?["name"]?.stringValue))) { usage in
                     let text = Metrics.text(
                         status: documents[0], raft: documents[1], node: documents[2],
@@ -129,7 +133,7 @@ final class Console {
         exchange.beginStream(type: "text/event-stream")
     }
 
-    /// Tells the reader of a stream why it ends. Without this word, a browser would ask again at once.
+    /// Tells the reader of a stream why it ends. Without this event, a browser would reconnect at once.
     private func endStream(_ exchange: WebExchange, _ error: CoterieError?) {
         exchange.send(Array("event: end\ndata: \(JSONValue.string(error?.message ?? "").text())\n\n".utf8))
         exchange.endStream()
@@ -137,7 +141,8 @@ final class Console {
 
     // MARK: - Work
 
-    /// `{"next","missed","columns":[…],"attempts":[[…]]}`. The lines come from a pod: what is no JSON array is left out.
+    /// Answers with a job's shard attempts, as `{"next","missed","columns":[…],"attempts":[[…]]}`. The lines come from
+    /// a pod, so any line that is not a JSON array is left out.
     func attempts(_ exchange: WebExchange, _ gather: String, after: UInt64) {
         client.query(.attempts(gather: gather, after: Int(clamping: after), isLocal: false)) { result in
             switch result {
@@ -159,7 +164,7 @@ final class Console {
         }
     }
 
-    /// The agent's document, with its times as milliseconds since 1970.
+    /// Answers with the agent's record of queue reservations, with its ages converted to milliseconds since 1970.
     func reservations(_ exchange: WebExchange, after: UInt64) {
         client.query(.reservations(after: after)) { result in
             switch result {

@@ -9,7 +9,7 @@ struct ConsoleOptions: Sendable {
     /// The certificate for HTTPS and its key, in PEM form.
     var certificateFile: String?
     var certificateKeyFile: String?
-    /// The stream port of the node, where visitors show their credentials.
+    /// The stream port of the node, to which the console connects with the credentials of its callers.
     var node: SocketAddress?
     var wantsHelp = false
 
@@ -19,7 +19,7 @@ struct ConsoleOptions: Sendable {
         case owner
         /// Every user of this machine.
         case local
-        /// Everybody who reaches the address, which may be one that other hosts reach.
+        /// Everybody who can reach the console's address, even from other hosts.
         case any
     }
 

@@ -9,10 +9,11 @@ enum ConsolePage {
             type: String(cString: file.type), body: Array(UnsafeBufferPointer(start: file.bytes, count: file.count)))
     }
 
-    /// The page runs its own scripts only, and asks nobody but the consoles of this cluster.
+    /// The page's Content-Security-Policy: it may run only its own scripts, and connect only to the consoles of this
+    /// cluster.
     static func policy(for request: HTTPRequest, members: [JSONValue]) -> String {
         let authority = request.header("host") ?? ""
-        // A policy can not name an IPv6 address.
+        // Only host names and IPv4 addresses are allowed, because a policy cannot name an IPv6 address.
         let host = String(authority.prefix { $0 != ":" })
         var hosts = [host]
         if !["localhost", "127.0.0.1"].contains(host) {

@@ -1,5 +1,5 @@
-// Converts the node's documents into the Prometheus text format (version 0.0.4). docs/reference/metrics.md says what each metric is good for;
-// a test holds that page, the alert rules and the dashboard against what stands here.
+// Converts the node's documents into the Prometheus text format (version 0.0.4). docs/reference/metrics.md says what
+// each metric is good for; a test checks that page, the alert rules and the dashboard against this file.
 import Wire
 
 struct Metrics {
@@ -13,6 +13,7 @@ struct Metrics {
         metrics.addQueues(status, node)
         metrics.addPods(status, node)
         metrics.addUsage(usage)
+        metrics.addFlows(node["flows"]?.arrayValue ?? [])
         metrics.addGossip(raft, node)
         metrics.addProcess(status, node)
         return metrics.out
@@ -176,7 +177,8 @@ struct Metrics {
             "coterie_queue_wait_seconds", "How long jobs were ready before their first worker, measured by the leader.",
             histograms: [([:], totals?["waitSeconds"])])
         let tubes = node["tubes"]?.arrayValue ?? []
-        // No tube can have a name with a space.
+        // The entry without a name sums up the unlisted tubes. Its label cannot collide, because no tube's name has a
+        // space.
         func name(_ tube: JSONValue) -> String { tube["name"]?.stringValue ?? "all others" }
         add(
             "coterie_tube_jobs", .gauge, "Jobs by tube and state; only the busiest tubes have names.",
@@ -243,6 +245,29 @@ struct Metrics {
                 guard let value = pod[family.member]?.doubleValue else { continue }
                 let gather: (String, String)? = pod["gather"]?.stringValue.map { ("gather", $0) }
                 add(family.name, Metrics.text(["pod": pod["name"]?.stringValue ?? ""], and: gather), value)
+            }
+        }
+    }
+
+    // MARK: - Flows
+
+    private mutating func addFlows(_ flows: [JSONValue]) {
+        let families: [(name: String, kind: Kind, help: String, member: String)] = [
+            ("coterie_flow_delivered_total", .counter, "Input that a container or Service has delivered.", "delivered"),
+            ("coterie_flow_filtered_total", .counter, "Input that it has dropped on purpose.", "filtered"),
+            ("coterie_flow_failed_total", .counter, "Input that it has dropped by a fault.", "failed"),
+            ("coterie_flow_waiting", .gauge, "Input that it has taken, and not yet delivered or dropped.", "waiting"),
+            ("coterie_flow_unread_bytes", .gauge, "Input that is still in its files.", "unreadBytes"),
+        ]
+        for family in families {
+            begin(family.name, family.kind, family.help)
+            for flow in flows {
+                func text(_ value: JSONValue?) -> String { value?.stringValue ?? "" }
+                let labels: Labels = [
+                    "kind": text(flow["object"]?["kind"]), "name": text(flow["object"]?["name"]),
+                    "container": text(flow["container"]), "flow": text(flow["name"]), "unit": text(flow["unit"]),
+                ]
+                add(family.name, Metrics.text(labels), flow[family.member]?.doubleValue ?? 0)
             }
         }
     }

@@ -32,10 +32,10 @@ do throws(CoterieError) {
     if let file = options.certificateFile, let keyFile = options.certificateKeyFile {
         certificate = try CertificateFiles(file: file, keyFile: keyFile)
     }
-    let overload: Overload = Overload(loop: loop)
-    let door = try ConsoleDoor(loop: loop, options: options, overload: overload)
+    let overload = Overload(loop: loop)
+    let router = try ConsoleRouter(loop: loop, options: options, overload: overload)
     let server = try WebServer(loop: loop, listener: listener, certificate: certificate, overload: overload) {
-        door.serve($0)
+        router.serve($0)
     }
     loop.run()
     withExtendedLifetime(server) {}

@@ -88,7 +88,8 @@ private struct Objects {
     var texts = Groups<String, TimedOperation<TextModel.Input, TextModel.Output>>()
     var leases = Groups<String, TimedOperation<LeaseModel.Input, LeaseModel.Output>>()
     var jobs = Groups<UInt64, TimedOperation<JobModel.Input, JobModel.Output>>()
-    /// Contradictions between ids and job numbers, and answers that do not fit their call.
+    /// Violations that are found without a model: a job with two ids, an id shared by two jobs, and answers that do not
+    /// fit their call.
     var contradictions: [String] = []
     private var idOfJob: [UInt64: UInt64] = [:]
     private var jobOfID: [UInt64: UInt64] = [:]
@@ -136,8 +137,8 @@ private struct Objects {
                     delayMilliseconds: put.delayMilliseconds, ttrMilliseconds: put.ttrMilliseconds)
                 jobs.add(timed(input, answer == nil ? nil : .done), to: put.job)
             }
-        // An unknown reserve may have taken any job. A job that was taken but never used looks like one that is still
-        // waiting.
+        // Leave out a reserve with an unknown outcome, although it may have taken any job. That is safe: if no client
+        // ever used the reservation, the job cannot be told from one that is still waiting.
         case (.reserve, nil): break
         case (.reserve(_, let count), .reserved(let taken)?):
             if taken.count > count { contradictions.append("a reserve of \(count) got \(taken.count) jobs") }

@@ -69,7 +69,7 @@ public struct HistoryOperation: Hashable, Sendable {
 
     public var client: Int
     public var call: HistoryCall
-    /// Nanoseconds; see ``History/isTimed``.
+    /// The time of the call in nanoseconds; see ``History/isTimed``.
     public var invoked: Int64
     public var end: End
 
@@ -87,7 +87,8 @@ public struct History: Hashable, Sendable {
     /// True if times are nanoseconds of one clock, so that leases and TTRs can be checked. False if times only tell the
     /// order.
     public var isTimed = true
-    /// Whether a reservation may end before its TTR: see docs/internals/simulation.md, "Histories".
+    /// Whether a reservation may end before its time to run (TTR) has passed. That can happen when a node releases a
+    /// job that it reserved for a vanished client. See docs/internals/simulation.md, "Histories".
     public var mayGiveJobsBack = false
     /// How many nanoseconds early a lease or TTR may end, because of rounding to milliseconds and clocks of different
     /// speeds.
@@ -122,8 +123,8 @@ public struct HistoryRecorder: Sendable {
     /// Records an unknown outcome: the client gave up, or could not read the answer. An operation without any end
     /// counts as unknown too.
     ///
-    /// Also use this for an acquire that waited and then got "held". A late copy of the command may still be granted,
-    /// and the answer is not a linearizable read.
+    /// Also use this for an acquire that waited and then got the answer "held". That answer is not a linearizable read,
+    /// and a delayed duplicate of the command may still be granted.
     public mutating func giveUp(_ operation: Int, at time: Int64) {
         history.operations[operation].end = .unknown(at: time)
     }

@@ -7,7 +7,7 @@
 // - The log lines of Jepsen's etcd test, for reading only: "INFO  jepsen.util - 3<tab>:invoke<tab>:cas<tab>[1 2]".
 //
 // An operation ends with `:ok`, `:fail` (certainly not executed) or `:info` (unknown). A process runs one operation at
-// a time, and none after an `:info`. So the writer assigns new process numbers.
+// a time, and none after an `:info`. So after an `:info`, the writer continues under a new process number.
 
 public enum HistoryFormat: String, CaseIterable, Sendable {
     case jepsen, porcupine
@@ -173,7 +173,8 @@ private struct EventReader {
             }
             end(i) { .answered(answer, at: $0) }
         case "fail":
-            // A compare-and-set that timed out fails with a keyword. Otherwise it found another value.
+            // Jepsen reports two outcomes of a compare-and-set as `:fail`. If the value is a keyword, the operation
+            // timed out. Otherwise it ran and found another value in the register.
             if case .register(_, .compareAndSet) = call, value.keyword == nil {
                 end(i) { .answered(.register(.mismatch), at: $0) }
             } else {

@@ -1,7 +1,7 @@
 // Model of a lease with fencing tokens, as its clients see it. Clients cannot observe when a lease expires. So the
 // model lets it expire whenever that explains an answer, but never before its TTL has passed since the last grant or
-// renewal was requested. (Log time is never faster than a clock, and a request cannot be executed before it was made.)
-// The check is therefore sound: every violation that it reports is real.
+// renewal was requested. (The cluster's clock for leases never runs faster than a real clock, and a request cannot be
+// executed before it was made.) The check is therefore sound: every violation that it reports is real.
 
 /// A lease on one key. Set ``isTimed`` to false if times only tell the order, as in files without times. Then a lease
 /// may expire at any time.
@@ -30,7 +30,7 @@ public struct LeaseModel: SequentialModel {
     }
 
     public struct Holding: Hashable, Sendable {
-        /// Nil after a grant whose answer was lost.
+        /// The fencing token. Nil after a grant whose answer was lost.
         var token: UInt64?
         var holder: String
         var ttlNanoseconds: Int64
@@ -109,7 +109,8 @@ public struct LeaseModel: SequentialModel {
             guard let holding = state.holding, learn(token, &after), after.holding?.token == token else { return nil }
             let time = ttl == 0 ? holding.ttlNanoseconds : LeaseModel.nanoseconds(ttl)
             after.holding?.endsNoEarlier = max(holding.endsNoEarlier, operation.invoked &+ time)
-            // An unknown renewal may be ignored: it would only make later answers harder to explain.
+            // If the renewal's outcome is unknown, keep the old expiry time. That time is only a lower bound, so the
+            // old value covers both cases: that the renewal was executed, and that it was not.
             return operation.output == nil ? state : after
         case (.release(let token), nil), (.release(let token), .released?):
             guard state.holding != nil, learn(token, &after), after.holding?.token == token else { return nil }

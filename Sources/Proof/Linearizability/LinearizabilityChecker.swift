@@ -31,7 +31,7 @@ public struct TimedOperation<Input: Hashable & Sendable, Output: Hashable & Send
     /// Nil if the outcome is unknown: the operation may have been executed at any time after `invoked`, or never.
     public var output: Output?
     public var invoked: Int64
-    /// `Int64.max` if there is no output.
+    /// The time at which the operation returned; `Int64.max` if there is no output.
     public var completed: Int64
 
     public init(_ input: Input, _ output: Output?, invoked: Int64, completed: Int64 = .max) {
@@ -44,8 +44,8 @@ public struct TimedOperation<Input: Hashable & Sendable, Output: Hashable & Send
 
 public enum LinearizabilityVerdict: Hashable, Sendable {
     case linearizable
-    /// No order explains all outputs. `prefix` is the longest order found, as positions in the input; `stuck` is an
-    /// operation that no order could place next.
+    /// No order explains all outputs. `prefix` is the longest valid order that was found, as indices into the list of
+    /// operations. `stuck` is the index of an operation that could not be placed after that prefix.
     case violated(prefix: [Int], stuck: Int)
     /// The budget was used up before the search ended.
     case undecided
@@ -96,7 +96,8 @@ private struct Search<Model: SequentialModel> {
             events.append((operation.invoked, false, i))
             if operation.output != nil { events.append((operation.completed, true, i)) }
         }
-        // Calls sort before returns of the same time, because operations that touch may overlap.
+        // Calls sort before returns of the same time, because an operation that begins at the moment another one ends
+        // may be concurrent with it.
         events.sort { ($0.time, $0.isReturn ? 1 : 0, $0.operation) < ($1.time, $1.isReturn ? 1 : 0, $1.operation) }
         operation = [-1] + events.map(\.operation)
         isReturn = [false] + events.map(\.isReturn)
@@ -149,7 +150,8 @@ private struct Search<Model: SequentialModel> {
                 let i = operation[entry]
                 budget -= 1
                 guard budget >= 0 else { return .undecided }
-                // An operation with an unknown outcome that changes nothing explains nothing: leave it out.
+                // Do not place an operation with an unknown outcome if it leaves the state unchanged. It could not help
+                // to explain any later output.
                 if let after = model.step(state, operations[i]), operations[i].output != nil || after != state {
                     placed[i / 64] |= 1 << (i % 64)
                     if tried.insert(Tried(placed: placed, state: after)).inserted {
@@ -164,8 +166,8 @@ private struct Search<Model: SequentialModel> {
                 entry = next[entry]
                 continue
             }
-            // The operation has returned before any remaining one was called, so it had to come earlier: go back one
-            // step.
+            // The search has reached the return of an operation that is not placed yet. That operation cannot come
+            // after any later call, so backtrack one step.
             if path.count >= longest.count, entry < end {
                 longest = path.map(\.operation)
                 stuck = operation[entry]

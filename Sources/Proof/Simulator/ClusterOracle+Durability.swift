@@ -1,5 +1,6 @@
-// Rules about what must be on disk before a node sends a message, and about configurations. The rules compare messages
-// with the writes that the disks were asked to keep, so a bug shows where it is made, not only where it does harm.
+// The simulator's checks of what must be on disk before a node sends a Raft message, and of Raft configurations. Each
+// message is compared with the writes that the node's disk has synced. So a bug is caught as soon as a message is sent
+// too early, even if no crash follows that would lose the data.
 import Consensus
 import Model
 import NodeCore
@@ -95,14 +96,15 @@ extension ClusterOracle {
         }
     }
 
-    /// Counts majorities separately, so that a bug in the product's own count is found.
+    /// Whether the agreeing nodes are a majority. This deliberately does not use Raft's own quorum code, so that a bug
+    /// in that code is found.
     private static func isMajority(of configuration: RaftConfiguration, _ agrees: (NodeID) -> Bool) -> Bool {
         [configuration.voters, configuration.outgoing].allSatisfy { voters in
             voters.isEmpty || voters.count(where: agrees) >= voters.count / 2 + 1
         }
     }
 
-    /// A promise to join a founder's cluster must be on disk before it is given.
+    /// Checks that a node's promise to join a bootstrap attempt is on disk before the node sends it.
     func checkPromise(_ payload: [UInt8], by host: SimulatedHost) throws {
         var reader = ByteReader(payload)
         guard try reader.u8() == 2 else { return }
@@ -114,8 +116,8 @@ extension ClusterOracle {
 
     // MARK: - Commits and waiting clients
 
-    /// Checks that a leader commits only entries on the disks of a majority, and, when it counts copies, only entries
-    /// of its own term.
+    /// Checks that a committed entry is on the disks of a majority. With `inItsTerm`, also checks that the entry is
+    /// from the current term: Raft forbids committing an older entry by counting its replicas.
     func checkCommit(of host: SimulatedHost, _ raft: Raft, _ world: World, inItsTerm: Bool) throws {
         guard let entry = host.log[raft.commitIndex] else { return }
         guard entry.term == raft.term || !inItsTerm else {
@@ -123,10 +125,11 @@ extension ClusterOracle {
         }
         func isDurable(in configuration: RaftConfiguration) -> Bool {
             ClusterOracle.isMajority(of: configuration) { member in
-                // An entry that was acknowledged and damaged later still counts, but the damaged disk no longer shows
-                // it.
+                // Count members whose disks were damaged or wiped. They may have acknowledged the entry before that,
+                // and their disks no longer show it.
                 guard world.index(of: member) != nil else { return world.retired.contains { $0.id == member } }
-                // Until a copy is refused, what it acknowledges by datagrams counts for its original.
+                // The simulation may start a second process on a copy of a node's data, with the same id. Until the
+                // cluster refuses that process, its acknowledgements by datagram count for the original node.
                 return world.hosts.contains {
                     $0.id == member && ($0.hasEverBeenSpoiled || $0.durableLast.index >= raft.commitIndex)
                 }
@@ -149,11 +152,12 @@ extension ClusterOracle {
         try checkWaitersForLeases(of: host, applied: now.appliedIndex, world)
     }
 
-    /// Checks that no command waits at a leader although it could be served. A command that was woken and then refused
-    /// is proposed again within a short time, which is allowed.
+    /// Checks that no blocked command, such as a reserve, keeps waiting at the leader although it could be served. A
+    /// delay of up to 200 ms is allowed, because a command that was woken in vain is proposed again only after a short
+    /// time.
     func checkWaiters(of host: SimulatedHost, _ world: World) throws {
         guard let waiter = host.core?.servableWaiter() else { return host.servableSince = nil }
-        // A paused node could not serve anything.
+        // Count the time from the end of the last pause, because a paused node cannot serve anything.
         let since = max(host.servableSince ?? world.now, host.pausedUntil)
         host.servableSince = since
         guard world.now - since < .milliseconds(200) else {
@@ -161,9 +165,9 @@ extension ClusterOracle {
         }
     }
 
-    /// Checks that no acquire waits at a leader for a free lease, even when other commands are under way. The check
-    /// notes the end of the log shortly after the lease became free. If the lease is still free when the log is applied
-    /// up to there, no command is going to take it.
+    /// Checks that no acquire keeps waiting at the leader for a free lease. A command in flight may be about to take
+    /// the lease, which would justify the wait. So the check notes the log's last index shortly after the lease became
+    /// free. If the lease is still free once that index is applied, no such command existed.
     func checkWaitersForLeases(of host: SimulatedHost, applied: UInt64, _ world: World) throws {
         guard let waiter = host.core?.waiterForFreeLease() else { return host.freeLease = nil }
         guard var known = host.freeLease, known.waiter == waiter.command else {

@@ -1,5 +1,5 @@
-// Checks the rules of the cluster. The oracle sees every event of a world, so it can compare what nodes do and say with
-// the whole truth. There are three kinds of rules:
+// Checks the rules of the cluster. The oracle sees every event of a simulation (a `World`), so it can compare what
+// nodes do and say with the whole truth. There are three kinds of rules:
 //
 // - The log: one leader per term; a new leader has every committed entry; committed entries never differ; terms and
 //   commit indexes never decrease; equal indexes give equal states. The oracle applies the log to a replica of its own
@@ -27,7 +27,8 @@ struct ClusterOracle {
     private struct Committed {
         var term: UInt64
         var checksum: UInt32
-        /// The term of the first node that was seen with this entry committed: the term of the commit, or a later one.
+        /// The current term of the first node on which this entry was seen as committed. The entry was committed in
+        /// that term or an earlier one.
         var seenIn: UInt64
     }
 
@@ -57,7 +58,7 @@ struct ClusterOracle {
     var jobs = JobLedger()
     var elections = ElectionLedger()
     var levels = LevelLedger()
-    /// Puts that were refused for good: see `World+FullQueues.swift`.
+    /// Puts that were refused definitively, and so must never be executed: see `World+FullQueues.swift`.
     var refusedPuts: Set<Command> = []
 
     var committedIndex: UInt64 { UInt64(committed.count) }
@@ -105,7 +106,7 @@ struct ClusterOracle {
         }
     }
 
-    /// Checks a node after each turn, before its effects are carried out.
+    /// Checks a node after each turn of its event loop, before the effects of that turn are carried out.
     mutating func observe(_ effects: [NodeEffect], of host: SimulatedHost, in world: World) throws {
         if host.isFenced { return try checkSilence(effects, of: host) }
         for effect in effects {
@@ -113,7 +114,8 @@ struct ClusterOracle {
             case .persist(let request), .found(let request):
                 noteUnsynced(request, of: host)
                 try host.log.take(request)
-                // A founding entry that never reaches the disk was never seen by another node: see ``founded(_:)``.
+                // The first entry of a new cluster is recorded only once it is on disk, because no other node can have
+                // seen it before: see ``founded(_:)``.
                 let isFounding = if case .found = effect { true } else { false }
                 for entry in request.entries {
                     if !isFounding { try record(entry, by: host.index) }
@@ -134,7 +136,8 @@ struct ClusterOracle {
             throw Violation("node \(host.index): its term goes back from \(host.lastTerm) to \(now.term)")
         }
         if now.commitIndex < host.lastCommit { throw Violation("node \(host.index): its commit index goes back") }
-        // After a pause, one turn may bring both a commit and a newer term.
+        // A node that was paused may commit an entry and learn of a newer term in the same turn. The commit can be
+        // checked against the node's term only if that term has not changed.
         let isOneTerm = now.term == host.lastTerm
         if now.isLeader, host.wasLeader, isOneTerm, now.commitIndex > host.lastCommit, let raft = host.core?.raft {
             try checkCommit(of: host, raft, world, inItsTerm: true)
@@ -144,16 +147,16 @@ struct ClusterOracle {
             if let other = leaders[now.term], other != host.index {
                 throw Violation("nodes \(other) and \(host.index) both lead term \(now.term)")
             }
-            if leaders[now.term] == nil { world.figures.leaders += 1 }
+            if leaders[now.term] == nil { world.statistics.leaders += 1 }
             leaders[now.term] = host.index
             if !host.wasLeader { try checkCompleteness(of: host, term: now.term) }
         }
         host.wasLeader = now.isLeader
         if !now.isLeader, now.commitIndex > committedIndex, let raft = host.core?.raft {
-            // The follower knows of the commit before its leader: from its own copy and the leader's, not by counting
-            // acknowledgements.
+            // A follower can know of a commit before its leader does. It concludes that from having the entry on its
+            // own disk and knowing that the leader has it too, without counting acknowledgements.
             try checkCommit(of: host, raft, world, inItsTerm: isOneTerm)
-            world.figures.earlyCommits += 1
+            world.statistics.earlyCommits += 1
         }
         host.configuration = host.core?.raft?.configuration
         try advance(host, to: now.commitIndex, term: now.term, world)
@@ -168,7 +171,7 @@ struct ClusterOracle {
         }
         try checkConfiguration(of: host, snapshotIndex: now.snapshotIndex)
         try checkParked(of: host, now, world)
-        // Compare the state at every 16th index, once in each life of a node.
+        // Compare the state at every 16th index, once in each run of a node's process.
         if now.appliedIndex > 0, now.appliedIndex % 16 == 0, now.appliedIndex != host.comparedIndex {
             host.comparedIndex = now.appliedIndex
             if let state = host.core?.encodedState {
@@ -177,15 +180,15 @@ struct ClusterOracle {
         }
     }
 
-    /// Records what has become durable. A node must vote at most once per term, in all its lives.
+    /// Records what has become durable. A node must vote at most once per term, across all its restarts.
     mutating func persisted(through ticket: UInt64, of host: SimulatedHost) throws {
         logPersisted(through: ticket, of: host)
         while let (first, state) = host.unsyncedVotes.first, first <= ticket {
             host.unsyncedVotes.removeFirst()
             host.durable = state
             if host.isTermSpoiled, host.guessedTerm == nil { host.guessedTerm = state.term }
-            // After the loss of its term, a node enters a guessed term with its vote marked as used, because it may
-            // have voted there before. Do not count that as a vote.
+            // A node whose stored term was destroyed guesses a term. It marks its vote in that term as used, because it
+            // may have voted there before the damage. That mark is not a real vote, so do not count it.
             guard host.guessedTerm != state.term else { continue }
             guard let vote = state.vote else { continue }
             let key = Vote(node: host.id, term: state.term)
@@ -196,7 +199,7 @@ struct ClusterOracle {
         }
     }
 
-    /// The first entry of a cluster is on its founder's disk.
+    /// Records the first entry of a new cluster, once it is on the disk of the node that bootstraps the cluster.
     mutating func founded(_ host: SimulatedHost) throws {
         for entry in host.log.entries { try record(entry, by: host.index) }
     }
@@ -240,7 +243,8 @@ struct ClusterOracle {
     }
 
     private func checkCompleteness(of host: SimulatedHost, term: UInt64) throws {
-        // Only entries that were committed in earlier terms: this node may be a deposed leader that is observed late.
+        // A leader must have the entries that were committed in earlier terms. Entries committed in later terms are not
+        // required, because this node may already be deposed when the oracle first sees it as leader.
         for index in stride(from: committedIndex, to: host.log.base, by: -1) {
             let known = committed[Int(index - 1)]
             guard known.seenIn < term else { continue }
@@ -259,7 +263,7 @@ struct ClusterOracle {
     }
 
     private mutating func compare(_ state: [UInt8], at index: UInt64, of host: Int, _ world: World) throws {
-        world.figures.digestsCompared += 1
+        world.statistics.digestsCompared += 1
         try record(digest: CRC32C.checksum(state), at: index, of: host)
     }
 
@@ -277,7 +281,8 @@ struct ClusterOracle {
         }
         if entry.index % 16 == 0 { digests[entry.index] = CRC32C.checksum(replica.encoded) }
         if let stamp = SavedState.stamp(of: entry) {
-            // Log time stands still without a leader and never runs faster than the fastest clock.
+            // Log time is the timestamp that the leader puts on each entry. It stands still without a leader, and must
+            // never run faster than the fastest clock.
             if stamp > world.latestLogTime { throw Violation("log time \(stamp) ms is ahead of all clocks") }
             lastStamp = max(lastStamp, stamp)
         }
@@ -293,7 +298,7 @@ struct ClusterOracle {
             case .queue, .lease, .credential, .level, .scatter: break
             }
             if item.isReplay {
-                world.figures.replays += 1
+                world.statistics.replays += 1
                 // A late copy of a command whose session has ended or moved on.
                 if case .stale = item.result { continue }
                 guard executions[command]?.reply == item.result.encoded else {
@@ -325,7 +330,7 @@ struct ClusterOracle {
                 if let other = bindings[key], other != node {
                     throw Violation("pod \(pod.name) generation \(pod.generation) is bound to two nodes")
                 }
-                if bindings[key] == nil { world.figures.podsBound += 1 }
+                if bindings[key] == nil { world.statistics.podsBound += 1 }
                 bindings[key] = node
             }
         }
@@ -373,10 +378,10 @@ struct ClusterOracle {
         _ result: StateResult, session: SessionID, sequence: UInt64, waits: Bool, seenIndex: UInt64,
         by host: SimulatedHost
     ) throws {
-        // Evaluated only for a violation.
+        // The text is a computed property, so that it is only built for a violation.
         var answer: String { "node \(host.index) answers command \(sequence) of \(session) with \(result)" }
-        // A wait that ends with nothing needs no log entry. A late copy of the command may still get a job, which its
-        // node then releases.
+        // A waiting reserve or acquire that times out is answered without a log entry, so there is nothing to compare.
+        // A delayed duplicate of the command may still get a job, which its node then releases.
         if waits, ClusterOracle.isEmptyHanded(result) { return }
         guard let execution = executions[Command(session: session, sequence: sequence)] else {
             throw Violation("\(answer) before it is committed")

@@ -30,9 +30,9 @@ public enum DiskDamage {
         return targets.isEmpty ? nil : targets[Int(generator.next() % UInt64(targets.count))]
     }
 
-    /// Damages one place of the file. Returns the range that may now look as if it had never been written; an empty
-    /// range if the contents are merely wrong. If that range is part of the last write, no format can tell the damage
-    /// from a write that a crash cut off.
+    /// Damages one place of the file. Returns the byte range that may now look as if it had never been written, or an
+    /// empty range if the damage only left wrong contents. The caller needs the range because a missing last write
+    /// cannot be detected: it looks the same as a write that a crash cut off.
     public static func spoil(_ target: Target, using generator: inout SeededGenerator) -> Range<Int> {
         let at = Int(generator.next() % UInt64(target.used))
         let sector = at / SimulatedDisk.sector * SimulatedDisk.sector
@@ -69,8 +69,8 @@ public enum DiskDamage {
         }
     }
 
-    /// Whether the range that looks unwritten touches the last write of the log. `report` describes the log after the
-    /// damage.
+    /// Whether the damage may have erased part of the log's last write. `unwritten` is the result of
+    /// ``spoil(_:using:)``, and `report` describes the log after the damage.
     public static func isLastWriteLost(_ unwritten: Range<Int>, of target: Target, _ report: JournalReport) -> Bool {
         if unwritten.isEmpty { return false }
         if unwritten.upperBound >= target.used { return true }

@@ -1,5 +1,6 @@
-// Records of jobs and elections, for the oracle. Each ledger has two views: the log's order, and the answers that
-// clients got.
+// The simulator's own records of queue jobs and elections, against which it checks the cluster. Each ledger has two
+// views: the commands in the order of the Raft log, and the answers that clients got. "Log time" is the timestamp that
+// the leader puts on each log entry, in milliseconds.
 import Leases
 import Model
 import Queues
@@ -7,11 +8,11 @@ import Queues
 struct JobLedger {
     private struct Held {
         var lease: UInt64
-        /// Log time.
+        /// The log time at which the reservation ends.
         var until: UInt64
     }
 
-    // From the log's order.
+    // The following fields record the commands in the order of the log.
     private var idOfNumber: [UInt64: UInt64] = [:]
     private var numberOfID: [UInt64: UInt64] = [:]
     private var timeToRun: [UInt64: UInt64] = [:]
@@ -19,7 +20,7 @@ struct JobLedger {
     private var newestLease: [UInt64: UInt64] = [:]
     private var gone: Set<UInt64> = []
 
-    // From the answers to clients.
+    // The following fields record the answers that clients got.
     private var acknowledged: [UInt64] = []
     var deleteAsked: Set<UInt64> = []
     /// When the deletion of each job was acknowledged.
@@ -95,7 +96,8 @@ struct JobLedger {
     }
 
     mutating func reserved(_ job: ReservedJob, askedAt: MonotonicTime) throws {
-        // A late answer may tell of a reservation from before the deletion.
+        // Only a reserve that was sent after the deletion was acknowledged is a violation. An earlier reserve may have
+        // got the job before the deletion, and been answered late.
         if let end = deleted[job.id], end <= askedAt {
             throw Violation("job \(job.id) was handed out after its deletion was acknowledged")
         }
@@ -111,7 +113,8 @@ struct JobLedger {
         acknowledged.isEmpty ? nil : acknowledged[Int(generator.next() % UInt64(acknowledged.count))]
     }
 
-    /// The queue is empty. Every acknowledged job must have been deleted in the log, at a client's request.
+    /// Called at the end of a run, when the queue is empty. Every job whose put was acknowledged must have been deleted
+    /// in the log, at a client's request.
     func checkEnd() throws {
         for job in acknowledged {
             guard deleteAsked.contains(job) else {
@@ -132,7 +135,7 @@ struct ElectionLedger {
         var holder: String
         var token: UInt64
         var ttl: UInt64
-        /// Log time.
+        /// The log time at which the lease ends.
         var until: UInt64
     }
 
@@ -142,11 +145,11 @@ struct ElectionLedger {
         var until: MonotonicTime
     }
 
-    // From the log's order.
+    // The following fields record the commands in the order of the log.
     private var held: [String: Held] = [:]
     private var newestGranted: [String: UInt64] = [:]
 
-    // From the answers to clients.
+    // The following fields record the answers that clients got.
     private var beliefs: [String: [Belief]] = [:]
     private(set) var newest: [String: UInt64] = [:]
 
@@ -182,7 +185,7 @@ struct ElectionLedger {
         if let newest = newest[key], token <= newest,
             !(beliefs[key] ?? []).contains(where: { $0.client == client && $0.token == token })
         {
-            // The late answer of an older grant is harmless if its lease has ended.
+            // A grant with an old token may be answered late. That is harmless if its lease has already ended.
             guard until <= now else {
                 throw Violation("\(key): token \(token) is granted and in force after \(newest)")
             }
@@ -202,7 +205,8 @@ struct ElectionLedger {
         beliefs[key]?[i].until = max(known, until)
     }
 
-    /// The leader's clock may have jumped, so leases may end earlier by that much.
+    /// Shortens the time for which each client may rely on its lease. A node's clock has jumped ahead by `span`, and if
+    /// that node is the Raft leader, leases expire earlier by that much.
     mutating func clockJumped(by span: TimeSpan) {
         for key in beliefs.keys {
             for i in beliefs[key]?.indices ?? 0..<0 {

@@ -24,7 +24,7 @@ final class Operation {
     var unresolvedSends = 0
     /// Index in the recorded history.
     var recorded: Int?
-    /// Called once, at the end.
+    /// Called once, when the operation ends.
     let then: (Ending) throws -> Void
 
     init(
@@ -52,7 +52,9 @@ enum Ending {
 }
 
 final class SimulatedClient {
-    enum Role: String, CaseIterable { case producer, worker, elector, observer, keeper, porter, probe, submitter, root }
+    enum Role: String, CaseIterable {
+        case producer, worker, elector, observer, controller, porter, probe, submitter, root
+    }
 
     struct Lane {
         let id: SessionID
@@ -92,7 +94,7 @@ final class SimulatedClient {
     var held: (key: String, token: UInt64)?
     /// Number of jobs that this worker has reserved.
     var jobsInHand = 0
-    /// Names of the pods that this keeper has created.
+    /// Names of the pods that this controller client has created.
     var podNames: [String] = []
     var nextPod = 0
 
@@ -107,8 +109,9 @@ final class SimulatedClient {
         .microseconds(range.lowerBound + Int64(generator.next() % UInt64(range.upperBound - range.lowerBound)))
     }
 
-    /// Chooses a session (lane) and sequence for a command. A command that waits gets a session with no other
-    /// outstanding command, because a wait would keep the cluster from forgetting later replies.
+    /// Chooses a session (lane) and a sequence number for a command. A command that may block, such as a reserve, gets
+    /// a session with no other outstanding command. The cluster keeps all replies of a session from its oldest
+    /// outstanding command on, so in a shared session they would pile up during the wait.
     func openLane(waits: Bool) -> (lane: Int, sequence: UInt64) {
         let lane: Int
         if let free = lanes.firstIndex(where: { $0.waits == waits && (!waits || $0.outstanding.isEmpty) }) {

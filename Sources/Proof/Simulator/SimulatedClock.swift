@@ -5,8 +5,8 @@ import Model
 struct SimulatedClock {
     /// Speed relative to the world's time, in millionths; negative if slower.
     let drift: Int64
-    /// From the world time `world` on, the clock shows `local` plus the time passed since. Before that, it stands still
-    /// at `local`.
+    /// The clock's reference point. At the simulation time `world`, the clock shows `local`, and it advances from
+    /// there. If `world` is in the future, the clock stands still at `local` until then.
     private var world = MonotonicTime.zero
     private var local: MonotonicTime
 

@@ -2,9 +2,9 @@ import Journal
 import Model
 
 /// A disk in memory that behaves as badly as a real one may. In a crash, each sector that was written but not synced
-/// keeps one of its versions, chosen at random. Changes to names that were not synced are lost from some operation on,
-/// as in a journalling file system. The disk can also be full, fail a sync (and then forget the data), flip bits, or
-/// stop after a number of operations.
+/// keeps one of its versions, chosen at random. Of the creations, renames and removals that were not synced, only a
+/// random prefix survives, as in a journalling file system. The disk can also be full, fail a sync (and then forget the
+/// data), flip bits, or stop after a number of operations.
 ///
 /// `@unchecked Sendable`: only the simulation's thread uses it.
 public final class SimulatedDisk: Disk, @unchecked Sendable {
@@ -66,7 +66,8 @@ public final class SimulatedDisk: Disk, @unchecked Sendable {
             file = found
         case .create:
             try step("create", name)
-            // Creating an existing file replaces it, which is how an unsynced truncation may look after a crash.
+            // Creating an existing file replaces it with a new, empty one. After a crash the old contents may return,
+            // as they can after an unsynced truncation.
             file = File()
             names[name] = file
             nameChanges.append(.create(name, file))
@@ -237,7 +238,7 @@ public final class SimulatedDisk: Disk, @unchecked Sendable {
         open = [:]
     }
 
-    /// The contents that no crash can take away; nil if the file's name may be lost.
+    /// The contents that survive any crash; nil if the file's name may be lost.
     public func durableContents(_ name: String) -> [UInt8]? { durableNames[name]?.durable }
 
     /// The current contents; nil if the file does not exist.

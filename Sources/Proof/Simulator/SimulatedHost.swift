@@ -1,4 +1,4 @@
-// One machine of a simulated world, and the process that runs on it.
+// One machine of a simulated cluster, and the process that runs on it.
 import Consensus
 import Model
 import NodeCore
@@ -62,7 +62,7 @@ struct UnsyncedLog {
 
 final class SimulatedHost {
     let index: Int
-    /// Changes when the node loses its data and returns as a new one.
+    /// The node's id. It changes when the node loses its data and returns as a new one.
     private(set) var id: NodeID
     private(set) var name: String
     let address: SocketAddress
@@ -82,13 +82,14 @@ final class SimulatedHost {
     var isPowered = true
     /// The machine has died for good.
     var isLost = false
-    /// Counts the starts of the process. Events of an earlier life are ignored.
+    /// Counts the starts of the process. Events that were scheduled for an earlier run are ignored.
     private(set) var life = 0
     var pausedUntil = MonotonicTime.zero
     var timerAt: MonotonicTime?
     var timerGeneration = 0
     var isFlushScheduled = false
-    /// The process will crash during its next write to the log. `powered`: its machine stays on.
+    /// If set, the process is to crash during its next write to the Raft log. `life` identifies the process run, and
+    /// `powered` says whether its machine stays on.
     var doom: (life: Int, powered: Bool)?
     /// SIGTERM was sent.
     var isStopping = false
@@ -106,13 +107,15 @@ final class SimulatedHost {
     private(set) var areSnapshotsSpoiled = false
     /// The node has not yet recovered what its disk lost.
     var isMarkedDamaged: Bool { isFenced || storage?.isRecovering ?? isSpoiled }
-    /// The data directory has a fence: see `World+Fences.swift`.
+    /// The data directory has a fence: a marker that the node's log conflicts with the cluster's, which keeps the node
+    /// from taking part. See `World+Fences.swift`.
     var isFenced = false
     /// The agent refuses to start, because no other node has a copy of the lost data.
     var isRefused = false
-    /// The term that the node entered after it had lost its real term and vote.
+    /// The term that the node guessed after disk damage had destroyed its stored term and vote.
     var guessedTerm: UInt64?
-    /// The highest feature level that the running process knows, and that of the release which the next start runs.
+    /// `level` is the highest feature level (version of the log's contents) that the running process supports.
+    /// `installedLevel` is the same for the release that the next start will run.
     private(set) var level = FeatureLevel.highest
     var installedLevel = FeatureLevel.highest
     /// The machine is added to the cluster later.
@@ -124,7 +127,7 @@ final class SimulatedHost {
 
     // MARK: The oracle's notes
 
-    /// Identifies the source of the configuration in force.
+    /// Identifies the log entry or snapshot from which the node's current Raft configuration comes.
     struct ConfigurationPlace: Equatable {
         var newest: LogPosition
         var base: UInt64
@@ -137,12 +140,13 @@ final class SimulatedHost {
     var comparedIndex: UInt64 = 0
     /// Since when a command has been waiting here although it could be served.
     var servableSince: MonotonicTime?
-    /// An acquire that waits for a free lease while other commands are under way, and since when. `mark` is the end of
-    /// the log shortly after.
+    /// An acquire that waits at this leader although its lease is free, and since when. `mark` is the log's last index
+    /// shortly after that, with the time at which it was noted. Once that index is applied, no earlier command can
+    /// explain the wait.
     var freeLease: (waiter: String, since: MonotonicTime, mark: (time: MonotonicTime, index: UInt64)?)?
     /// The configuration in force at the end of the last turn.
     var configuration: RaftConfiguration?
-    /// The disk was damaged since the last start, so the next start need not find what was durable.
+    /// The disk was damaged since the last start, so the next start is allowed to miss entries that had been synced.
     private(set) var wasSpoiled = false
     private(set) var hasEverBeenSpoiled = false
 
@@ -155,7 +159,7 @@ final class SimulatedHost {
     var lastTerm: UInt64 = 0
     var lastCommit: UInt64 = 0
     var wasLeader = false
-    /// The term and vote that are known to be on disk, over all lives.
+    /// The term and vote that are known to be on disk, across all restarts.
     var durable = HardState()
 
     init(index: Int, expect: Int, seed: UInt64, drift: Int64, generator: inout SeededGenerator) {
@@ -180,7 +184,7 @@ final class SimulatedHost {
     }
 
     func spoil(isTermLost: Bool, ofSnapshots: Bool, owed: LogPosition) {
-        // Damage on top of earlier damage: the node still owes everything from before the first one.
+        // If the node has not recovered from earlier damage yet, it must also get back everything that it lost then.
         self.owed = isMarkedDamaged ? max(self.owed, owed) : owed
         isSpoiled = true
         wasSpoiled = true
@@ -212,7 +216,8 @@ final class SimulatedHost {
         isRefused = false
         durable = HardState()
         durableLast = .zero
-        // As an operator does who adds a machine to a running cluster.
+        // A node that bootstrapped alone only joins from now on, as when an operator adds a machine to a running
+        // cluster. Otherwise it would bootstrap a second cluster.
         if expect == 1 { expect = 0 }
     }
 

@@ -26,16 +26,17 @@ final class SimulatedPods {
     /// Asks the world to call ``take(_:_:)`` after a while.
     var onStep: ((Key, Step) -> Void)?
     var onReports: (([PodReport]) -> Void)?
-    /// Starts a linearizable read, after which ``leasesAnswered(_:now:)`` must be called.
+    /// Starts a linearizable read, which renews the leases of singleton pods (pods that must never run on two nodes at
+    /// once). ``leasesAnswered(_:now:)`` must be called with the result.
     var onRead: (() -> Void)?
     /// Asks the world to call ``checkLeases(now:)`` at this time of the node's clock.
     var onLeases: ((MonotonicTime) -> Void)?
     private var assignedRecords: [PodRecord] = []
     private var leases: PodLeases
     private var leaseEnds: [Key: MonotonicTime] = [:]
-    /// The time of the next check that the world knows of.
+    /// The time of the next check that is already scheduled through ``onLeases``.
     private var checkAt: MonotonicTime?
-    /// Pods that ended with their leases, before the agent has reported them.
+    /// Pods that were ended because their leases ran out, and that the agent has not reported yet.
     private var untold: [Key] = []
 
     init(id: NodeID, leaseLength: TimeSpan) {
@@ -53,7 +54,7 @@ final class SimulatedPods {
         live.compactMap { key in runs[key].flatMap { $0.status.phase == .running ? (key, $0.name) : nil } }
     }
 
-    /// Names of the running pods of which there may be one only.
+    /// Names of the running singleton pods, which must never run twice at a time.
     var liveSingles: [String] { runs.values.filter { !$0.isGone && $0.isSingle }.map(\.name).sorted() }
 
     /// The volume claims that running pods use.
@@ -115,7 +116,8 @@ final class SimulatedPods {
         }
     }
 
-    /// Does what the agent does about leases, when it is not paused.
+    /// Reports the pods whose leases ended, and asks for renewals, as the agent does. Call it only while the agent is
+    /// not paused.
     func checkLeases(now: MonotonicTime) {
         endLeases(now: now)
         let ended = untold.sorted { ($0.uid, $0.generation) < ($1.uid, $1.generation) }

@@ -9,7 +9,8 @@ import NodeCore
 final class MachineDisks {
     let journal: SimulatedDisk
     let snapshots: SimulatedDisk
-    /// Holds the bootstrap promise and the lineage.
+    /// Holds two small files: the node's promise to join a bootstrap attempt, and its lineage (the number that
+    /// identifies the cluster history to which its log belongs).
     let promises: SimulatedDisk
 
     /// A journal once existed here, so an empty directory now means damage.
@@ -100,8 +101,8 @@ final class SimulatedStorage {
     }
 
     /// Opens the data as `Storage.open` does. Returns nil if the journal is damaged and no other node has a copy of the
-    /// lost data: then the agent refuses to start. Throws a ``Violation`` if the data is damaged although only crashes
-    /// happened. `mayBeDamaged` and `maySnapshotsBe` tell that the journal or the snapshots were damaged on purpose.
+    /// lost data: then the agent refuses to start. `mayBeDamaged` allows damage in the journal, and `maySnapshotsBe`
+    /// allows it in the snapshots. Any other damage throws a ``Violation``, because crashes alone must never cause it.
     static func open(
         _ disks: MachineDisks, id: NodeID, chunkBytes: Int, mayBeDamaged: Bool = false, maySnapshotsBe: Bool = false
     ) throws -> (storage: SimulatedStorage, recovery: NodeRecovery)? {
@@ -294,8 +295,8 @@ final class SimulatedStorage {
 
     // MARK: - Crash
 
-    /// The process dies, and its threads leave their work half done. `midWrite`: stops early enough that the first
-    /// write is not fully synced.
+    /// Simulates the death of the process: each thread's current work stops after a random number of disk operations.
+    /// With `midWrite`, that number is so small that the first write is not fully synced.
     func crash(using generator: inout SeededGenerator, midWrite: Bool = false) {
         onStart = nil
         for (thread, disk) in [(Thread.writer, disks.journal), (.snapshotter, disks.snapshots)]

@@ -33,10 +33,10 @@ extension World {
         _ client: SimulatedClient, _ kind: Operation.Kind, waitUntil: MonotonicTime?,
         _ then: @escaping (Ending) throws -> Void
     ) {
-        let patience = random(3_000_000..<6_000_000)
+        let timeout = random(3_000_000..<6_000_000)
         let operation = Operation(
             number: nextOperation, kind: kind, askedAt: now, waitUntil: waitUntil,
-            deadline: (waitUntil ?? now) + patience,
+            deadline: (waitUntil ?? now) + timeout,
             seenIndex: oracle.committedIndex, then: then)
         nextOperation += 1
         switch kind {
@@ -63,8 +63,8 @@ extension World {
         schedule(after: clientLatency(), .request(connection: connection.id, channel: channel, request))
     }
 
-    /// Delivers a second copy of a command on an abandoned connection: late, to any node, and without a receiver for
-    /// the answer.
+    /// Delivers a second copy of a command on an abandoned connection: late, to any node, and with no client waiting
+    /// for the answer.
     private func stray(_ request: ClientRequest, of client: SimulatedClient) {
         let host = Int(generator.next() % UInt64(hosts.count))
         guard hosts[host].isUp else { return }
@@ -113,7 +113,9 @@ extension World {
 
     /// The client's process ends. What it has sent may still be executed.
     func kill(_ client: SimulatedClient) {
-        (client.operations, client.active, client.isDone) = ([:], 0, true)
+        client.operations = [:]
+        client.active = 0
+        client.isDone = true
         drop(client)
     }
 
@@ -151,7 +153,7 @@ extension World {
             switch operation.kind {
             case .query:
                 guard let document = try? JSONValue(parsing: bytes) else { throw Violation("a document is not JSON") }
-                figures.reads += 1
+                statistics.reads += 1
                 try end(operation, of: client, .document(document))
             case .command:
                 var reader = ByteReader(bytes)
@@ -159,7 +161,7 @@ extension World {
                 if case .stale = result {
                     throw Violation("operation \(operation.number) is outstanding and was answered as stale")
                 }
-                figures.answers += 1
+                statistics.answers += 1
                 try end(operation, of: client, .result(result))
             }
         case .failure(let error):
@@ -176,7 +178,7 @@ extension World {
             }
             if error.code == .noLeader { operation.unresolvedSends -= 1 }
             operation.channel = nil
-            // Another node may know a leader.
+            // Sometimes switch to another node, which may know a leader.
             if hosts.count > 1, client.generator.chance(0.5) { drop(client) }
             schedule(after: client.random(30_000..<200_000), .resend(client: client.index, number: operation.number))
         }
@@ -186,7 +188,7 @@ extension World {
         client.close(operation)
         client.active -= 1
         recordEnd(operation.recorded, ending, waited: operation.waitUntil != nil)
-        if case .unknown(true) = ending { figures.unknownOutcomes += 1 }
+        if case .unknown(true) = ending { statistics.unknownOutcomes += 1 }
         try operation.then(ending)
     }
 

@@ -1,7 +1,7 @@
 // Faults of clocks and gossip. Clocks run at different speeds, stand still or jump ahead. Gossip is false, late or
 // repeated. The cluster may lose time but must not break any rule, because log order, votes and fencing tokens depend
-// on neither clocks nor gossip. Only the ends of leases and TTRs depend on clocks; the rules for those allow for drift
-// and for each jump.
+// on neither clocks nor gossip. Only the expiry of leases and of job reservations depends on clocks, and the checks of
+// those allow for drift and for each jump.
 import Membership
 import Model
 
@@ -27,7 +27,7 @@ extension World {
     private func suspend(_ i: Int) {
         let end = now + .microseconds(Int64(200_000 + laterGenerator.next() % 3_000_000))
         note(24, UInt64(i), text: "suspend \(i) until \(end)")
-        figures.suspensions += 1
+        statistics.suspensions += 1
         hosts[i].pausedUntil = max(hosts[i].pausedUntil, end)
         hosts[i].clock.stop(at: now, until: hosts[i].pausedUntil)
     }
@@ -37,7 +37,7 @@ extension World {
         let span = TimeSpan.milliseconds(
             Int64(20 + laterGenerator.next() % (laterGenerator.chance(0.5) ? 400 : 10_000)))
         note(25, UInt64(i), UInt64(span.nanoseconds), text: "clock of \(i) jumps \(span)")
-        figures.clockJumps += 1
+        statistics.clockJumps += 1
         hosts[i].clock.jump(by: span, at: now)
         clockJumps.append((now, span))
         oracle.clockJumped(by: span)
@@ -50,7 +50,7 @@ extension World {
         let sizes: [Int64] = [0, 2_000, 3_600_000, 365 * 86_400_000]
         let error = sizes[Int(laterGenerator.next() % 4)] * (laterGenerator.chance(0.5) ? 1 : -1)
         note(44, UInt64(i), UInt64(bitPattern: error), text: "wall clock of \(i) is off by \(error) ms")
-        figures.wallClockSteps += 1
+        statistics.wallClockSteps += 1
         hosts[i].wallClockError = error
         if hosts[i].pausedUntil <= now { tellWallClock(i) }
     }
@@ -71,7 +71,7 @@ extension World {
         asked + .milliseconds(Int64(milliseconds) * 7 / 8) - jumped(since: asked)
     }
 
-    /// An upper bound for log time now, in milliseconds.
+    /// An upper bound for the current log time (the timestamp that leaders put on log entries), in milliseconds.
     var latestLogTime: UInt64 {
         let passed = Int64(now.nanoseconds)
         let most = passed + passed / 1_000_000 * settings.clockDrift + jumped(since: .zero).nanoseconds
@@ -80,7 +80,7 @@ extension World {
 
     // MARK: - Gossip
 
-    /// One node spreads that a live node is suspect or dead, or that a dead one is alive.
+    /// Makes one node spread false gossip: that a live node is suspect or dead, or that a dead one is alive.
     private func lie(_ subject: Int) {
         let liars = hosts.indices.filter { $0 != subject && hosts[$0].isUp }
         guard !liars.isEmpty else { return }
@@ -92,7 +92,7 @@ extension World {
             if isUp, choice == 2, hearer != liar {
                 // An operating system may report a live process as dead, for example if a firewall refused the
                 // connection.
-                figures.lies += 1
+                statistics.lies += 1
                 feed(hearer, .peerLost(hosts[subject].id, crashed: true))
                 continue
             }
@@ -101,7 +101,7 @@ extension World {
                 let bytes = hosts[liar].core?.membership.forgery(
                     lie, about: hosts[subject].id, to: hosts[hearer].id)
             else { continue }
-            figures.lies += 1
+            statistics.lies += 1
             for _ in 0..<1 + laterGenerator.next() % 2 {
                 schedule(
                     after: .microseconds(Int64(100 + laterGenerator.next() % 400_000)),

@@ -1,17 +1,18 @@
-// Copied nodes: the data directory of a node is copied to another machine, and a second process starts with the same id while the
-// original runs, at once or when the original has gone on. The cluster keeps the process that it knows, and the other one ends.
+// Simulates copied nodes. A node's data directory is copied to another machine, and a second process starts there with
+// the same id while the original still runs. It starts either at once or after the original has made further progress.
+// The cluster must keep the process that it already knows, and the other one must end.
 //
-// In an agent, the streams find such doubles out (`Node/PeerNetwork.swift`). The streams here follow the same rules, without
-// looking at ids that only the simulation knows. In a network that is split nobody can tell the two apart; CopiedNodeTests have
-// that case.
+// A real agent detects such duplicates when streams are opened (`Node/PeerNetwork.swift`). The simulated streams follow
+// the same rules, and use no knowledge that a real agent lacks. During a network split, the original and the copy
+// cannot be told apart; CopiedNodeTests cover that case.
 import Model
 import NodeCore
 
 extension World {
     /// The longest time that a copy may run beside its original.
-    private static let copyPatience = TimeSpan.seconds(10)
+    private static let copyTimeout = TimeSpan.seconds(10)
 
-    /// The machine that gets the copies. It is none of the cluster's.
+    /// The machine that gets the copies. It is not one of the cluster's machines.
     private var thief: SimulatedHost { hosts[hosts.count - 1] }
 
     func planCopies() {
@@ -25,8 +26,8 @@ extension World {
         for host in hosts { keepStreams(of: host) }
     }
 
-    /// Opens streams to all voters, as agents do now and then, and when members or leaders change. So the voters know the processes
-    /// that run.
+    /// Opens streams to all voters, as agents do periodically and when members or leaders change. Through these streams
+    /// each voter knows which process runs under each node id, and can detect a second one.
     func keepStreams(of host: SimulatedHost) {
         guard settings.copies > 0 else { return }
         for (id, address) in host.core?.livingVoters ?? [] {
@@ -36,13 +37,13 @@ extension World {
     }
 
     private func copyOne() {
-        guard !isPeaceful, figures.copies < settings.copies else { return }
+        guard !isPeaceful, statistics.copies < settings.copies else { return }
         schedule(after: random(300_000..<1_200_000), .later { [weak self] in self?.copyOne() })
         let originals = hosts.filter { $0.isUp && !$0.isCopy && $0.core?.raft?.leader != nil }
         guard !thief.isUp, !thief.isLate, !originals.isEmpty else { return }
         let original = originals[Int(generator.next() % UInt64(originals.count))]
         note(36, UInt64(original.index), text: "node \(original.index) is copied")
-        figures.copies += 1
+        statistics.copies += 1
         thief.takeData(of: original)
         thief.isLate = true
         let delay = chance(0.5) ? random(5_000..<20_000) : random(300_000..<1_500_000)
@@ -54,12 +55,13 @@ extension World {
                 self.forgetOneStream(of: original.index)
                 try self.start(self.thief.index)
                 let life = self.thief.life
-                self.schedule(after: World.copyPatience, .later { [weak self] in try self?.checkCopyEnded(life) })
+                self.schedule(after: World.copyTimeout, .later { [weak self] in try self?.checkCopyEnded(life) })
             })
     }
 
-    /// Breaks the streams between a node and another one, which may then meet the copy first, and refuse the original. Not those of
-    /// the leader: it decides which process stays, so that the first one that it meets is the node.
+    /// Breaks the streams between the original and another node, which may then meet the copy first and refuse the
+    /// original. The leader's streams are never broken: the leader decides which process stays, and accepts the first
+    /// one that it meets as the node.
     private func forgetOneStream(of original: Int) {
         let other = Int(generator.next() % UInt64(settings.nodes))
         guard other != original, !(hosts[other].core?.raft?.isLeader ?? false) else { return }
@@ -69,18 +71,18 @@ extension World {
 
     private func checkCopyEnded(_ life: Int) throws {
         guard thief.isUp, thief.life == life else { return }
-        throw Violation("a copy still runs beside its original after \(World.copyPatience)")
+        throw Violation("a copy still runs beside its original after \(World.copyTimeout)")
     }
 
     // MARK: - Streams
 
-    /// Whether the process answers a question on an open stream.
+    /// Whether process `i` would answer if `asker` checked on an open stream that it is still there.
     private func answers(_ i: Int, _ asker: Int) -> Bool {
         hosts[i].isUp && hosts[i].pausedUntil <= now && reaches(i, asker) && reaches(asker, i)
     }
 
-    /// The process to which a frame for a node goes. Gossip may name a new address, but a stream to a process that still answers
-    /// stays.
+    /// The host that receives a frame addressed to the host `to`. If the sender has an open stream to another process
+    /// with the same id, and that process still answers, the frame goes there, even if gossip names a new address.
     func receiver(of frameFrom: Int, named to: Int) -> Int {
         guard settings.copies > 0 else { return to }
         return hosts.indices.first {
@@ -88,23 +90,24 @@ extension World {
         } ?? to
     }
 
-    /// Refuses the newcomer of two processes with one id when a stream is opened, at both of its ends. Returns whether it was refused.
+    /// Called when a stream is opened. Each end refuses the other if it already knows a live process with the same node
+    /// id. Returns whether a process was refused.
     func refusesDouble(from: Int, to: Int) -> Bool {
         guard settings.copies > 0 else { return false }
-        for (newcomer, door) in [(from, to), (to, from)] where hasRival(newcomer, at: door) {
+        for (newcomer, acceptor) in [(from, to), (to, from)] where hasRival(newcomer, at: acceptor) {
             let why = CoterieError(.conflict, "node \(hosts[newcomer].name) already runs")
-            note(37, UInt64(newcomer), UInt64(door), text: "\(door) refuses \(newcomer) as a double")
-            feed(newcomer, .refusedAsDouble(why, by: hosts[door].id))
+            note(37, UInt64(newcomer), UInt64(acceptor), text: "\(acceptor) refuses \(newcomer) as a double")
+            feed(newcomer, .refusedAsDouble(why, by: hosts[acceptor].id))
             return true
         }
         return false
     }
 
-    private func hasRival(_ newcomer: Int, at door: Int) -> Bool {
-        if hosts[door].id == hosts[newcomer].id { return true }
+    private func hasRival(_ newcomer: Int, at acceptor: Int) -> Bool {
+        if hosts[acceptor].id == hosts[newcomer].id { return true }
         return hosts.indices.contains { rival in
-            rival != newcomer && rival != door && hosts[rival].id == hosts[newcomer].id && answers(rival, door)
-                && (links[link(rival, door)].isOpen || links[link(door, rival)].isOpen)
+            rival != newcomer && rival != acceptor && hosts[rival].id == hosts[newcomer].id && answers(rival, acceptor)
+                && (links[link(rival, acceptor)].isOpen || links[link(acceptor, rival)].isOpen)
         }
     }
 }

@@ -1,12 +1,13 @@
-// Disk damage and lost data directories, within a budget or beyond it.
+// Simulates disk damage and lost data directories. The "budget" is the amount of damage that the cluster is designed to
+// survive. A run stays within the budget or deliberately exceeds it.
 //
 // Within the budget, fewer than half of the voters may be damaged at one time, or be gone but still listed as voters.
-// The budget applies to a committed configuration that is not about to change. Then an intact copy of every committed
-// entry exists on some voter, and everything must heal. A node that lost its term needs an answer from every voter that
-// it knows. So a node may lose its term only while no other node is damaged or gone.
+// Voters are counted in a committed configuration that is not about to change. Then some voter has an intact copy of
+// every committed entry, and everything must heal. A node that has lost its stored Raft term can recover only after
+// hearing from every voter that it knows. So a node may lose its term only while no other node is damaged or gone.
 //
 // Beyond the budget any number of nodes may be damaged. The cluster may then stop working, but must never give a wrong
-// answer. Lost data directories always stay within the budget: if a majority has no data at all, it founds a new
+// answer. Lost data directories always stay within the budget: if a majority has no data at all, it bootstraps a new
 // cluster, and no software could know better.
 import Consensus
 import Journal
@@ -103,7 +104,7 @@ extension World {
             let owed = try endOfLog(host)
             note(18, UInt64(i), text: "damage \(i) journal gone")
             disks.journal.wipe()
-            figures.damages += 1
+            statistics.damages += 1
             return host.spoil(isTermLost: true, ofSnapshots: false, owed: owed)
         }
         // Only damage a journal that still has segments. Without them the disk looks like that of a new node.
@@ -121,8 +122,8 @@ extension World {
             try endOfLog(host) == end && found.recovery == was.recovery
             || found.recovery.map { $0.floor >= owed || $0.isTermLost && !$0.isFloorKnown } ?? false
         if !isTermLost, was.hardState == nil, found.hardState != nil {
-            // An older copy of the hard state has replaced one that was lost to earlier damage. The model does not
-            // cover this case: undo it.
+            // Earlier damage had destroyed the stored term and vote, and this damage has brought back an older version
+            // of them. The fault model excludes that case, so undo the damage.
             return target.disk.place(target.name, before)
         }
         if !isTermLost, found.hardState != was.hardState {
@@ -132,11 +133,12 @@ extension World {
         if !isCovered, !DiskDamage.isLastWriteLost(unwritten, of: target, found) {
             throw Violation("node \(i): damage to \(target.name) hides that \(owed) was there: \(found)")
         }
-        // If the very last write disappears as a whole, it looks like a write that a crash cut off. No format without a
-        // second record of what was synced can tell the difference, so the model does not cover this case: undo it.
+        // Undo damage that is outside the fault model or the budget. In particular, if the very last write disappears
+        // as a whole, it looks like a write that a crash cut off. The journal could tell the difference only with a
+        // second record of what was synced.
         guard isCovered, !isTermLost || budget.mayLoseTerm else { return target.disk.place(target.name, before) }
         note(18, UInt64(i), found.recovery?.floor.index ?? 0, text: "damage \(i) \(target.name) \(found.outcome)")
-        figures.damages += 1
+        statistics.damages += 1
         host.spoil(isTermLost: isTermLost, ofSnapshots: target.name.hasSuffix(".snap"), owed: end)
     }
 
@@ -153,8 +155,9 @@ extension World {
             .lastReadable
     }
 
-    /// The agent refuses to start: it lost data, and the readable part of its log names no other voter that could have
-    /// a copy. If there are other voters, an operator moves the data away, and the node returns as a new one.
+    /// Handles an agent that refuses to start. It does so when it has lost data and the readable part of its log names
+    /// no other voter that could have a copy. If the cluster does have other voters, this acts as an operator would: it
+    /// removes the data, and the node returns as a new one.
     func refused(_ i: Int) throws {
         if settings.damage == .withinBudget {
             guard let known = knownConfiguration, known.voters.count > 1 else {
@@ -174,10 +177,10 @@ extension World {
         retired.append((hosts[i].id, i))
         hosts[i].wipe(newID: NodeID(high: generator.next(), low: seed))
         loseContent(of: i)
-        figures.wipes += 1
+        statistics.wipes += 1
     }
 
-    /// Does what an operator does about nodes that are gone: orders the leader to remove them.
+    /// Does what an operator does about nodes that are gone: asks the leader to remove them.
     func removeRetired() {
         guard !retired.isEmpty else { return }
         guard let i = hosts.indices.first(where: { hosts[$0].core?.raft?.isReady ?? false }),
@@ -194,7 +197,7 @@ extension World {
     func pollBeyondBudget() throws {
         guard now - peaceSince < .seconds(6) else {
             try checkHistory()
-            figures.healing = now - peaceSince
+            statistics.healing = now - peaceSince
             return enter(.done)
         }
         schedule(after: .milliseconds(50), .poll)

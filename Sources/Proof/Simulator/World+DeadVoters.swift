@@ -1,5 +1,5 @@
 // Voters that die for good, one after another. The cluster must replace them without help, and must never have fewer
-// voters than it was founded with.
+// voters than it was bootstrapped with.
 import Model
 
 extension World {
@@ -18,7 +18,7 @@ extension World {
             }
             let gone = hosts.filter { $0.isLost && configuration.isVoter($0.id) }
             // The next voter dies only when the earlier ones have been replaced and the number of voters is complete.
-            if gone.count < settings.lossesTogether, !configuration.isJoint, figures.losses < settings.losses,
+            if gone.count < settings.lossesTogether, !configuration.isJoint, statistics.losses < settings.losses,
                 configuration.voters.count == (present.count + gone.count >= 5 ? 5 : 3)
             {
                 let voters = hosts.indices.filter {
@@ -33,7 +33,7 @@ extension World {
 
     private func lose(_ i: Int) {
         note(30, UInt64(i), text: "lost \(i)")
-        figures.losses += 1
+        statistics.losses += 1
         crash(i, powered: chance(0.5))
         hosts[i].isLost = true
         if settings.scatterJobs { scatter.stores[i].wipe() }

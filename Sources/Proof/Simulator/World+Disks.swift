@@ -34,7 +34,7 @@ extension World {
         for outcome in host.storage?.finish(thread) ?? [] {
             switch outcome {
             case .input(let input):
-                if case .snapshotInstalled = input { figures.snapshotsInstalled += 1 }
+                if case .snapshotInstalled = input { statistics.snapshotsInstalled += 1 }
                 if case .persisted(let ticket) = input { try oracle.persisted(through: ticket, of: host) }
                 if case .founded = input {
                     try oracle.persisted(through: .max, of: host)

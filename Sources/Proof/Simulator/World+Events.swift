@@ -48,14 +48,15 @@ extension World {
         case poll
     }
 
-    /// The time at which a process reads a peer's frame after a pause. Its sockets become readable in any order. So a
-    /// deposed leader may hear from a client before it hears that it was deposed.
+    /// The time at which a process reads a peer's frame after a pause. The process's sockets become readable in any
+    /// order. So a deposed leader may hear from a client before it hears that it was deposed.
     private func readableAgain(from: Int, to: Int) -> MonotonicTime {
         let end = hosts[to].pausedUntil
         return end + .microseconds(Int64((end.nanoseconds / 1_000 &+ UInt64(from) &* 7_919) % 4_000))
     }
 
-    /// Whether this life of a process can handle the event now. If the process is paused, the event comes again later.
+    /// Whether process `i` has not restarted since the event was scheduled (its start count is still `life`), and can
+    /// handle the event now. If the process is paused, the event is rescheduled.
     private func isReady(_ i: Int, life: Int, for event: Event) -> Bool {
         hosts[i].life == life && !postponed(i, event)
     }

@@ -134,7 +134,7 @@ extension World {
         schedule(after: .microseconds(Int64(10_000 + laterGenerator.next() % 600_000)), .start(i))
     }
 
-    /// Orders a leadership transfer and delays its last message: see ``holdUp(_:at:)``. Returns false if there is no
+    /// Requests a leadership transfer and delays its last message: see ``holdUp(_:at:)``. Returns false if there is no
     /// other voter.
     private func transferAndCut(_ leader: Int) -> Bool {
         let voters = hosts[leader].core?.raft?.configuration.voters ?? []

@@ -1,6 +1,8 @@
-// Nodes that are fenced (`NodeCore/HistoryFence.swift`). The disks of a world never forget without a trace what they have
-// synced, so no node finds a conflict by itself. Instead, a node that was killed finds a fence on its disk. From then on it
-// must be silent, and the others must go on without it. Later an operator empties its data directory.
+// Simulates fenced nodes (`NodeCore/HistoryFence.swift`). When a real node finds that its committed entries conflict
+// with the cluster's, it writes a marker file, the fence, and stops taking part in the cluster. Simulated disks never
+// lose synced data undetectably, so no such conflict arises here. Instead, the simulation kills a node and puts a fence
+// on its disk. After its restart the node must be silent, and the other nodes must continue without it. Later an
+// operator empties its data directory.
 import Model
 import NodeCore
 import Protocol
@@ -13,12 +15,12 @@ extension World {
     }
 
     private func fenceOne() {
-        guard !isPeaceful, figures.fences < settings.fences else { return }
+        guard !isPeaceful, statistics.fences < settings.fences else { return }
         schedule(after: random(200_000..<1_000_000), .later { [weak self] in self?.fenceOne() })
         let possible = hosts.indices.filter { hosts[$0].isUp && !hosts[$0].isFenced && budget(for: $0).mayWipe }
         guard let i = possible.randomElement(using: &generator) else { return }
         note(32, UInt64(i), text: "fence \(i)")
-        figures.fences += 1
+        statistics.fences += 1
         crash(i, powered: chance(0.5))
         hosts[i].disks.promises.place(SimulatedStorage.fenceName, [1])
         hosts[i].isFenced = true

@@ -4,13 +4,14 @@ import NodeCore
 import Protocol
 
 extension World {
-    /// Checks what a client was told about a command. A refused put must be in no log, unless the client has sent it more than once.
+    /// Checks a command that was refused because the queues are full. Only puts may be refused. A refused put must
+    /// never be executed, unless the client sent it more than once, in which case another copy may have been accepted.
     func checkRefusal(_ error: CoterieError, of operation: Operation, _ client: SimulatedClient) throws {
         guard settings.queueMemory != nil, error.code == .busy,
             case .command(let command, let lane, let sequence) = operation.kind
         else { return }
         guard case .queue(.put) = command else { throw Violation("full queues refuse \(command): \(error)") }
-        figures.refusedPuts += 1
+        statistics.refusedPuts += 1
         guard operation.unresolvedSends == 1 else { return }
         try oracle.refused(ClusterOracle.Command(session: client.lanes[lane].id, sequence: sequence))
     }
@@ -22,8 +23,9 @@ extension ClusterOracle {
         refusedPuts.insert(command)
     }
 
-    /// The limit may be exceeded by what was under way when a leader reached it, and by what it reckons in another way than the
-    /// replica, which packs the jobs' bodies at other times.
+    /// Checks that the queued jobs take at most twice the memory limit. The limit itself may be exceeded for two
+    /// reasons. Puts may have been in flight when the leader reached it. Also, this check measures the simulator's own
+    /// replica, which compacts the jobs' bodies at other times than the leader does.
     func checkMemory(_ world: World) throws {
         guard let limit = world.settings.queueMemory, replica.queueBytes > 2 * limit else { return }
         throw Violation("the jobs take \(replica.queueBytes) bytes, and the limit is \(limit)")

@@ -29,12 +29,12 @@ extension World {
             guard unsettled == nil else { break }
             try oracle.checkEnd(self)
             try checkHistory()
-            figures.healing = now - peaceSince
+            statistics.healing = now - peaceSince
             return enter(.done)
         }
-        guard now - peaceSince < settings.patience else {
+        guard now - peaceSince < settings.timeout else {
             let what = stage < .settling ? "clients wait: \(waitingClients)" : unsettled ?? "nothing is missing"
-            throw Violation("\(settings.patience) after the last fault: \(what)")
+            throw Violation("\(settings.timeout) after the last fault: \(what)")
         }
         schedule(after: .milliseconds(50), .poll)
     }
@@ -56,7 +56,7 @@ extension World {
         guard leader.configuration.voters.count == expectedVoters, !leader.configuration.isJoint else {
             return "\(leader.configuration.voters.count) voters instead of \(expectedVoters)"
         }
-        if figures.losses < settings.losses { return "\(figures.losses) of \(settings.losses) voters have died" }
+        if statistics.losses < settings.losses { return "\(statistics.losses) of \(settings.losses) voters have died" }
         if let gone = hosts.first(where: {
             $0.isLost && !$0.isCopy && leader.configuration.members.contains($0.id)
         }) {

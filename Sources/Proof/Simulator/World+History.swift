@@ -1,5 +1,5 @@
-// Records what the clients of a world asked and were told. At the end the linearizability checker judges this history
-// from the answers alone, without the log. The same checker judges histories of real processes.
+// Records what the clients of a simulation asked and were told. At the end the linearizability checker judges this
+// history from the answers alone, without the log. The same checker judges histories of real processes.
 import Leases
 import Linearizability
 import Model
@@ -61,7 +61,8 @@ extension World {
         case .unknown(wasSent: false): recorder.refuse(id, at: recordTime)
         case .unknown: recorder.giveUp(id, at: recordTime)
         case .result(.queue(.refused)), .result(.lease(.refused)): recorder.refuse(id, at: recordTime)
-        // The model knows no revocations, after which a token is refused although its lease goes on.
+        // The lease model has no revocations. After a revocation a token is refused although its lease still runs, so
+        // record the operation as not executed.
         case .result(.lease(.lost)) where settings.resignations: recorder.refuse(id, at: recordTime)
         case .result(.lease(.held)) where waited: recorder.giveUp(id, at: recordTime)
         case .result(let result):
@@ -120,16 +121,17 @@ extension World {
 
     func checkHistory() throws {
         var history = recorder.history
-        // With stray copies of commands, a node may release a job that it reserved for a vanished client, and the same
-        // client may be told of that reservation when it asks again elsewhere. The checker must allow that.
+        // The simulation may deliver a stray duplicate of a reserve to another node. That node reserves a job, finds
+        // the client gone and releases the job. The client may still be told of that reservation when it retries
+        // elsewhere, so the checker must allow a reservation to end early.
         history.mayGiveJobsBack = settings.strays > 0
-        // No lease or TTR in these worlds is longer than 2 s, so drift shortens it by at most this much. A clock jump
-        // shortens it by the length of the jump.
+        // No lease or reservation in a simulation lasts longer than 2 s, so clock drift shortens it by at most the
+        // drift over 2 s. A clock jump shortens it by the length of the jump.
         history.slack += 2_000 * settings.clockDrift + jumped(since: .zero).nanoseconds
         let verdict = history.check()
-        figures.historyOperations = verdict.operations
-        figures.historyObjects = verdict.objects
-        figures.undecidedObjects = verdict.undecided.count
+        statistics.historyOperations = verdict.operations
+        statistics.historyObjects = verdict.objects
+        statistics.undecidedObjects = verdict.undecided.count
         guard verdict.violations.isEmpty else { throw Violation("the history is not linearizable: \(verdict)") }
     }
 }

@@ -60,7 +60,8 @@ extension World {
             command: command)
         feed(connection.host, .local(id, full))
         guard wait != nil else { return }
-        // Some workers stop waiting early: one takes what there is, another disconnects.
+        // Some workers stop waiting early, either by ending the wait and taking whatever job they got, or by
+        // disconnecting.
         switch client.generator.next() % 6 {
         case 0: schedule(after: client.random(1_000..<300_000), .endWait(id))
         case 1: schedule(after: client.random(1_000..<300_000), .cancelLocal(id))
@@ -89,7 +90,7 @@ extension World {
         note(17, id, text: "local \(call.client) \(id) ends")
         clients[call.client].active -= 1
         recordEnd(call.recorded, ending, waited: call.command?.waits ?? false)
-        if case .unknown = ending { figures.unknownOutcomes += 1 } else { figures.localAnswers += 1 }
+        if case .unknown = ending { statistics.unknownOutcomes += 1 } else { statistics.localAnswers += 1 }
         try call.then(ending)
     }
 

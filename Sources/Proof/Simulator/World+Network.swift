@@ -11,7 +11,8 @@ struct Link {
     var epoch = 0
     var isOpen = false
     var isDialling = false
-    /// The `life` of the peer's process that accepted the stream.
+    /// The start count of the peer's process when it accepted the stream. A later count means that the peer has
+    /// restarted.
     var peerLife = 0
     var waiting: [(FrameKind, [UInt8])] = []
     /// Frames sent into a network split. Delivered when it heals, unless the stream breaks first.
@@ -60,7 +61,8 @@ extension World {
         // The peer has lost its data and returned under a new id, so nobody listens for the old one.
         if retired.contains(where: { $0.id == id }) { return }
         guard let named = hosts.firstIndex(where: { $0.id == id && $0.address == address }) else {
-            // The machine has got the copy of another node meanwhile.
+            // The addressee was a copied node, and its machine has since been given a copy of another node. Drop the
+            // frame.
             if hosts.contains(where: { $0.isCopy && $0.address == address }) { return }
             throw Violation("node \(from) sends to an unknown peer")
         }
@@ -102,7 +104,7 @@ extension World {
         if !transferCuts.isEmpty, kind == .raft, payload.count > 1, payload[1] == 11, reaches(from, to),
             links[at].held.isEmpty, !isPeaceful, transferCuts.remove(at) != nil
         {
-            // TimeoutNow, by its kind byte: see RaftEnvelope.
+            // Kind byte 11 is TimeoutNow: see RaftEnvelope.
             return holdUp(payload, at: at)
         }
         guard reaches(from, to), links[at].held.isEmpty else {

@@ -21,8 +21,8 @@ extension World {
         }
         guard let (storage, recovery) = opened else { return try refused(i) }
         host.opened(isTermLost: recovery.log.recovery?.isTermLost ?? false)
-        if recovery.log.recovery != nil { figures.recoveries += 1 }
-        if storage.wasTorn { figures.tornTails += 1 }
+        if recovery.log.recovery != nil { statistics.recoveries += 1 }
+        if storage.wasTorn { statistics.tornTails += 1 }
         let life = host.life
         storage.onStart = { [weak self] thread in self?.diskStarted(i, life, thread) }
         var options = NodeOptions(
@@ -35,7 +35,7 @@ extension World {
         if settings.scatterJobs {
             let cpuMilli: UInt64 = UInt64(settings.cores) * 1_000
             options.capacity = ResourceAmounts(memoryBytes: ScatterScene.memoryBytes, cpuMilli: cpuMilli)
-            options.silentNodeGrace = SimulatedDispatcher.silentGrace
+            options.silentNodeGrace = SimulatedRoot.silentGrace
         }
         options.raft.run = RunID(rawValue: host.id.high &+ UInt64(life) &+ (host.isCopy ? 1 << 32 : 0))
         options.snapshotEntries = settings.snapshotEntries
@@ -60,7 +60,7 @@ extension World {
             3, UInt64(i), recovery.log.hardState.term,
             text: "start \(i) life \(life) \(recovery.log.hardState.term) \(recovery.log.entries.count)")
         try oracle.started(host, recovery)
-        // Every node knows node 0 as a seed. A second, random seed helps while node 0 is down.
+        // Every node has node 0 as a seed address. A second, random seed address helps while node 0 is down.
         var known = [0, Int(generator.next() % UInt64(hosts.count))]
         // If nodes die for good, every node knows all others, so that the remaining ones can always find each other.
         // A copy that knew only its original's address would find nobody.
@@ -77,7 +77,7 @@ extension World {
         let host = hosts[i]
         guard host.isUp else { return }
         note(4, UInt64(i), text: "crash \(i) powered \(powered)")
-        figures.crashes += 1
+        statistics.crashes += 1
         host.storage?.crash(using: &generator, midWrite: midWrite)
         host.disks.crash(using: &generator)
         host.isPowered = powered
@@ -85,7 +85,7 @@ extension World {
         processGone(i, orderly: false)
     }
 
-    /// The end of a process that was stopped by an order. Peers know that it stops on purpose.
+    /// Ends a process after an orderly shutdown. Its peers know that it stops on purpose.
     func stopped(_ i: Int) {
         note(5, UInt64(i), text: "stopped \(i)")
         let host = hosts[i]
@@ -96,8 +96,8 @@ extension World {
         schedule(after: random(10_000..<600_000), .start(i))
     }
 
-    /// Passes one input to a node. Effects are carried out together a moment later, as at the end of a turn of the
-    /// event loop.
+    /// Passes one input to a node. The effects of all inputs that arrive within a few microseconds are carried out
+    /// together, as at the end of a turn of a real event loop.
     func feed(_ i: Int, _ input: NodeInput) {
         let host = hosts[i]
         guard host.isUp else { return }
@@ -177,13 +177,15 @@ extension World {
         case .fenced where host.isCopy: crash(i, powered: true)
         case .fenced where settings.upgrade != nil: try refusedForLevel(host)
         case .fenced(let why): throw Violation("node \(i) has no place in its cluster: \(why)")
-        // No disk of a world forgets what it has synced without a trace, so histories never differ.
+        // Simulated disks never lose synced data undetectably, so a node's history can never conflict with its
+        // cluster's.
         case .persistFence: throw Violation("node \(i) has another history than its cluster")
         case .withdraw: if !host.isFenced { throw Violation("node \(i) withdraws without a fence") }
         }
     }
 
-    /// A founder must hold the durable promises of all nodes that will vote in its cluster.
+    /// Checks that a node bootstraps a cluster only after every future voter has written its promise to disk. A promise
+    /// is a node's consent to join this bootstrap attempt.
     private func checkPromises(of request: PersistRequest, by founder: SimulatedHost) throws {
         guard let payload = request.entries.first?.payload else {
             throw Violation("a cluster is founded without an entry")
@@ -200,18 +202,20 @@ extension World {
         }
     }
 
-    /// The number of the reads for leases of pods. Each node has one at a time.
+    /// The id of the linearizable reads by which a node renews the leases of its singleton pods (pods that must never
+    /// run on two nodes at once). One id suffices, because each node has only one such read at a time.
     static let podRead: UInt64 = 1 << 61
 
-    /// Lets a node look after the leases of its pods at a time of its clock. `coterie-init` does its part even if the agent is
-    /// paused.
+    /// Schedules a check of a node's pod leases at a time on the node's clock. `coterie-init` ends pods whose leases
+    /// have run out even if the agent is paused.
     private func leasesDue(_ i: Int, _ life: Int, at time: MonotonicTime) {
         let due = max(hosts[i].worldTime(time), now + .milliseconds(1))
         schedule(
             at: due,
             .later { [weak self] in
                 guard let self, hosts[i].life == life, hosts[i].isUp else { return }
-                let (host, time) = (hosts[i], hosts[i].localTime(now))
+                let host = hosts[i]
+                let time = hosts[i].localTime(now)
                 guard host.pausedUntil > now else { return host.pods?.checkLeases(now: time) ?? () }
                 host.pods?.endLeases(now: time)
                 leasesDue(i, life, at: host.localTime(host.pausedUntil + .milliseconds(1)))
@@ -228,7 +232,8 @@ extension World {
         var places: [SimulatedPods.Key: Int] = [:]
         var singles: [String: Int] = [:]
         var claims: [String: Int] = [:]
-        // A copied node may start the node's pods once more before it is refused.
+        // Skip hosts that run on a copy of another node's data. Such a host may start the original's pods a second time
+        // before the cluster refuses it.
         for host in hosts where !host.isCopy {
             for name in host.pods?.liveSingles ?? [] {
                 if let other = singles[name] { throw Violation("\(name) runs on \(other) and \(host.index)") }

@@ -1,5 +1,5 @@
 // The programs of simulated clients: producers put jobs, workers process them, electors hold leases, observers read,
-// and keepers create and delete pods.
+// and controllers create and delete pods.
 import Leases
 import Model
 import Queues
@@ -21,7 +21,7 @@ extension World {
         case .worker: reserve(client)
         case .elector: run(client)
         case .observer: if settings.resignations { revoke(client) } else { look(client) }
-        case .keeper: if settings.workloads { keepWorkload(client) } else { keepPods(client) }
+        case .controller: if settings.workloads { keepWorkload(client) } else { keepPods(client) }
         case .porter: if stage == .chaos { takeLocalTurn(client) }
         case .probe: probeTurn(client)
         case .submitter: if settings.chainsJobs { try submitChains(client) } else { try submit(client) }
@@ -39,7 +39,7 @@ extension World {
             return stragglersAreIn && client.jobsInHand == 0 && oracle.replica.jobCount == 0
                 && clients.allSatisfy { ($0.role != .producer && $0.role != .porter) || $0.active == 0 }
         case .elector: return client.held == nil
-        case .keeper: return client.podNames.isEmpty
+        case .controller: return client.podNames.isEmpty
         case .porter: return client.active == 0 && client.jobsInHand == 0
         case .submitter: return scatter.openJobs(of: client).isEmpty
         case .probe, .root: return true
@@ -73,7 +73,7 @@ extension World {
     func put(_ client: SimulatedClient, count: Int, then: @escaping (Bool) throws -> Void) {
         var jobs: [NewJob] = []
         var numbers: [UInt64] = []
-        // A worker needs several writes to reserve and delete a job.
+        // Lengthen the time to run on slow disks, because a worker needs several writes to reserve and delete a job.
         let leastTTR = 200 + UInt64(settings.syncTime.milliseconds) * 12
         for _ in 0..<count {
             let number = nextJob
@@ -88,7 +88,7 @@ extension World {
                     delayMilliseconds: client.generator.chance(0.15) ? client.generator.next() % 500 : 0,
                     ttrMilliseconds: leastTTR + client.generator.next() % 1_000, body: body))
         }
-        figures.jobs += count
+        statistics.jobs += count
         ask(client, .queue(.put(jobs))) { [weak self] ending in
             guard let self else { return }
             guard case .result(.queue(.inserted(let inserted))) = ending else {
@@ -110,7 +110,8 @@ extension World {
     func reserveOnce(_ client: SimulatedClient, isDraining: Bool, then: @escaping (Int) throws -> Void) {
         var tubes = World.tubes
         if !isDraining { tubes.removeFirst(Int(client.generator.next() % 3)) }
-        // In the end only the leader's clock returns the jobs of dead workers, so a reserve must wait.
+        // While the queues are drained at the end, the jobs of dead workers return only when their leases expire, so a
+        // reserve must wait.
         let wait: TimeSpan? = isDraining || client.generator.chance(0.8) ? client.random(0..<800_000) : nil
         let count = 1 + Int(client.generator.next() % (isDraining ? 12 : 2))
         let asked = now
@@ -123,7 +124,7 @@ extension World {
             guard jobs.count <= count else { throw Violation("a reserve of \(count) got \(jobs.count)") }
             for job in jobs {
                 try self.oracle.reserved(job, askedAt: asked)
-                self.figures.reservations += 1
+                self.statistics.reservations += 1
                 client.jobsInHand += 1
                 self.schedule(
                     after: client.random(0..<(isDraining ? 30_000 : 300_000)),
@@ -183,7 +184,7 @@ extension World {
             guard let self, case .result(.lease(let result)) = ending else { return }
             switch result {
             case .granted(let token, _):
-                self.figures.grants += 1
+                self.statistics.grants += 1
                 client.held = (key, token)
                 try self.oracle.granted(
                     key, token: token, to: client.index, until: self.reliable(ttl, since: asked), now: self.now)
@@ -218,7 +219,8 @@ extension World {
             case .result(.lease(.lost)):
                 self.oracle.gaveUp(held.key, client: client.index)
                 client.held = nil
-                // Confirms that the work has stopped.
+                // The lease may have been revoked. Release it, which confirms to the cluster that the holder has
+                // stopped working.
                 if self.settings.resignations {
                     self.ask(client, .lease(.release(key: held.key, token: token))) { _ in }
                 }
@@ -234,7 +236,7 @@ extension World {
         guard stage == .chaos, client.active == 0, client.generator.chance(0.2) else { return }
         let key = "election/e\(client.generator.next() % 2)"
         ask(client, .lease(.revoke(key: key, token: oracle.newestToken(of: key)))) { [weak self] ending in
-            if case .result(.lease(.held)) = ending { self?.figures.revocations += 1 }
+            if case .result(.lease(.held)) = ending { self?.statistics.revocations += 1 }
         }
     }
 
@@ -289,7 +291,7 @@ extension World {
         var spec = PodSpec(
             name: name, containers: [ContainerSpec(name: "main", image: "localhost/host", command: ["/bin/true"])],
             restartPolicy: client.generator.chance(0.5) ? .never : .always)
-        // Releases before the first feature level know no claims.
+        // Releases before the first feature level have no volume claims.
         if settings.upgrade == nil, client.nextPod % 3 == 0 {
             let use = VolumeClaimUse(name: "data", template: VolumeClaimTerms(bytes: 1))
             spec.volumes = [Volume(name: "data", source: .claim(use))]

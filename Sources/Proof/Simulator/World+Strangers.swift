@@ -1,17 +1,18 @@
-// A stranger without the cluster's key, who sends nodes their own datagrams back. The seal of such a datagram is whole, so the node
-// must recognise its own words: they tell it nothing. The stranger listens at an address that every node takes for one of the
-// cluster, at those of machines that are off, and on the way to the others.
+// Simulates a peer without the cluster key that sends nodes their own datagrams back. Such a datagram passes
+// authentication, so the node must recognise it as its own and ignore it. The peer reflects three kinds of datagrams:
+// those sent to its own address, which every node has as a seed address; those sent to machines that are off; and some
+// that are in transit to other nodes.
 import Model
 import NodeCore
 
 extension World {
-    /// An address at which nodes look for the cluster, and where only the stranger is.
+    /// A seed address of all nodes, at which only the reflecting peer listens.
     static let mirror = SocketAddress(host: .v4(0x0A00_00FE), port: 7630)
 
     /// Sends a datagram back to its sender, as if it came from the address to which it was sent.
     func reflect(_ bytes: [UInt8], to i: Int, from address: SocketAddress) {
         let life = hosts[i].life
-        // Half of them are quicker than the true answer.
+        // Half of the reflections arrive before the real answer.
         let longest: UInt64 = laterGenerator.chance(0.5) ? 30 : 2_000
         schedule(
             after: .microseconds(Int64(5 + laterGenerator.next() % longest)),
@@ -22,8 +23,8 @@ extension World {
         let host = hosts[i]
         guard host.isUp, host.life == life, host.pausedUntil <= now else { return }
         note(35, UInt64(i), text: "a datagram of \(i) comes back \(World.checksum(bytes))")
-        figures.reflections += 1
-        // What is due at this moment happens first.
+        statistics.reflections += 1
+        // Fire due timers first, so that their effects are not attributed to the datagram.
         feed(i, .timer)
         let before = host.core?.beliefs()
         feed(i, .datagram(bytes[...], from: address))

@@ -1,6 +1,7 @@
-// Rolling upgrades. All nodes begin with a release that knows one feature level less, and get the next release one after another,
-// under load and during all faults; some of them return to the release before. The cluster may take the next level only when that
-// harms nobody. See docs/internals/raft.md, "Feature levels".
+// Simulates rolling upgrades. A feature level is the version of what the cluster's log may contain. All nodes begin
+// with an old release, and one after another get a new release that supports one more level. This happens under load
+// and during all faults, and some nodes return to the old release. The cluster may raise its level only when every
+// member supports the new one. See docs/internals/raft.md, "Feature levels".
 import Consensus
 import Model
 import NodeCore
@@ -11,9 +12,10 @@ extension WorldSettings {
         /// The levels that the two releases know.
         public var from: Int
         public var to: Int
-        /// An operator holds the level before the first upgrade, and ends the hold when all nodes run the next release.
+        /// If true, an operator pins ("holds") the cluster's level before the first upgrade, and ends the hold when all
+        /// nodes run the next release.
         public var isHeld = false
-        /// The last node joins with the release before when all others have the next one.
+        /// The last node joins late with the previous release, when all other nodes already run the next release.
         public var isLastLate = false
 
         public init(from: Int, to: Int) { (self.from, self.to) = (from, to) }
@@ -23,7 +25,7 @@ extension WorldSettings {
 /// What the oracle knows of the cluster's feature level, from the committed commands alone.
 struct LevelLedger {
     var isHeld = false
-    /// Where the level rose, and to what.
+    /// Each rise of the level: the index of the log entry, and the new level.
     var rises: [(index: UInt64, level: Int)] = []
 
     /// The level after the entry with this index.
@@ -31,8 +33,8 @@ struct LevelLedger {
 }
 
 extension World {
-    /// The node that is upgraded when the faults are over. While it is a member with the release before, the cluster keeps its
-    /// level, and all others may return to that release.
+    /// The node that is upgraded last, after the faults are over. While it is a member and runs the previous release,
+    /// the cluster cannot raise its level, so the other nodes may safely return to that release.
     private var last: SimulatedHost { hosts[hosts.count - 1] }
 
     func planUpgrade() {
@@ -65,7 +67,7 @@ extension World {
         }
         host.installedLevel = returns ? upgrade.from : upgrade.to
         note(33, UInt64(host.index), text: "node \(host.index) gets the release of level \(host.installedLevel)")
-        if returns { figures.returns += 1 } else { figures.upgrades += 1 }
+        if returns { statistics.returns += 1 } else { statistics.upgrades += 1 }
         host.isStopping = true
         feed(host.index, .shutdown)
     }
@@ -87,14 +89,15 @@ extension World {
         if upgrade.isHeld { endHold() }
     }
 
-    /// Looks until the end of the run: the order that began the hold may still be under way.
+    /// Releases the hold on the feature level once all nodes are upgraded. Keeps checking until the end of the run,
+    /// because the command that set the hold may still be in flight.
     private func endHold() {
         schedule(after: .milliseconds(200), .later { [weak self] in self?.endHold() })
         guard oracle.levels.isHeld, let upgrade = settings.upgrade else { return }
         if hosts.allSatisfy({ $0.isUp && $0.level == upgrade.to }) { order(.hold(false), sequence: 2) }
     }
 
-    /// An operator's order, given again until it is committed.
+    /// Sends an operator's command about the feature level. Callers repeat it until it is committed.
     private func order(_ command: LevelCommand, sequence: UInt64) {
         let host = hosts[Int(generator.next() % UInt64(hosts.count))]
         let command = ClientCommand(
@@ -103,13 +106,14 @@ extension World {
         feed(host.index, .request(RequestID(connection: 0, channel: 1), .command(command), .operator))
     }
 
-    /// The cluster refuses a node for its release. The operator installs the next one, as the refusal says.
+    /// Handles a node that the cluster refuses because its release is too old: installs the next release, as the
+    /// refusal tells an operator to do.
     func refusedForLevel(_ host: SimulatedHost) throws {
         guard let upgrade = settings.upgrade, host.level < oracle.replica.level, !isMember(host) else {
             throw Violation("node \(host.index) of level \(host.level) is a member, and has no place any more")
         }
         note(34, UInt64(host.index), text: "node \(host.index) is refused for its level")
-        figures.refusedReleases += 1
+        statistics.refusedReleases += 1
         host.installedLevel = upgrade.to
         restart(host.index)
     }

@@ -1,4 +1,4 @@
-// The program of keepers in worlds with workloads.
+// The program of the simulated clients that create, change and delete workloads.
 import Model
 import Scheduling
 
@@ -7,7 +7,7 @@ extension World {
     /// workload.
     func keepWorkload(_ client: SimulatedClient) {
         guard client.active == 0 else { return }
-        let id = WorkloadID(kind: settings.singlePods ? "LeaderElection" : "Deployment", name: "w\(client.index)")
+        let id = WorkloadID(kind: settings.singletonPods ? "LeaderElection" : "Deployment", name: "w\(client.index)")
         guard !isPeaceful else {
             guard stragglersAreIn, !client.podNames.isEmpty, oracle.replica.isRolledOut(id) else { return }
             return ask(client, .scheduling(.deleteOwned(id.owner))) { ending in
@@ -22,7 +22,7 @@ extension World {
         case 0, 1, 2:
             let image = "v\(client.generator.next() % 3)"
             let template = PodSpec(name: "", containers: [ContainerSpec(name: "main", image: image)])
-            command = .workload(.apply(WorkloadSeed(id: id, replicas: replicas, template: template)))
+            command = .workload(.apply(WorkloadDefinition(id: id, replicas: replicas, template: template)))
         case 3, 4: command = .workload(.scale(id, replicas: replicas))
         case 5: command = .workload(.undo(id))
         case 6: command = .workload(.restart(id))

@@ -59,7 +59,7 @@ public final class World {
     var nextConnection: UInt64 = 1
     var nextOperation: UInt64 = 1
     var nextJob: UInt64 = 1
-    /// Commands and reads from inside a node, as the queue port makes them, by id.
+    /// Open commands and reads that are issued inside a node's process, as its beanstalkd listener does, by id.
     var localCalls: [UInt64: LocalCall] = [:]
     /// The node whose turn must end right after this event, instead of at the scheduled flush.
     var turnEnds: Int?
@@ -67,12 +67,12 @@ public final class World {
     var clockJumps: [(time: MonotonicTime, span: TimeSpan)] = []
     var probe = Probe()
     var recorder = HistoryRecorder()
-    /// The number in a job's body, by the job id that a client was told.
+    /// Maps each job id that a client was told to the job's number, which the producer put into the job's body.
     var numberOfID: [UInt64: UInt64] = [:]
     /// Former ids of nodes that lost all their data, and the hosts they ran on.
     var retired: [(id: NodeID, host: Int)] = []
     var stableConfiguration: RaftConfiguration?
-    public internal(set) var figures = Figures()
+    public internal(set) var statistics = Statistics()
 
     public init(seed: UInt64, settings: WorldSettings? = nil) {
         self.seed = seed
@@ -95,14 +95,15 @@ public final class World {
             hosts.append(SimulatedHost(index: n, expect: 0, seed: seed, drift: 0, generator: &generator))
             hosts[n].isLost = true
         }
-        // A stranger may be where a machine is not on yet.
+        // In simulations with a peer that sends nodes their own datagrams back, machines start powered off. That peer
+        // can then answer at their addresses until they boot.
         if settings.reflections > 0 { for host in hosts { host.isPowered = false } }
-        // Every world has a producer and a worker of jobs; the other roles are drawn. The last client is the probe,
-        // which only acts after the faults.
-        var roles: [SimulatedClient.Role] = [.porter, .elector, .elector, .observer, .keeper]
+        // Every world has a producer and a worker of jobs; the other roles are chosen at random. The last client is the
+        // probe, which only acts after the faults.
+        var roles: [SimulatedClient.Role] = [.porter, .elector, .elector, .observer, .controller]
         roles.shuffle(using: &generator)
-        if settings.onlyPausesLeaders { roles = [.observer, .observer, .observer, .keeper, .porter] }
-        if settings.workloads { roles = [.keeper, .keeper, .observer] }
+        if settings.onlyPausesLeaders { roles = [.observer, .observer, .observer, .controller, .porter] }
+        if settings.workloads { roles = [.controller, .controller, .observer] }
         if settings.queueMemory != nil { roles = [.producer, .producer, .producer, .observer] }
         roles = settings.resignations ? [.observer] + roles.map { _ in .elector } : [.producer, .worker] + roles
         if settings.scatterJobs { roles = [.submitter] }
@@ -141,8 +142,8 @@ public final class World {
                     try flush(resumed)
                 }
             }
-            figures.committed = oracle.committedIndex
-            figures.simulated = now - .zero
+            statistics.committed = oracle.committedIndex
+            statistics.simulated = now - .zero
         } catch {
             throw Violation(
                 "SEED=\(seed): \(error) (at \(now), step \(steps), stage \(stage)); \(settings)\n\(outline)")

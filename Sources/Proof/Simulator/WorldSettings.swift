@@ -3,17 +3,18 @@ import Model
 /// The settings of a run: cluster size, faults and their frequency. All derive from the seed, and tests can change
 /// them.
 public struct WorldSettings: Sendable, CustomStringConvertible {
-    /// 1 to 7.
+    /// The number of nodes, from 1 to 7.
     public var nodes: Int
-    /// K of `--expect`: 1, 3 or 5, at most `nodes`.
+    /// The value of the agents' `--expect` option, the number of nodes needed to bootstrap the cluster: 1, 3 or 5, at
+    /// most `nodes`.
     public var expect: Int
-    /// Number of nodes that expect K and may found the cluster. The others only join.
+    /// The number of nodes that are started with `--expect` and may bootstrap the cluster. The other nodes only join.
     public var founders: Int
     public var clients: Int
     /// How long faults are injected.
     public var chaos: TimeSpan
     /// How long the cluster may take to heal after the last fault.
-    public var patience = TimeSpan.seconds(25)
+    public var timeout = TimeSpan.seconds(25)
     /// Probability that a datagram is lost, or delivered twice.
     public var loss = 0.0
     public var duplication = 0.0
@@ -23,9 +24,11 @@ public struct WorldSettings: Sendable, CustomStringConvertible {
     public var partitions = true
     public var pauses = true
     public var diskFaults = true
-    /// Every fault cuts off a node that runs a shard, often for longer than the grace period, and every scatter job has `here`.
+    /// If true, every fault cuts off a node that runs a shard, often for longer than the cluster waits for a silent
+    /// node. Every scatter job then runs in a shared directory (`here`), where a shard must not run twice at once.
     public var hasLongOutages: Bool = false
-    /// Nodes are cordoned and emptied, and the last of four is a worker. Outside healthy worlds, one lacks the jobs' program.
+    /// If true, an operator cordons nodes and moves their job data away, and the last of four nodes is a worker node,
+    /// which never votes. Unless ``isHealthy`` is set, one node also lacks the program that the jobs run.
     public var hasPlannedChanges: Bool = false
     public enum Damage: String, Sendable {
         case none
@@ -37,7 +40,8 @@ public struct WorldSettings: Sendable, CustomStringConvertible {
 
     /// Damaged files, and nodes that lose all their data.
     public var damage = Damage.none
-    /// Number of nodes that are fenced for a while, one after another. Needs ``Damage/withinBudget``.
+    /// The number of nodes that are fenced for a while, one after another. A fenced node believes that its log
+    /// conflicts with the cluster's, and stays silent. Needs ``Damage/withinBudget``.
     public var fences = 0
     /// Leadership transfers, and stops by SIGTERM.
     public var orders = true
@@ -54,9 +58,10 @@ public struct WorldSettings: Sendable, CustomStringConvertible {
     /// Probability that a Raft message arrives a second time, behind newer ones. Real networks do so: after a stream
     /// breaks, its last bytes may be read after those of the stream that replaced it.
     public var lateFrames = 0.0
-    /// Delay the last message of leadership transfers until the old leader has continued without the successor.
+    /// If true, the TimeoutNow message of a leadership transfer may be delayed until the old leader has given up the
+    /// transfer.
     public var cutTransfers = false
-    /// Probability that an elected leader dies instead of renewing, so that its lease must expire.
+    /// Probability that the client that has won an election dies instead of renewing, so that its lease must expire.
     public var vanishing = 0.0
     /// All clients compete for locks, or revoke them as `election resign` does.
     public var resignations = false
@@ -76,31 +81,32 @@ public struct WorldSettings: Sendable, CustomStringConvertible {
     public var lateGossip = 0.0
     /// Number of times that a node's data is copied, and the copy started beside the node.
     public var copies = 0
-    /// Probability that a stranger sends a datagram back to its sender.
+    /// Probability that an unauthenticated peer sends a datagram back to its sender.
     public var reflections = 0.0
     /// The memory limit of the queues in bytes; nil for none.
     public var queueMemory: Int?
     /// Replace the release of one node after another.
     public var upgrade: Upgrade?
-    /// Let keepers change workloads instead of single pods.
+    /// Let the controller clients change workloads instead of individual pods.
     public var workloads = false
-    /// There may be only one of each of these workloads' pods. Needs clocks that neither jump nor stand still, as leases do.
-    public var singlePods = false
-    /// The length of the leases of single pods.
+    /// The workloads' pods are singletons, which must never run twice at a time. Their leases need clocks that neither
+    /// jump nor stand still.
+    public var singletonPods = false
+    /// The length of the leases of singleton pods.
     public var podLease = TimeSpan.seconds(3)
     /// The least time that each write takes, also after the last fault, on all nodes but the first `fastDisks`.
     public var syncTime = TimeSpan.zero
     public var fastDisks = 0
     /// All clients submit scatter jobs.
     public var scatterJobs = false
-    /// These jobs use the cache, and take data from each other.
+    /// The scatter jobs use the result cache, and read each other's results.
     public var chainsJobs: Bool = false
-    /// What each node has for scatter jobs: slots, and bytes for their data.
+    /// Each node's resources for scatter jobs: the cores for running shards, and the bytes for storing job data.
     public var cores: Int = 1
     public var storageBudget: Int = 0
     /// Nothing fails, not even a shard.
     public var isHealthy: Bool = false
-    /// Slow down the disks of outgoing voters now and then.
+    /// Now and then, slow down the disks of the old voters during a change of the Raft configuration.
     public var slowOutgoing = false
     /// Fraction of jobs with bodies of up to 3 KB, which take several sectors of the log.
     public var largeBodies = 0.0
@@ -117,7 +123,8 @@ public struct WorldSettings: Sendable, CustomStringConvertible {
         let fitting = [1, 3, 5].filter { $0 <= count }
         expect = fitting[Int(generator.next() % UInt64(fitting.count))]
         if nodes >= 3, generator.chance(0.5) { expect = nodes >= 5 && generator.chance(0.5) ? 5 : 3 }
-        // With almost twice K founders, each side of a split could have enough nodes for a cluster of its own.
+        // At most 2 * `expect` - 1 nodes may bootstrap. With more, both sides of a network split could have `expect`
+        // nodes, and each could form a cluster.
         founders = expect == 1 ? 1 : generator.chance(0.5) ? expect : min(nodes, 2 * expect - 1)
         clients = 3 + Int(generator.next() % 4)
         chaos = .milliseconds(Int64(2_500 + generator.next() % 3_000))
@@ -153,12 +160,19 @@ public struct WorldSettings: Sendable, CustomStringConvertible {
         }
     }
 
-    /// The same settings without the faults that were added later. Reproduces the worlds in which older seeds failed.
+    /// The same settings without the kinds of faults that were added to the simulator later. With them, seeds that once
+    /// revealed bugs still give the same runs.
     public func withoutLaterFaults() -> WorldSettings {
         var settings = self
-        (settings.lateFrames, settings.cutTransfers, settings.vanishing, settings.crashesInWrites) = (0, false, 0, 0)
-        (settings.largeBodies, settings.slowOutgoing) = (0, false)
-        (settings.clockDrift, settings.clockJumps, settings.suspensions) = (0, false, false)
+        settings.lateFrames = 0
+        settings.cutTransfers = false
+        settings.vanishing = 0
+        settings.crashesInWrites = 0
+        settings.largeBodies = 0
+        settings.slowOutgoing = false
+        settings.clockDrift = 0
+        settings.clockJumps = false
+        settings.suspensions = false
         (settings.gossipLies, settings.lateGossip, settings.deadVoterGrace) = (false, 0, .seconds(300))
         return settings
     }
@@ -166,8 +180,13 @@ public struct WorldSettings: Sendable, CustomStringConvertible {
     /// Turns on ``onlyPausesLeaders``.
     public mutating func pauseLeadersOnly() {
         onlyPausesLeaders = true
-        (crashes, partitions, pauses, diskFaults, orders) = (false, false, true, false, false)
-        (loss, duplication) = (0, 0)
+        crashes = false
+        partitions = false
+        pauses = true
+        diskFaults = false
+        orders = false
+        loss = 0
+        duplication = 0
         clients = max(clients, 5)
         faultPause = .milliseconds(1_500)
     }
@@ -183,10 +202,20 @@ public struct WorldSettings: Sendable, CustomStringConvertible {
     /// Three nodes for ten minutes, without clients or faults.
     public static func quiet(seed: UInt64) -> WorldSettings {
         var settings = WorldSettings(seed: seed)
-        (settings.nodes, settings.expect, settings.founders, settings.clients) = (3, 3, 3, 0)
-        (settings.crashes, settings.partitions, settings.pauses) = (false, false, false)
-        (settings.diskFaults, settings.orders, settings.quickGossip) = (false, false, false)
-        (settings.loss, settings.duplication, settings.strays, settings.damage) = (0, 0, 0, .none)
+        settings.nodes = 3
+        settings.expect = 3
+        settings.founders = 3
+        settings.clients = 0
+        settings.crashes = false
+        settings.partitions = false
+        settings.pauses = false
+        settings.diskFaults = false
+        settings.orders = false
+        settings.quickGossip = false
+        settings.loss = 0
+        settings.duplication = 0
+        settings.strays = 0
+        settings.damage = .none
         settings = settings.withoutLaterFaults()
         settings.onlyPausesLeaders = false
         settings.chaos = .seconds(600)

@@ -1,7 +1,7 @@
 import Model
 import Protocol
 
-/// Worlds about one kind of fault, which the ordinary seeds do not have.
+/// Simulations that focus on one kind of fault, which the ordinary seeds do not have.
 public enum WorldTheme: String, Sendable, CaseIterable {
     /// Rolling upgrades, and back: see `World+Upgrades.swift`.
     case upgrades
@@ -11,13 +11,13 @@ public enum WorldTheme: String, Sendable, CaseIterable {
     case strangers
     /// Queues at their memory limit: see `World+FullQueues.swift`.
     case fullQueues = "full-queues"
-    /// Workloads, which are scaled, changed, taken back and restarted: see `World+Workloads.swift`.
+    /// Workloads, which are scaled, changed, rolled back and restarted: see `World+Workloads.swift`.
     case workloads
-    /// Workloads of whose pods there may be one only.
-    case singlePods = "single-pods"
+    /// Workloads with singleton pods, which must never run twice at a time.
+    case singletonPods = "single-pods"
     /// Locks whose holders are asked to resign, while nodes freeze and the network splits.
     case locks
-    /// Disks whose writes take about as long as an election timeout, for good.
+    /// Disks whose writes take about as long as an election timeout, even after the last fault.
     case slowDisks = "slow-disks"
     /// Wall clocks that step in both directions, while leaders change.
     case clockSteps = "clock-steps"
@@ -29,9 +29,9 @@ public enum WorldTheme: String, Sendable, CaseIterable {
 
 extension WorldSettings {
     public init(seed: UInt64, theme: WorldTheme) {
-        guard theme != .workloads, theme != .singlePods else {
+        guard theme != .workloads, theme != .singletonPods else {
             self = .short(seed: seed)
-            keepWorkloads(areSingle: theme == .singlePods)
+            keepWorkloads(areSingle: theme == .singletonPods)
             return
         }
         self.init(seed: seed)
@@ -43,47 +43,66 @@ extension WorldSettings {
         case .upgrades: upgradeNodes(seed)
         case .copies: copyNodes()
         case .strangers: reflections = 0.5
-        case .workloads, .singlePods: break
+        case .workloads, .singletonPods: break
         case .slowDisks:
             self = withoutLaterFaults()
             (syncTime, fastDisks) = (.milliseconds(seed % 2 == 0 ? 200 : 400), seed % 3 == 0 ? 1 : 0)
-            (nodes, expect, founders, clients) = (3, 3, 3, 2)
+            nodes = 3
+            expect = 3
+            founders = 3
+            clients = 2
             (crashes, diskFaults, loss, snapshotEntries) = (true, false, min(loss, 0.02), 200)
-            (chaos, faultPause, patience) = (.seconds(15), .seconds(6), .seconds(150))
+            (chaos, faultPause, timeout) = (.seconds(15), .seconds(6), .seconds(150))
         case .clockSteps: (wallClockSteps, partitions, nodes) = (true, true, max(nodes, 3))
         case .scatter: submitScatterJobs(seed)
         case .chains: chainScatterJobs(seed)
         case .locks:
             self = withoutLaterFaults()
-            (resignations, vanishing, clockDrift) = (true, 0.1, 20_000)
-            (nodes, expect, founders, clients) = (3, 3, 3, 6)
+            resignations = true
+            vanishing = 0.1
+            clockDrift = 20_000
+            nodes = 3
+            expect = 3
+            founders = 3
+            clients = 6
             (partitions, pauses, diskFaults, loss) = (true, true, false, min(loss, 0.02))
             faultPause = .seconds(1)
         case .fullQueues:
             queueMemory = 150_000
-            (clients, strays, largeBodies, diskFaults) = (6, 0, 0.5, false)
+            clients = 6
+            strays = 0
+            largeBodies = 0.5
+            diskFaults = false
             (crashes, faultPause) = (true, .milliseconds(300))
         }
     }
 
-    /// All faults of the ordinary seeds. For single pods, crashes are left out, because a node that starts again has no such pod, and
-    /// clocks neither jump nor stand still.
+    /// Sets up a simulation of workloads, with all faults of the ordinary seeds. With `areSingle`, the pods are
+    /// singletons, which run under leases. Clocks then neither jump nor stand still, because the leases rely on them.
+    /// Crashes are left out too, because a node has no singleton pod left after a restart.
     private mutating func keepWorkloads(areSingle: Bool) {
         workloads = true
         clients = max(clients, 5)
-        patience = .seconds(90)
+        timeout = .seconds(90)
         guard areSingle else { return }
-        singlePods = true
-        (clockJumps, suspensions, clockDrift) = (false, false, 20_000)
-        (nodes, partitions, crashes) = (max(nodes, 3), true, false)
+        singletonPods = true
+        clockJumps = false
+        suspensions = false
+        clockDrift = 20_000
+        nodes = max(nodes, 3)
+        partitions = true
+        crashes = false
         (onlyPausesLeaders, damage, loss) = (false, .none, 0)
-        // Long enough for a node to be given up while it runs on.
+        // Make the faults long enough for the cluster to give up a node that is still running.
         (chaos, faultPause) = (.seconds(12), .seconds(4))
     }
 
-    /// Any sixteen seeds in a row have every kind of fault, most of them on top of the ordinary ones, and two healthy worlds.
+    /// Sets up a simulation of scatter jobs. Any sixteen consecutive seeds cover every kind of fault, most of them on
+    /// top of the ordinary faults, and include two runs without faults.
     private mutating func submitScatterJobs(_ seed: UInt64) {
-        (nodes, expect, founders) = (min(max(nodes, 3), 4), 3, 3)
+        nodes = min(max(nodes, 3), 4)
+        expect = 3
+        founders = 3
         switch seed % 16 {
         case 1, 5, 9, 13:
             crashes = true
@@ -96,7 +115,8 @@ extension WorldSettings {
             isHealthy = true
             hasPlannedChanges = seed % 16 == 10
         case 4:
-            (nodes, hasPlannedChanges) = (4, true)
+            nodes = 4
+            hasPlannedChanges = true
             wallClockSteps = true
             reflections = 0.5
         case 6:
@@ -118,13 +138,14 @@ extension WorldSettings {
         }
         scatterJobs = true
         clients = 3
-        patience = max(patience, .seconds(90))
-        var generator: SeededGenerator = SeededGenerator(seed: seed)
+        timeout = max(timeout, .seconds(90))
+        var generator = SeededGenerator(seed: seed)
         cores = Int.random(in: 1...2, using: &generator)
         storageBudget = Int.random(in: 2_000...3_000, using: &generator)
     }
 
-    /// Any eight seeds in a row have the faults of these worlds of the theme `scatter`.
+    /// Sets up a simulation of scatter jobs that read each other's results. Each number in `worlds` selects one
+    /// combination of faults in ``submitScatterJobs(_:)``, and any eight consecutive seeds use all of them.
     private mutating func chainScatterJobs(_ seed: UInt64) {
         let worlds: [UInt64] = [1, 3, 4, 14, 6, 5, 7, 8]
         submitScatterJobs(seed &* 16 &+ worlds[Int(seed % 8)])
@@ -149,17 +170,23 @@ extension WorldSettings {
         expect = 3
         founders = 3
         clients = max(clients, 5)
-        patience = .seconds(90)
+        timeout = .seconds(90)
     }
 
-    /// Only copies and slow answers. Where nodes fall silent or the network is split, both processes of a node may vote.
+    /// Sets up a simulation whose only faults are copied nodes and slow answers. If nodes fell silent or the network
+    /// were split, a node and its copy could both vote.
     private mutating func copyNodes() {
         self = withoutLaterFaults()
         nodes = max(nodes, 3)
         expect = 3
         founders = 3
         copies = 4
-        (crashes, partitions, pauses, diskFaults, orders) = (false, false, false, false, false)
-        (loss, duplication) = (0, 0)
+        crashes = false
+        partitions = false
+        pauses = false
+        diskFaults = false
+        orders = false
+        loss = 0
+        duplication = 0
     }
 }

@@ -1,4 +1,5 @@
-// Requests to the content store. An input is a stream of frames, as a client sends it.
+// Fuzzes requests to the content store, which keeps the data of scatter jobs. An input is a stream of frames, as a
+// client sends it.
 import Model
 import Protocol
 import ScatterJobs

@@ -1,7 +1,8 @@
-// Gives any bytes to the parts of Coterie that read bytes from others.
+// Feeds arbitrary bytes to the parts of Coterie that parse input from other programs.
 //
 // Built by scripts/fuzz, this is a libFuzzer program: libFuzzer sees which code an input reaches, and keeps the inputs
-// that reach new code. Built like the rest of the package, it reads given files once, which repeats what was found.
+// that reach new code. Built like the rest of the package, it reads given files once, which reproduces the fuzzer's
+// findings.
 import Glibc
 
 #if !FUZZER
@@ -50,7 +51,8 @@ enum CoterieFuzz {
         }
     }
 
-    /// Each input is in the file before it is read, so that one which ends the process remains.
+    /// Runs seeded mutations of the examples. Each input is written to the file before it is parsed, so that an input
+    /// that crashes the process is preserved.
     private static func mutate(_ entrance: Entrance, seed: UInt64, count: UInt, keepingIn path: String) {
         let file: Int32 = open(path, O_WRONLY | O_CREAT | O_CLOEXEC, 0o644)
         defer { close(file) }
@@ -84,7 +86,7 @@ enum CoterieFuzz {
 }
 
 #if FUZZER
-    /// The part that gets the inputs, named by the environment, because libFuzzer takes all arguments for its own.
+    /// The fuzz target. An environment variable names it, because libFuzzer consumes all command-line arguments.
     private let fuzzed = Entrance.all.first { $0.name == getenv("COTERIE_FUZZ").map { String(cString: $0) } }
 
     /// libFuzzer has the `main` of this program, and calls this function first.

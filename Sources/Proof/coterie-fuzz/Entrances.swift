@@ -1,5 +1,5 @@
-// The parts of Coterie that read bytes from others, each behind a function that takes any bytes. The function must
-// return: whatever ends the process is a defect.
+// The fuzz targets: the parts of Coterie that parse input from other programs, each behind a function that takes
+// arbitrary bytes. The function must return: any input that ends the process reveals a defect.
 import Adapter
 import Ambassador
 import CentralLogs
@@ -17,8 +17,8 @@ struct Entrance: Sendable {
     var name: String
     /// Who can send such bytes.
     var sender: String
-    /// The longest useful input. A longer one would repeat what a shorter one does, or be refused for its length, and takes as much
-    /// time as several short ones.
+    /// The maximum input length for this target. A longer input would reach no new code or be refused for its length,
+    /// and would take as much time as several short ones.
     var longest = 4_096
     /// Valid inputs, from which the fuzzer starts.
     var examples: [[UInt8]]
@@ -197,7 +197,8 @@ private let queueText = [
     "reserve\r\ndelete 4096\r\nbury 4096 1\r\nkick-job 4096\r\npause-tube default 1\r\nignore default\r\nquit\r\n",
 ].map { Array($0.utf8) }
 
-/// One connection on a cluster of one node, which commits at once. A reserve that finds nothing waits for ever.
+/// Serves the input as one connection of the queue protocol on a cluster of one node, which commits at once. A reserve
+/// that finds nothing waits for ever.
 @Sendable private func serveQueuePort(_ bytes: [UInt8]) {
     var machine = QueueMachine()
     var session = BeanstalkSession(jobLimit: 1_024, holder: 1)
@@ -297,10 +298,10 @@ private func member(_ number: UInt64, _ name: String) -> Membership {
         incarnation: 1 << 20, generator: SeededGenerator(seed: number), now: gossipStart)
 }
 
-/// A node that has heard nothing yet. Every input gets a copy.
+/// A node that has heard nothing yet. Every input is fed to a fresh copy of this node.
 private let listener = member(1, "a")
 
-/// What another member says to that node when the two meet.
+/// The messages that another member sends to ``listener`` when it joins.
 private let gossip: [[UInt8]] = {
     var (hearer, speaker) = (listener, member(2, "b"))
     var now = gossipStart
@@ -331,7 +332,8 @@ private let gossip: [[UInt8]] = {
     var node = listener
     node.handle(.datagram(bytes[...], from: .loopback(port: 2)), now: now)
     node.handle(.pushPull(bytes, from: NodeID(high: 2, low: 2)), now: now)
-    // What cannot be read has changed nothing, and the node would go on as after every other such input.
+    // Skip the timers if the input was rejected both as a datagram and as a push-pull: it has changed nothing, so the
+    // rest would be the same for every such input.
     guard node.counters.malformed + node.counters.otherCluster < 2 else { return }
     for _ in 0..<3 {
         _ = node.takeEffects()

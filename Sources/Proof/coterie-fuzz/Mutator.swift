@@ -2,7 +2,8 @@
 import Model
 
 struct Mutator {
-    /// Limits of numbers, and the bytes that separate records and fields.
+    /// Byte values that often expose bugs: the boundary values of integer encodings, and the separators of records and
+    /// fields.
     private static let notableBytes: [UInt8] = [0, 1, 0x3F, 0x40, 0x7F, 0x80, 0xC0, 0xFF] + Array("\n\r\",.\\>".utf8)
 
     private let examples: [[UInt8]]
@@ -21,7 +22,8 @@ struct Mutator {
 
     private mutating func change(_ bytes: inout [UInt8]) {
         let place: Range<Int> = range(in: bytes)
-        // Most changes keep the length, because others rarely get past a binary format's length fields.
+        // Most changes keep the length, because inputs with another length rarely get past a binary format's length
+        // fields.
         switch number(below: 10) {
         case 0: bytes.removeSubrange(place)
         case 1: bytes.insert(notableByte(), at: place.lowerBound)

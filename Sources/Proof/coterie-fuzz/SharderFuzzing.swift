@@ -1,4 +1,6 @@
-// The sharder. The first five bytes of an input choose the sharder, its number, the records, the header and the chunking.
+// Fuzzes the sharder, which splits a job's input into shards. The first five bytes of an input choose the kind of
+// sharder, its size parameter, the record format, the number of header lines, and the size of the chunks in which the
+// input is fed.
 import Model
 import ScatterCore
 
@@ -23,7 +25,8 @@ enum SharderFuzzing {
 
     @Sendable static func check(_ bytes: [UInt8]) {
         guard bytes.count >= 5 else { return }
-        let (number, input): (Int, [UInt8]) = (Int(bytes[1] % 32) + 1, Array(bytes[5...]))
+        let number: Int = Int(bytes[1] % 32) + 1
+        let input: [UInt8] = Array(bytes[5...])
         let kinds: [ScatterGatherSpec.Sharder] = [.lines(number), .bytes(UInt64(number)), .shards(number), .arguments]
         let kind: ScatterGatherSpec.Sharder = kinds[Int(bytes[0]) % kinds.count]
         let format = RecordFormat(records[Int(bytes[2]) % records.count].format, headerLines: Int(bytes[3] % 3))
@@ -51,8 +54,8 @@ enum SharderFuzzing {
         }
     }
 
-    /// The shards concatenate to the input behind the header.
-    /// - Parameter gap: 1 if they leave out their terminators.
+    /// Checks that the shards cover the input after the header, without overlap.
+    /// - Parameter gap: 1 if the shards leave out their terminators, otherwise 0.
     private static func checkCoverage(_ shards: [ShardRange], from start: UInt64, to end: UInt64, gap: UInt64) {
         var next: UInt64 = start
         for shard in shards {
@@ -71,7 +74,8 @@ enum SharderFuzzing {
             sharder.feed(input[start..<min(start + chunkBytes, input.count)]) { outcome.shards.append($0) }
         }
         sharder.finish { outcome.shards.append($0) }
-        (outcome.header, outcome.warnings) = (sharder.header, sharder.warnings)
+        outcome.header = sharder.header
+        outcome.warnings = sharder.warnings
         return outcome
     }
 }

@@ -133,7 +133,8 @@ func runOne(_ seed: UInt64, _ options: Options) -> Int32 {
         return 1
     }
     write(
-        1, "trace \(String(world.traceDigest, radix: 16)) after \(world.steps) steps, \(world.now)\n\(world.figures)\n")
+        1,
+        "trace \(String(world.traceDigest, radix: 16)) after \(world.steps) steps, \(world.now)\n\(world.statistics)\n")
     writeOut()
     return isWritten ? 0 : 3
 }
@@ -141,7 +142,7 @@ func runOne(_ seed: UInt64, _ options: Options) -> Int32 {
 func runMany(_ options: Options) -> Int32 {
     let start = monotonicSeconds()
     let startNanoseconds = monotonicNanoseconds()
-    var total = World.Figures()
+    var total = World.Statistics()
     var ran: UInt64 = 0
     var failures = 0
     while ran < options.seeds, monotonicSeconds() - start < options.seconds {
@@ -156,7 +157,7 @@ func runMany(_ options: Options) -> Int32 {
             failures += 1
             if !options.keepGoing { break }
         }
-        total += world.figures
+        total += world.statistics
     }
     let took = Double(monotonicNanoseconds() - startNanoseconds) / 1e9
     let speed = Int(Double(total.simulated.nanoseconds) / 1e9 / max(took, 1e-9))

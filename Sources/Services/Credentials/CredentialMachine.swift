@@ -1,13 +1,14 @@
 // The cluster's credentials as a deterministic state machine: which there are, what each may do, and until when. A
-// credential is revoked by removing its record. Nodes compare the end with their own clocks when they are asked, so
-// credentials need no time here; old records are only forgotten when their room is needed. The keys of the cluster, which end by
-// log time, are in ``KeyRegister``.
+// credential is revoked by removing its record. Nodes compare the expiry time with their own clocks when a credential
+// is used, so this machine needs no timer for credentials; expired records are removed only to make room. The keys of
+// the cluster, which expire by log time (time that passes only while there is a leader), are in ``KeyRegister``.
 import Model
 import Wire
 
 public struct CredentialMachine: Sendable {
     public static let version: UInt8 = 2
-    /// From this feature level on, creating a credential again renews it.
+    /// From this feature level on, a `create` command for an existing credential with a later expiry time renews that
+    /// credential.
     private static let renewalLevel: Int = 4
 
     private var credentials: [CredentialID: Credential] = [:]
@@ -33,7 +34,8 @@ public struct CredentialMachine: Sendable {
             if level < 2 {
                 credentials = credentials.filter { $0.value.expires + CredentialLimits.rememberedSeconds > now }
             } else if credentials.count >= CredentialLimits.count {
-                // `now` comes from one clock, which may be wrong. So it removes a single record, and only to make room.
+                // `now` comes from a single node's clock, which may be wrong and make valid credentials look expired.
+                // To limit the damage, remove only one expired record, and only when the table is full.
                 let oldest = credentials.values.min { ($0.expires, $0.id) < ($1.expires, $1.id) }
                 if let oldest, oldest.isExpired(at: now) { credentials[oldest.id] = nil }
             }
@@ -65,7 +67,8 @@ public struct CredentialMachine: Sendable {
         return .done
     }
 
-    /// All credentials that there are end with the issuing key that made them.
+    /// Makes all existing credentials expire no later than the replaced issuing key (the key from which their own keys
+    /// were derived).
     private mutating func endCredentials(_ replacement: KeyReplacement) {
         credentials = credentials.mapValues { credential in
             var credential = credential
@@ -75,15 +78,16 @@ public struct CredentialMachine: Sendable {
         }
     }
 
-    /// Ends the cluster keys whose time is over.
+    /// Removes the replaced cluster keys whose grace period has ended.
     public mutating func expire(now milliseconds: UInt64) {
         if keys.expire(now: milliseconds) { hasChanged = true }
     }
 
-    /// The next log time at which a key ends.
+    /// The log time at which the next replaced cluster key expires.
     public var nextDeadline: UInt64? { keys.nextDeadline }
 
-    /// Begins a new history with the keys that a node has, because the state is older than these.
+    /// Replaces the key register with a node's own keys after a restore or recovery, because the restored state is
+    /// older than those keys.
     public mutating func restore(_ register: KeyRegister) { keys = register }
 
     /// Whether a credential was made or revoked since the last call.
@@ -92,8 +96,8 @@ public struct CredentialMachine: Sendable {
         return hasChanged
     }
 
-    /// `{"credentials":[{"id","name","allow":[claim],"created","expires"}]}`, oldest first, without those that expired long before
-    /// this time.
+    /// `{"credentials":[{"id","name","allow":[claim],"created","expires"}]}`, oldest first, without those that expired
+    /// long before `seconds`.
     public func listDocument(at seconds: UInt64) -> JSONValue {
         let listed = credentials.values.filter { $0.expires + CredentialLimits.rememberedSeconds > seconds }
         let sorted = listed.sorted { ($0.created, $0.id) < ($1.created, $1.id) }

@@ -14,15 +14,17 @@ public enum CredentialLimits {
 /// What a credential may do, and until when. Its key is not stored anywhere.
 public struct Credential: Hashable, Sendable {
     public var id: CredentialID
-    /// For people. Several credentials may have one name.
+    /// A name for display. Several credentials may have the same name.
     public var name: String
-    /// The claims as text, as they were written. A later version may know claims that this one does not; they stay in
-    /// the record, but allow nothing here.
+    /// The claims (permissions) as text, as they were written. A later release may know claims that this release does
+    /// not. Such claims stay in the record, but allow nothing here.
     public var allow: [String]
-    /// Seconds since 1970, by the clock of the node that made the key. Clients of earlier releases use their own.
+    /// Seconds since 1970, by the clock of the node that made the credential's key. If a client of an earlier release
+    /// made the key, the client's clock was used.
     public var created: UInt64
     public var expires: UInt64
-    /// The name of the issuing key that made the credential's key. Empty in records of earlier builds, until that key is replaced.
+    /// The name of the issuing key from which the credential's key was derived. In records of earlier builds the name
+    /// is empty, until the first replacement of the issuing key fills it in.
     public var issuer: String
 
     /// The claims that this version knows.
@@ -40,10 +42,11 @@ public struct Credential: Hashable, Sendable {
         claims = allow.compactMap { try? Claim(text: $0) }
     }
 
-    /// Begins the entry of ``allow`` that binds the credential to a Unix account. That is no claim, so no role or pod can have it.
+    /// The prefix of the entry of ``allow`` that binds the credential to a Unix account. The entry is not a claim, so
+    /// no role or pod can have it.
     public static let accountPrefix: String = "account:"
 
-    /// The account under which the credential's jobs with `here` run.
+    /// The Unix account under which this credential's jobs run in a shared directory (`--here`).
     public var account: String? {
         let entry: String? = allow.first { $0.hasPrefix(Credential.accountPrefix) && $0 != Credential.accountPrefix }
         return entry.map { String($0.dropFirst(Credential.accountPrefix.count)) }
@@ -51,7 +54,7 @@ public struct Credential: Hashable, Sendable {
 
     public func isExpired(at seconds: UInt64) -> Bool { seconds >= expires }
 
-    /// Whether this is the other one with a later end, and so has the same key and rights.
+    /// Whether this credential equals `other` apart from a later expiry, and so has the same key and permissions.
     func renews(_ other: Credential) -> Bool {
         expires > other.expires && name == other.name && allow == other.allow && issuer == other.issuer
     }

@@ -1,9 +1,11 @@
-// Which keys the cluster has, as a deterministic state machine: the cluster keys, which open it, and the issuing keys, which make the
-// keys of credentials. The keys themselves are here in sealed form only; `Keyring` in `Security` opens them.
+// Which keys the cluster has, as a deterministic state machine: the cluster keys, which give access to it, and the
+// issuing keys, which make the keys of credentials. The keys themselves are here only in sealed (encrypted) form;
+// `Keyring` in `Security` decrypts them.
 //
 //     replace ──▶ the new key is the newest; the one before it is still accepted ──▶ its time is over: it is forgotten
 //
-// All nodes learn a new key at one place of the log, and from then on accept it. So it does not matter which of them uses it first.
+// All nodes learn a new key at the same position in the log, and from then on accept it. So it does not matter which of
+// them uses it first.
 import Model
 import Wire
 
@@ -25,9 +27,11 @@ public struct KeyReplacement: Hashable, Sendable {
     }
 
     public var subject: Subject
-    /// The revision of the register to which the sealed keys belong.
+    /// The ``KeyRegister/revision`` from which this command was prepared. The command is refused if the register has
+    /// changed since.
     public var revision: UInt64
-    /// Names of the newest keys before the change. The register learns them from its first change.
+    /// Names of the newest keys before the change. The register is empty until the first replacement, and gets the
+    /// original keys' names from these fields.
     public var clusterKey: String
     public var issuingKey: String
     /// The name of the new key.
@@ -37,11 +41,11 @@ public struct KeyReplacement: Hashable, Sendable {
     public var graceMilliseconds: UInt64
     /// The new cluster key, sealed with the one before it. Empty for an issuing key.
     public var bridge: [UInt8]
-    /// All other keys, sealed with the newest cluster key.
+    /// All the cluster's other keys, sealed with the newest cluster key.
     public var vault: [UInt8]
 
-    /// The end of the replaced key by people's clocks, in seconds since 1970. Cluster keys end by log time, which passes only
-    /// while there is a leader, so that they may last longer.
+    /// When the replaced key expires by the wall clock, in seconds since 1970. A cluster key may last longer, because
+    /// it actually expires by log time, a clock that advances only while there is a leader.
     public var ends: UInt64 { created + (graceMilliseconds + 999) / 1_000 }
 
     public init(
@@ -63,9 +67,9 @@ public struct KeyReplacement: Hashable, Sendable {
 public struct KeyRegister: Hashable, Sendable {
     public struct Key: Hashable, Sendable {
         public var name: String
-        /// Seconds since 1970; 0 for the keys with which the cluster began.
+        /// When the key was created, in seconds since 1970; 0 for the keys with which the cluster began.
         public var created: UInt64 = 0
-        /// Seconds since 1970; 0 for the newest key.
+        /// When the key expires, in seconds since 1970; 0 for the newest key.
         public var ends: UInt64 = 0
         /// The log time at which a cluster key ends.
         var endsAt: UInt64 = .max
@@ -78,7 +82,7 @@ public struct KeyRegister: Hashable, Sendable {
 
     /// Rises with every change. 0: no key was ever replaced, and the register is empty.
     public private(set) var revision: UInt64 = 0
-    /// Newest first.
+    /// The accepted cluster keys, newest first.
     public private(set) var clusterKeys: [Key] = []
     public private(set) var issuingKeys: [Key] = []
     private var bridgesInOrder: [Bridge] = []
@@ -99,10 +103,11 @@ public struct KeyRegister: Hashable, Sendable {
         self.vault = vault
     }
 
-    /// Whether an issuing key makes new credentials.
+    /// Whether the issuing key with this name may make new credentials. Only the newest issuing key may.
     func mayIssue(_ name: String) -> Bool { issuingKeys.first.map { $0.name == name } ?? true }
 
-    /// Returns the refusal, or nil if the key is replaced. Issuing keys without valid credentials are forgotten.
+    /// Replaces a key and returns nil, or else returns the reason for refusing. Older issuing keys that no valid
+    /// credential uses are removed.
     mutating func apply(_ replacement: KeyReplacement, issuersInUse: Set<String>, now milliseconds: UInt64)
         -> CredentialResult?
     {
@@ -113,7 +118,8 @@ public struct KeyRegister: Hashable, Sendable {
             (1...CredentialLimits.latestSeconds).contains(replacement.created)
         else { return .refused(.badInput, "the replaced key would end too soon or too late") }
         var next = self
-        // The register is empty, or operators have put another key onto all nodes by hand.
+        // Restart the list of cluster keys if the register is empty, or if operators have installed another key on all
+        // nodes by hand.
         if clusterKeys.first?.name != replacement.clusterKey {
             next.clusterKeys = [Key(name: replacement.clusterKey)]
             next.bridgesInOrder = []

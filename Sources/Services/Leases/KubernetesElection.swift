@@ -1,25 +1,27 @@
-// One candidate of an election that is kept in a `Lease` of Kubernetes, without I/O: the driver sends the requests that ``act(now:clock:)``
-// returns to the API server, and reports the answers. The fields mean what they mean to client-go, so candidates of both kinds can
-// take part in one election.
+// One candidate of an election that is kept in a `Lease` of Kubernetes, without I/O: the driver sends the requests that
+// ``act(now:clock:)`` returns to the API server, and reports the answers. The fields mean what they mean to client-go,
+// so Coterie's candidates and client-go's can take part in one election.
 //
-// No clock of another machine counts. A candidate notes by its own clock when it saw the Lease change, and takes it over if it has
-// not changed again for as long as its holder asked for. The holder counts from the moment at which it *sent* its last successful
-// request, which is earlier:
+// Clocks of different machines are never compared. A candidate notes by its own clock when it saw the Lease change, and
+// takes the Lease over if it stays unchanged for the TTL that its holder wrote into it. The holder measures the TTL
+// from an earlier moment, when it *sent* its last successful request, and stops relying on the Lease after 7/8 of the
+// TTL:
 //
 //     holder      sent ──▶ written ──────────── 7/8 ttl: in doubt
 //     candidate              └──▶ seen ───────────────────────── ttl: takes over
 //
-// Each write names the version that the candidate has seen. So of two that take over, the API server refuses one.
+// Each write names the version that the candidate has seen. So if two candidates take over at once, the API server
+// refuses one.
 //
-// If the Lease is deleted or replaced, its last holder may not know yet. A candidate that knew the Lease waits as long as that
-// holder could rely on it, and continues from the highest token that it has seen.
+// If the Lease is deleted or replaced, its last holder may not know yet. A candidate that knew the Lease waits as long
+// as that holder could rely on it, and then uses a fencing token above the highest that it has seen.
 import Model
 import Wire
 
 public struct KubernetesElection: Sendable {
     /// The fields of a Lease that elections use.
     public struct Record: Hashable, Sendable {
-        /// Empty if nobody leads.
+        /// The leader's identity; empty if nobody leads.
         public var holder = ""
         public var seconds: Int64 = 0
         public var acquired = ""
@@ -32,23 +34,23 @@ public struct KubernetesElection: Sendable {
 
     public enum Request: Hashable, Sendable {
         case read
-        /// Makes the Lease, which is not there.
+        /// Creates the Lease, which does not exist.
         case create(Record)
         /// Changes the Lease if it still has this version.
         case write(Record, version: String)
     }
 
     public enum Answer: Hashable, Sendable {
-        /// The Lease as it is now, after a successful write too.
+        /// The current content of the Lease. This is the answer to a read, and also to a successful write.
         case lease(Record, version: String)
         case absent
-        /// Another candidate was faster.
+        /// Another candidate changed the Lease first.
         case conflict
-        /// Nobody knows whether the request took effect.
+        /// The request failed, and may or may not have taken effect.
         case failed
     }
 
-    /// Who leads, and until when this candidate may rely on it.
+    /// Who leads, and until when this candidate may rely on that information.
     public struct View: Hashable, Sendable {
         public var holder: String
         public var isSelf: Bool
@@ -56,26 +58,26 @@ public struct KubernetesElection: Sendable {
         public var deadline: MonotonicTime
     }
 
-    /// The holder that the Lease names. No other process may have the same.
+    /// This candidate's name as the Lease's holder. No other process may use the same name.
     public let identity: String
     private let ttl: TimeSpan
     private var record: Record?
     private var version = ""
     /// When this candidate saw the fields of the Lease change for the last time.
     private var changed = MonotonicTime.zero
-    /// When the last answer was asked for that showed the Lease.
+    /// The send time of the last request whose answer contained the Lease.
     private var confirmed = MonotonicTime.zero
     /// While this candidate leads: when the last successful write was sent.
     private var held: MonotonicTime?
-    /// What is being asked, and since when.
+    /// The request in flight, and when it was sent.
     private var open: (request: Request, sent: MonotonicTime)?
     private var isStale = true
     private var isAbsent = false
     private var highestToken: UInt64 = 0
-    /// Until then, the holder of a Lease that has vanished may still lead.
+    /// If the Lease was deleted or replaced, its last holder may still lead until this time.
     private var vanishedUntil = MonotonicTime.zero
     private var failures = 0
-    /// After a resignation others may lead first.
+    /// After a resignation, this candidate does not campaign until this time, so that others can take over.
     private var restsUntil: MonotonicTime?
     private var isLeaving = false
     /// When ``act(now:clock:)`` has something to do next. Nil while a request is open.
@@ -124,7 +126,7 @@ public struct KubernetesElection: Sendable {
                 self.due = isLeaving ? nil : restsUntil
                 return nil
             }
-            // client-go leaves one second in a Lease that nobody holds.
+            // Release the Lease as client-go does: with an empty holder and a duration of one second.
             var free = record
             (free.holder, free.seconds, free.renewed) = ("", 1, time)
             request = .write(free, version: version)
@@ -156,7 +158,8 @@ public struct KubernetesElection: Sendable {
 
     // MARK: - Answers
 
-    /// `random` is between 0 and 1, and keeps candidates from asking at the same moments.
+    /// Processes the answer to the request in flight. `random` is between 0 and 1; it adds jitter, so that candidates
+    /// do not poll at the same moments.
     public mutating func answered(_ answer: Answer, now: MonotonicTime, random: Double) {
         guard let (request, sent) = open else { return }
         open = nil
@@ -172,7 +175,7 @@ public struct KubernetesElection: Sendable {
             (self.record, self.version, confirmed) = (record, version, sent)
             guard record.holder == identity else {
                 held = nil
-                // Ask again before long, and at the moment at which the Lease ends.
+                // Poll again soon, and at the latest when the Lease expires.
                 let free: MonotonicTime = max(record.holder.isEmpty ? now : end(of: record), vanishedUntil)
                 due = max(now, min(now + pause * 2, free))
                 if let restsUntil { due = restsUntil }
@@ -186,7 +189,7 @@ public struct KubernetesElection: Sendable {
             isAbsent = true
             vanished(now)
             (record, held) = (nil, nil)
-            // If even a create finds nothing, the namespace is gone.
+            // If even a create returns "not found", the namespace is gone, so pause before the next attempt.
             let earliest: MonotonicTime = if case .create = request { now + pause } else { now }
             due = isLeaving ? nil : max(earliest, min(now + pause * 2, vanishedUntil))
         case .conflict:
@@ -205,13 +208,14 @@ public struct KubernetesElection: Sendable {
 
     // MARK: - Leaving
 
-    /// Gives up the leadership. ``view(now:)`` says so at once. This candidate stands again after half a TTL.
+    /// Gives up the leadership. ``view(now:)`` says so at once. This candidate campaigns again after half a TTL plus a
+    /// second.
     public mutating func resign(now: MonotonicTime) {
         restsUntil = now + ttl / 2 + .seconds(1)
         if open == nil { due = now }
     }
 
-    /// Gives up the leadership for good. Over when ``hasLeft`` is true.
+    /// Gives up the leadership permanently. Leaving is complete when ``hasLeft`` is true.
     public mutating func leave(now: MonotonicTime) {
         isLeaving = true
         if open == nil { due = record?.holder == identity ? now : nil }
@@ -238,13 +242,12 @@ extension KubernetesElection.Record {
     }
 
     public var specification: JSONValue {
-        var members: [JSONValue.Member] = [
-            .init("holderIdentity", .string(holder)), .init("leaseDurationSeconds", .int(seconds)),
-            .init("leaseTransitions", JSONValue(transitions)),
-        ]
-        for (name, time) in [("acquireTime", acquired), ("renewTime", renewed)] where !time.isEmpty {
-            members.append(.init(name, .string(time)))
-        }
+        var members: JSONMembers = .pairs([
+            "holderIdentity": .string(holder), "leaseDurationSeconds": .int(seconds),
+            "leaseTransitions": JSONValue(transitions),
+        ])
+        members.text("acquireTime", unlessEmpty: acquired)
+        members.text("renewTime", unlessEmpty: renewed)
         return .object(members)
     }
 }

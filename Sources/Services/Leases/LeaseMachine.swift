@@ -7,7 +7,8 @@
 //      ▲                                             │  ▲──┘
 //      └─────────── release, or deadline over ───────┘
 //
-// A revoked lease accepts no renewal, but stays taken until one of the same two events: its holder may still be working.
+// A revoked lease accepts no renewal, but stays taken until it is released or its deadline passes: its holder may still
+// be working.
 //
 // For example, with two candidates for one lock:
 //
@@ -18,8 +19,8 @@
 //
 // At most one token of a key is valid at a time, and a later grant has a higher token. So a resource is safe from a
 // holder that was suspended, if it refuses tokens lower than the highest it has seen. The machine does not guarantee
-// that the former holder has stopped. For that, the holder watches its own deadline (`ElectionView`: time of sending +
-// 7/8 of the TTL).
+// that the former holder has stopped. For that, the holder watches its own deadline in `ElectionView`: the time at
+// which it sent its last successful request, plus 7/8 of the TTL.
 import Model
 import Wire
 
@@ -56,7 +57,8 @@ public struct LeaseMachine: Sendable {
     var entries: [String: Entry] = [:]
     public private(set) var heldCount = 0
     private(set) var lastToken: UInt64 = 0
-    /// The deadlines of all held leases. The first item is always exact, see ``settle()``.
+    /// A heap with the deadlines of all held leases. Items may be outdated, but the first one never is: see
+    /// ``settle()``.
     private var deadlines = MinimumHeap<Deadline>()
     private var freed: Set<String> = []
     private var passed: Set<String> = []
@@ -144,8 +146,8 @@ public struct LeaseMachine: Sendable {
         return nil
     }
 
-    /// Forgets the last tokens of free keys, to make room: the oldest quarter. Future tokens of these keys are still
-    /// higher, because tokens increase across all keys.
+    /// Makes room by forgetting the oldest quarter of the free keys, with their last tokens. Future tokens of these
+    /// keys are still higher, because tokens increase across all keys.
     private mutating func forgetFree() {
         let free = entries.filter { $0.value.holder == nil }.sorted { $0.value.token < $1.value.token }
         for (key, _) in free.prefix(free.count / 4 + 1) { entries[key] = nil }
@@ -175,8 +177,8 @@ public struct LeaseMachine: Sendable {
         }
     }
 
-    /// Restores the rule that the first item of `deadlines` is exact. A renewal does not update the heap. The outdated
-    /// item is corrected here, when it reaches the top.
+    /// Corrects or removes outdated items at the top of `deadlines`, until the first item is the true deadline of a
+    /// held lease. Items become outdated because renewals and releases do not update the heap.
     private mutating func settle() {
         while let first = deadlines.first {
             let entry = entries[first.key]
@@ -236,7 +238,8 @@ public struct LeaseMachine: Sendable {
     /// The current state of a lease. Nil if the key was never leased, or its last lease is forgotten.
     public func lease(_ key: String, now: UInt64) -> LeaseView? { entries[key].map { view(key, $0, now) } }
 
-    /// Nil if the election has no holder, a revoked one, or one outside of pods.
+    /// The name of the pod that holds the election. Nil if there is no holder, its lease is revoked, or it does not run
+    /// in a pod.
     public func podThatHolds(_ election: String) -> String? {
         guard let entry = entries[LeaseMachine.electionPrefix + election], !entry.isRevoked else { return nil }
         return entry.holder?.info["pod"]
@@ -275,15 +278,15 @@ public struct LeaseMachine: Sendable {
         let isElection = key.hasPrefix(LeaseMachine.electionPrefix)
         var holder = JSONValue.null
         if let present = entries[key]?.holder {
-            var members: [JSONValue.Member] = [
-                .init("id", .string(present.id)), .init("pod", JSONValue(present.info["pod"])),
-                .init("node", JSONValue(present.info["node"])),
-            ]
+            var members: JSONMembers = .pairs([
+                "id": .string(present.id), "pod": JSONValue(present.info["pod"]),
+                "node": JSONValue(present.info["node"]),
+            ])
             for (name, value) in present.info.sorted(by: { $0.key < $1.key })
             where !["id", "pod", "node", "revoked", LeaseHolder.waitedKey].contains(name) {
-                members.append(.init(name, .string(value)))
+                members.text(name, value)
             }
-            if entries[key]?.isRevoked == true { members.append(.init("revoked", true)) }
+            members.flag("revoked", entries[key]?.isRevoked == true)
             holder = .object(members)
         }
         return [

@@ -27,8 +27,8 @@ public enum LeaseLimits {
 }
 
 public enum LeaseCommand: Hashable, Sendable {
-    /// Takes the lease. `holder` identifies one campaign of one process. If it holds the lease already, this renews the
-    /// lease and keeps the token.
+    /// Takes the lease. `holder` identifies one process's campaign, that is, its effort to get and keep the lease. If
+    /// `holder` has the lease already, this renews the lease and keeps the token.
     case acquire(key: String, holder: String, info: [String: String], ttlMilliseconds: UInt64)
     /// Postpones the end of the lease to now + TTL.
     case renew(key: String, token: UInt64)
@@ -36,7 +36,7 @@ public enum LeaseCommand: Hashable, Sendable {
     /// Asks whether `token` is the current holder's. Changes nothing.
     case check(key: String, token: UInt64)
     /// Invalidates the token, but keeps the lease from others until its holder releases it or it expires. The result is
-    /// `held`, or `lost` if the token holds nothing.
+    /// `held`, or `lost` if the token is not the current holder's.
     case revoke(key: String, token: UInt64)
 
     public var key: String {
@@ -82,8 +82,8 @@ public struct LeaseHolder: Hashable, Sendable {
         self.info = info
     }
 
-    /// The key in `info` under which an acquire states for how many milliseconds its holder has waited. Waiters are
-    /// served in that order.
+    /// The key in `info` under which an acquire states for how many milliseconds its holder has waited. The holder that
+    /// has waited longest is served first.
     public static let waitedKey = "waitedMilliseconds"
 
     /// `info` for an acquire whose holder has waited for `span`.
@@ -92,8 +92,8 @@ public struct LeaseHolder: Hashable, Sendable {
         return info.merging([waitedKey: "\(UInt32(clamping: span.milliseconds))"]) { $1 }
     }
 
-    /// The id under which a container of a pod campaigns. It has a number from the node's agent, which can then release
-    /// the lease when the pod has ended.
+    /// The id under which a container of a pod campaigns. The number comes from the node's agent, which can then
+    /// release the lease when the pod has ended.
     public static func id(ofContainer number: UInt64) -> String { "container/\(number)" }
 }
 

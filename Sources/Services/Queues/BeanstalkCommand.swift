@@ -5,7 +5,7 @@ import Model
 enum BeanstalkCommand: Sendable, Hashable {
     /// Times in seconds. `size` is the length of the body, which follows the line.
     case put(priority: UInt32, delay: UInt32, ttr: UInt32, size: Int)
-    /// A put over the size limit. The session must still read the body, to skip it.
+    /// A put over the size limit. The session must still read the body, in order to discard it.
     case oversizedPut(size: Int)
     case peek(UInt64)
     case peekNext(JobState)
@@ -35,7 +35,7 @@ enum BeanstalkCommand: Sendable, Hashable {
 
     /// `line` excludes CR LF.
     init(line: ArraySlice<UInt8>, jobLimit: Int) throws(Refusal) {
-        // beanstalkd reads a C string, which would end at a zero byte.
+        // Refuse a zero byte, because beanstalkd reads the line as a C string, which would end there.
         guard !line.contains(0) else { throw .badFormat }
         var words = Words(line)
         // The first matching prefix decides, so commands with more words come before those with one.
@@ -149,8 +149,9 @@ enum BeanstalkCommand: Sendable, Hashable {
             return value
         }
 
-        /// Parses as beanstalkd does, with `strtol`: no digits mean 0, trailing text is ignored, and a negative number
-        /// waits forever. So does a number that turns negative when cut to 32 bits.
+        /// Parses a timeout as beanstalkd does, with `strtol`: text without digits means 0, and trailing text is
+        /// ignored. Returns nil, which means waiting forever, for a negative number and for one that exceeds a signed
+        /// 32-bit integer.
         mutating func timeout() throws(Refusal) -> UInt32? {
             rest = rest.drop { $0 == UInt8(ascii: " ") }
             let isNegative = rest.first == UInt8(ascii: "-")

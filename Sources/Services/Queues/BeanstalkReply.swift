@@ -47,7 +47,7 @@ enum BeanstalkReply {
         }
     }
 
-    /// Six decimals, as beanstalkd prints processor time.
+    /// Formats seconds with six decimals, as beanstalkd prints CPU time.
     private static func seconds(_ value: Double) -> String {
         guard value.isFinite, value >= 0, value < 1e12 else { return "0.000000" }
         let microseconds = UInt64((value * 1e6).rounded())

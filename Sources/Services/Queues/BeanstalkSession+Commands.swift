@@ -84,8 +84,8 @@ extension BeanstalkSession {
     mutating func reserve(timeout: UInt32?) {
         guard !hasEndedReserves else { return send(BeanstalkReply.line("TIMED_OUT")) }
         held.forget(now: now)
-        // DEADLINE_SOON is right only if no job is ready (beanstalkd issue 646). So try to reserve first, without
-        // waiting.
+        // beanstalkd answers DEADLINE_SOON (a reserved job's time to run is almost over) only if no job is ready: see
+        // beanstalkd issue 646. So in that situation, still try to reserve a job, but without waiting.
         let isSoon = isDeadlineSoon
         let wait: TimeSpan? =
             if isSoon || isEnding || timeout == 0 { nil } else {
@@ -109,14 +109,16 @@ extension BeanstalkSession {
     mutating func ignore(_ name: String) {
         if let index = watchedTubes.firstIndex(of: name) {
             guard watchedTubes.count > 1 else { return send(BeanstalkReply.line("NOT_IGNORED")) }
-            // beanstalkd fills the gap with the last element; this keeps its order in `list-tubes-watched`.
+            // Fill the gap with the last element, as beanstalkd does, so that `list-tubes-watched` has beanstalkd's
+            // order.
             watchedTubes.swapAt(index, watchedTubes.count - 1)
             watchedTubes.removeLast()
         }
         send(BeanstalkReply.line("WATCHING \(watchedTubes.count)"))
     }
 
-    /// Answers NOT_FOUND without asking the log: only the connection that reserved a job can release, bury or touch it.
+    /// Answers NOT_FOUND without proposing a command, because only the connection that reserved a job can release, bury
+    /// or touch it.
     mutating func notHeld(_ kind: BeanstalkCounts.Kind) {
         counts[kind] += 1
         send(BeanstalkReply.line("NOT_FOUND"))
@@ -189,7 +191,8 @@ extension BeanstalkSession {
         case .pipeline(let commands): finishPipeline(commands, with: result)
         case .put(let jobs):
             if case .refused = result, jobs.count > 1 {
-                // The log refuses a batch as a whole, but the client sent separate puts: each deserves its own answer.
+                // The queue refuses a batch of puts as a whole. The client sent separate puts, though, and some may be
+                // valid, so propose them again one by one.
                 return putSingly(jobs)
             }
             replyToPut(result)
@@ -203,7 +206,8 @@ extension BeanstalkSession {
         case .delete(let id, let byLease):
             held[id] = nil
             if byLease, case .leaseExpired = result {
-                // The lease has ended. The job can still be deleted like any other, unless it is reserved again.
+                // The job's reservation has expired. Try again without the lease token, which deletes the job unless it
+                // has been reserved again.
                 return propose(.delete(id: id, lease: nil), .delete(id, byLease: false))
             }
             reply(to: result, done: "DELETED")

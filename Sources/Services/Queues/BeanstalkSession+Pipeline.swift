@@ -1,16 +1,17 @@
-// Turns the commands that a client has pipelined into one command of the log.
+// Turns the commands that a client has pipelined into one command of the replicated log.
 //
 //     reserve reserve delete 7 delete 8 reserve  ──▶  pipeline([reserve × 2, delete 7, delete 8, reserve])
 //
-// The queue executes the longest prefix that succeeds. The session answers that prefix and runs the next command alone, so
-// waiting and every kind of failure keep their single implementation.
+// The queue executes the longest prefix that succeeds. The session answers those commands, and then proposes the next
+// command on its own. So a pipeline needs no code of its own for a reserve that waits or a command that fails.
 import Model
 
 extension BeanstalkSession {
-    /// Maximum size of the bodies that pipelined puts add to one command, not counting the last.
+    /// A batch takes no more puts once their bodies have this many bytes in total. The last body may exceed the limit.
     private static let batchBytes = 262_144
 
-    /// The unit at this position of ``lookahead``, parsed now if necessary.
+    /// The unit (a parsed put, command or syntax error) at this position of ``lookahead``. Parses more input if
+    /// necessary.
     private mutating func unit(at position: Int) -> Unit? {
         if position == lookahead.count, let unit = parse() { lookahead.append(unit) }
         return position < lookahead.count ? lookahead[lookahead.startIndex + position] : nil
@@ -29,14 +30,15 @@ extension BeanstalkSession {
         propose(.put(jobs), .put(jobs))
     }
 
-    /// Returns false if the input does not begin with several commands that can share a pipeline, or only with puts.
+    /// Proposes the next commands of the input as one pipeline, and returns true. Returns false if fewer than two of
+    /// them can go into a pipeline, or if all are puts, which ``gather(from:)`` batches.
     mutating func proposePipeline() -> Bool {
         var commands: [QueueCommand] = []
         var puts: [NewJob] = []
         var (count, bytes) = (0, 0)
         while count < QueueLimits.pipeline, bytes < BeanstalkSession.batchBytes, let unit = unit(at: count) {
             if case .put(let job) = unit {
-                // A job near the size of an entry leaves no room for other commands.
+                // A job near the maximum size of a log entry leaves no room for other commands.
                 guard job.body.count <= BeanstalkSession.batchBytes else { break }
                 puts.append(job)
                 bytes += job.body.count
@@ -59,7 +61,8 @@ extension BeanstalkSession {
         return true
     }
 
-    /// Nil if the command must run alone. An earlier command of the pipeline may outdate the token; the queue then stops.
+    /// The queue command for use in a pipeline; nil if the command must run alone. If an earlier command of the
+    /// pipeline invalidates the lease token, the queue stops the pipeline at this command.
     private func pipelined(_ command: BeanstalkCommand) -> QueueCommand? {
         switch command {
         case .reserve: hasEndedReserves ? nil : .reserve(tubes: watchedTubes, holder: holder, count: 1)
@@ -72,7 +75,8 @@ extension BeanstalkSession {
         }
     }
 
-    /// Answers the commands that were executed. If the node refused the whole pipeline, none was.
+    /// Answers those commands of a pipeline that were executed. If the node refused the whole pipeline, no command was
+    /// executed.
     mutating func finishPipeline(_ commands: [QueueCommand], with result: QueueResult) {
         var results: [QueueResult] = []
         if case .pipeline(let executed) = result { results = executed }

@@ -1,12 +1,12 @@
-// One connection of the beanstalkd protocol as a state machine without I/O: bytes in, actions out. The source is
-// beanstalkd's protocol.txt; where beanstalkd 1.12 behaves differently, this follows beanstalkd 1.12.
+// One connection of the beanstalkd protocol as a state machine without I/O: bytes in, actions out. The session follows
+// beanstalkd's protocol.txt, except where beanstalkd 1.12 itself behaves differently.
 //
 //     client's bytes ──▶ receive ──▶ [one command under way] ──▶ .command or .query ──▶ the node
 //     client         ◀── .send   ◀──        complete         ◀────── outcome ──────────────┘
 //
 // A connection runs one command at a time and answers in order. Pipelined commands wait in a bounded buffer.
-// Consecutive commands on jobs in that buffer become one command of the log (`BeanstalkSession+Pipeline.swift`), because
-// each alone would cost a round of the log. In this protocol
+// Consecutive commands on jobs in that buffer become one command of the replicated log
+// (`BeanstalkSession+Pipeline.swift`), because each separate command would cost a round of consensus. In this protocol
 // a reservation belongs to the connection, so the session keeps the lease tokens of its jobs.
 //
 // The driver calls ``tick(now:)`` before it passes in bytes or outcomes, and at ``nextDeadline``. After each call it
@@ -15,7 +15,7 @@
 import Model
 import Wire
 
-/// What a connection does, as far as statistics tell of it.
+/// The state of a connection that the statistics report.
 public struct ConnectionUse: Sendable, Hashable {
     var isProducer: Bool
     var isWorker: Bool
@@ -52,8 +52,8 @@ public struct BeanstalkSession: Sendable {
         /// it completes the reserve with an empty `reserved`. Nil: do not wait. ``waitForever``: no limit.
         case command(id: UInt64, QueueCommand, wait: TimeSpan?)
         case query(id: UInt64, Query)
-        /// Stop waiting for a job. The driver must still complete the reserve, with a job it got meanwhile or with an
-        /// empty `reserved`.
+        /// Stop waiting for a job. The driver must still complete the reserve, either with a job that was reserved
+        /// meanwhile or with an empty `reserved` result.
         case cancel(id: UInt64)
         case close
     }
@@ -63,24 +63,25 @@ public struct BeanstalkSession: Sendable {
     static let inputBytes = 65_536
     /// beanstalkd's safety margin: a waiting reserve is interrupted this long before a lease ends.
     static let margin = TimeSpan.seconds(1)
-    /// How long the session remembers a job after the expected end of its lease. After a change of leader, leases last
-    /// longer than the session knows.
+    /// How long the session keeps a job's lease token after the lease should have ended by the session's clock. Leases
+    /// do not run down while the cluster has no leader, so a lease may last longer than the session expects.
     static let afterlife = TimeSpan.seconds(120)
 
     public let holder: UInt64
     public let jobLimit: Int
-    /// The `job-size` of a tube, which may allow more than ``jobLimit``.
+    /// Returns a tube's `job-size` setting, which may allow larger jobs than ``jobLimit``.
     public var jobSizeOfTube: (@Sendable (String) -> Int)?
     /// Answer every put with DRAINING.
     public var isDraining = false
-    /// Whether the cluster knows ``QueueCommand/pipeline(_:)``. Without it only consecutive puts share a command.
+    /// Whether the cluster supports ``QueueCommand/pipeline(_:)``. If not, only consecutive puts are combined into one
+    /// command.
     public var usesPipelines = false
     /// Answer every reserve with TIMED_OUT at once: see ``endReserves()``.
     public private(set) var hasEndedReserves = false
     /// Start no further command: see ``stop()``.
     public private(set) var hasStopped = false
     var usedTube = "default"
-    /// In the order in which beanstalkd lists them.
+    /// The watched tubes, in the order in which beanstalkd would list them.
     var watchedTubes = ["default"]
     var isProducer = false
     var isWorker = false
@@ -93,9 +94,10 @@ public struct BeanstalkSession: Sendable {
     var input: [UInt8] = []
     var position = 0
     var reading = Reading.line
-    /// Units that were parsed and not started, in order.
+    /// The parts of the input that have been parsed but not started yet, in order.
     var lookahead: ArraySlice<Unit> = []
-    /// A pipeline has stopped early. Commands go alone until one succeeds, or each failure would cost two rounds.
+    /// Set when a pipeline has stopped early. Commands are then proposed one at a time until one succeeds. Otherwise
+    /// each failing command would cost two rounds of consensus: one in a pipeline, and one on its own.
     var isPipelineStalled = false
     var pending: (id: UInt64, work: Work)?
     var nextID: UInt64 = 1
@@ -127,7 +129,7 @@ public struct BeanstalkSession: Sendable {
         case put([NewJob])
         /// The jobs of a refused batch, now proposed one at a time. The first is under way.
         case putSingly([NewJob])
-        /// The commands for the first units of ``lookahead``.
+        /// A pipeline, whose commands were made from the first units of ``lookahead``.
         case pipeline([QueueCommand])
         case reserve(ifNone: String, isCancelled: Bool)
         case reserveJob
@@ -136,7 +138,7 @@ public struct BeanstalkSession: Sendable {
         case bury(UInt64)
         case touch(UInt64)
         case kick(SteppedKick)
-        /// Finds out for the kick whether a job is buried.
+        /// A query for a kick of many jobs, which needs to know whether the tube has a buried job.
         case findBuried(SteppedKick)
         case kickJob
         case pause
@@ -174,8 +176,8 @@ public struct BeanstalkSession: Sendable {
         run()
     }
 
-    /// The connection will close soon. A waiting reserve gets TIMED_OUT, and so does every later one: a job reserved
-    /// now would be returned before the client could finish it.
+    /// Call this when the connection will close soon. A waiting reserve gets TIMED_OUT, and so does every later one,
+    /// because closing would release a newly reserved job before the client could finish it.
     public mutating func endReserves() {
         guard !isClosed else { return }
         hasEndedReserves = true

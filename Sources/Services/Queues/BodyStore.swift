@@ -2,12 +2,13 @@
 // put the job. The store keeps a reference to that payload instead of a copy, so jobs and log share the same bytes.
 import Model
 
-/// Bodies as slices of blocks. A block is either the payload of a log entry or a buffer that collects bodies from
-/// elsewhere, such as a snapshot.
+/// Bodies as slices of blocks. A block of memory is either the payload of a log entry or a buffer that collects bodies
+/// from elsewhere, such as a snapshot.
 ///
-/// One small job could keep a large payload in memory. So when a copy of the bodies still in use would take less than
-/// half of a block, the block is packed: replaced by that copy. ``remove(_:)`` and ``add(_:of:id:)`` return a block
-/// that is due for packing; the owner of the jobs then calls ``pack(_:keeping:ids:)`` and updates the jobs' places.
+/// One small job could keep a large payload in memory. So a block is *packed* when the bodies still in use take less
+/// than half of it: those bodies are copied into a smaller buffer, which replaces the block. ``remove(_:)`` and
+/// ``add(_:of:id:)`` return a block that is due for packing; the owner of the jobs then calls ``pack(_:keeping:ids:)``
+/// and updates the jobs' places.
 struct BodyStore: Sendable {
     /// Location of one body.
     struct Place: Sendable, Hashable {
@@ -18,12 +19,13 @@ struct BodyStore: Sendable {
         static let empty = Place(block: .max, start: 0, count: 0)
     }
 
-    /// Overhead of one array, which each body would cost if it had an array of its own.
+    /// The memory overhead of one array. Each body would cost this much more if it had an array of its own.
     private static let arrayBytes = 32
     /// Bodies of up to `gatheredLimit` bytes that come without a payload share blocks of this size.
     private static let gatheredBytes = 64 << 10
     private static let gatheredLimit = 8 << 10
-    /// Packing visits every id in a block's range, and ids have gaps: a restore skips billions.
+    /// The largest difference between two job ids in a shared block. Packing visits every id in a block's range, so the
+    /// range must stay small even if ids have a gap, as after a restore from a backup, which skips billions of ids.
     private static let gatheredIDs: UInt64 = 1 << 18
 
     private struct Block: Sendable {
@@ -39,8 +41,8 @@ struct BodyStore: Sendable {
 
     private var blocks: [Block] = []
     private var free: [UInt32] = []
-    /// The payload of the entry being applied. Not packed before the next payload arrives, because more of its bodies
-    /// may follow.
+    /// The block that holds the payload of the log entry being applied. It is not packed before the next payload
+    /// arrives, because the entry may add more bodies to it.
     private var current: UInt32?
     /// The block that collects bodies without a payload.
     private var gathering: UInt32?

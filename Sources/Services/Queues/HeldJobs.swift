@@ -2,7 +2,7 @@
 import Model
 
 /// Lease tokens of the reserved jobs, and the times at which these leases end by the session's own clock. The session
-/// needs the times to answer DEADLINE_SOON; the log alone decides whether a lease has really ended.
+/// needs the times to answer DEADLINE_SOON; the replicated state alone decides whether a lease has really ended.
 struct HeldJobs: Sendable {
     private struct Held: Sendable {
         var lease: UInt64
@@ -17,7 +17,7 @@ struct HeldJobs: Sendable {
     }
 
     private var jobs: [UInt64: Held] = [:]
-    /// Lease ends to come. An entry is stale if its job has been touched or dropped since.
+    /// The future end times of leases, earliest first. An entry is stale if its job has since been touched or dropped.
     private var ends = MinimumHeap<End>()
     /// Leases that should have ended, in order. Their jobs are dropped after ``BeanstalkSession/afterlife``.
     private var lapsed: [End] = []
@@ -73,7 +73,7 @@ struct HeldJobs: Sendable {
     func nextEnd(now: MonotonicTime) -> MonotonicTime? {
         guard let top = ends.first else { return nil }
         if jobs[top.id]?.end == top.at { return top.at > now ? top.at : nil }
-        // Slow path: the top entry became stale since the last tick.
+        // Slow path: the first entry of the heap has become stale since the last tick.
         return ends.items.filter { jobs[$0.id]?.end == $0.at && $0.at > now }.map(\.at).min()
     }
 }

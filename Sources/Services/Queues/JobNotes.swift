@@ -1,10 +1,11 @@
-// What the queues remember about attempts at jobs: the last failure of a job that exists, and the outcome of an awaited
-// job that is gone. Both are replicated, and bounded by dropping the oldest.
+// What the queues remember about attempts at jobs: the last failure of each existing job, and the outcome of each
+// deleted job whose producer asked for it. Both kinds of note are replicated. When they take too much memory, the
+// oldest notes are dropped.
 import Model
 import Wire
 
 protocol JobNote: Sendable {
-    /// The size of the variable parts.
+    /// The size of the note's texts and data, in bytes.
     var bytes: Int { get }
     func encode(into writer: inout ByteWriter)
     init(decoding reader: inout ByteReader) throws(WireError)
@@ -12,19 +13,20 @@ protocol JobNote: Sendable {
 
 /// Why an attempt at a job failed.
 public struct JobFailure: JobNote, Hashable {
-    /// As a shell reports it; nil if no process ended.
+    /// The exit code as a shell reports it; nil if no process ended.
     public let exitCode: UInt8?
     public let reason: String
     /// The end of the command's standard error.
     public let standardError: String
-    /// Nil if the worker gave none, and in the replicated state below feature level 4. Rules use ``cause``.
+    /// The machine-readable cause, as it was recorded. Nil if the worker gave none, and always nil in the replicated
+    /// state below feature level 4. To make decisions, use ``cause``, which derives a missing cause from `reason`.
     public var recordedCause: Cause?
 
-    /// The bits of the first byte, which say what the record has.
+    /// Flags in the first encoded byte, which say which optional fields follow.
     private static let exitCodeBit: UInt8 = 1
     private static let causeBit: UInt8 = 2
 
-    /// Keeps the ends of texts that exceed ``QueueLimits``.
+    /// If a text exceeds its limit in ``QueueLimits``, only its last part is kept.
     public init(exitCode: UInt8?, reason: String, standardError: [UInt8] = []) {
         self.exitCode = exitCode
         self.reason = reason.ending(bytes: QueueLimits.reasonBytes)
@@ -54,13 +56,13 @@ public struct JobFailure: JobNote, Hashable {
     }
 }
 
-/// How an awaited job ended.
+/// The outcome of an awaited job, which is a job whose producer asked the queue to keep the outcome.
 struct JobOutcome: JobNote, Hashable {
     static let keptMilliseconds: UInt64 = 3_600_000
 
-    /// Kept for permissions, which are granted by tube.
+    /// The job's tube, kept because permissions are granted by tube.
     var tube: String
-    /// Its worker deleted it. Otherwise somebody cancelled, deleted or purged it.
+    /// True if the job's worker deleted it; false if it was cancelled, purged, or deleted by another client.
     var isDone: Bool
     var result: [UInt8]
 
@@ -81,10 +83,10 @@ extension JobOutcome {
     }
 }
 
-/// At most one note for each job.
+/// The notes of one kind, at most one for each job.
 struct JobNotes<Note: JobNote>: Sendable {
     static var limit: Int { 32 << 20 }
-    /// The memory of a note beside its variable parts.
+    /// The memory that a note takes in addition to its `bytes`.
     private static var overhead: Int { 256 }
 
     private struct Stamp: Sendable, Comparable {
@@ -94,7 +96,7 @@ struct JobNotes<Note: JobNote>: Sendable {
     }
 
     private var notes: [UInt64: (time: UInt64, note: Note)] = [:]
-    /// Oldest first. A stamp is stale if its note was replaced or removed.
+    /// The times and job ids of the notes, oldest first. A stamp is stale if its note was replaced or removed.
     private var stamps = MinimumHeap<Stamp>()
     private(set) var bytes = 0
 
@@ -144,7 +146,8 @@ struct JobNotes<Note: JobNote>: Sendable {
 
     init(decoding reader: inout ByteReader) throws(WireError) {
         for _ in 0..<(try reader.count(max: JobNotes.limit / JobNotes.overhead, itemBytes: 5)) {
-            let (id, time) = (try reader.varint(), try reader.counter())
+            let id = try reader.varint()
+            let time = try reader.counter()
             set(try Note(decoding: &reader), for: id, at: time)
         }
     }

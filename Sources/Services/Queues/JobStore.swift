@@ -1,9 +1,10 @@
-// Memory layout of jobs: fixed-size records in pages, addressed by slot, and the orders of its heaps. The queue may hold
-// millions of jobs, so a record has no references and takes 96 bytes. Bodies lie in a ``BodyStore``; leases and keys,
-// which few jobs have, lie in tables of ``QueueMachine``.
+// The memory layout of jobs, and the sort orders of the heaps that contain them. Jobs are fixed-size records in pages,
+// and a job's *slot* is the index of its record. The queue may hold millions of jobs, so a record has no references and
+// takes 96 bytes. Bodies lie in a ``BodyStore``; leases and deduplication keys, which few jobs have, lie in tables of
+// ``QueueMachine``.
 import Model
 
-/// Snapshots hold the raw value.
+/// The state of a job. Snapshots store the raw value.
 public enum JobState: UInt8, Sendable, CaseIterable {
     case ready, reserved, delayed, buried
 
@@ -23,14 +24,15 @@ public enum JobState: UInt8, Sendable, CaseIterable {
 }
 
 struct Job: Sendable {
-    /// A job that has lost this many workers is a suspect.
+    /// A job that has lost this many workers is suspected of crashing them, and is reserved alone.
     static let lossesOfSuspect = 2
 
     var id: UInt64 = 0
-    /// Real time of the put.
+    /// When the job was put, in real time: the replicated clock that also advances while the cluster has no leader.
     var created: UInt64 = 0
-    /// Log time at which the lease ends, or real time at which the delay ends. For a buried job: its burial number,
-    /// which orders buried jobs.
+    /// For a reserved job, the end of its lease in log time (the clock that advances only while there is a leader). For
+    /// a delayed job, the end of its delay in real time. For a buried job, a sequence number that orders the buried
+    /// jobs.
     var deadline: UInt64 = 0
     var delay: UInt64 = 0
     var ttr: UInt64 = 0
@@ -43,7 +45,7 @@ struct Job: Sendable {
     var releases: UInt32 = 0
     var buries: UInt32 = 0
     var kicks: UInt32 = 0
-    /// Reservations that do not count toward `max-attempts`.
+    /// The number of reservations that do not count toward `max-attempts`.
     var forgiven: UInt32 = 0
     /// Position in the heap of the job's tube and state.
     var heapIndex: UInt32 = 0
@@ -51,12 +53,12 @@ struct Job: Sendable {
     var timerIndex: UInt32 = 0
     var state: JobState = .ready
     var hasKey = false
-    /// Whether to keep its ``JobOutcome``.
+    /// Whether the job's ``JobOutcome`` is kept after the job is deleted.
     var isAwaited = false
 
     var attempts: UInt32 { reserves &- forgiven }
 
-    /// How many reservations ended with the loss of their holder. Valid between reservations.
+    /// How many reservations ended because their worker was lost. The value is one too high while the job is reserved.
     var losses: Int { Int(reserves) - Int(timeouts) - Int(releases) - Int(buries) }
     var isSuspect: Bool { losses >= Job.lossesOfSuspect }
 }
@@ -67,7 +69,7 @@ struct JobStore: Sendable {
     private static let pageBits: UInt32 = 8
     private static let pageMask: UInt32 = (1 << pageBits) - 1
 
-    /// With more free slots than this, a page without jobs gives up its memory.
+    /// When the store has more free slots than this, a page that becomes empty is deallocated.
     private static let spareSlots = 4_096
 
     private var pages: [[Job]] = []
@@ -125,7 +127,7 @@ struct JobStore: Sendable {
         let page = Int(slot >> JobStore.pageBits)
         used[page] -= 1
         if used[page] == 0, free.count > JobStore.spareSlots { pages[page] = [] }
-        // Empty: release all pages.
+        // If the store is now empty, release all its pages.
         if index.count == 0 {
             self = JobStore()
         } else if let packing = bodies.remove(job.body) {
@@ -149,9 +151,9 @@ struct JobStore: Sendable {
     }
 }
 
-/// Maps job ids to slots. Ids are consecutive, so 64 neighbours share one page of an array. Compared with a hash table
-/// of single jobs this saves most of the memory and time, and visiting jobs in the order of ids needs no sort of all
-/// ids.
+/// Maps job ids to slots. Ids are mostly consecutive, so the index has one small array (a page) for each run of 64 ids.
+/// Compared with a hash table of single jobs this saves most of the memory and time, and visiting jobs in the order of
+/// ids needs no sort of all ids.
 struct JobIndex: Sendable {
     private static let pageBits: UInt64 = 6
     private static let pageMask: UInt64 = (1 << pageBits) - 1
@@ -162,7 +164,7 @@ struct JobIndex: Sendable {
         var slots: [JobStore.Slot]
     }
 
-    /// Position in `pages` of each page, by the upper bits of its ids.
+    /// Maps the upper bits of an id to the position of its page in `pages`.
     private var numbers: [UInt64: Int] = [:]
     private var pages: [Page] = []
     private var free: [Int] = []
@@ -235,7 +237,8 @@ struct JobIndex: Sendable {
 /// Order of a tube's ready jobs: (priority, id).
 enum ByPriority: HeapOrder {
     static func precedes(_ a: JobStore.Slot, _ b: JobStore.Slot, in jobs: borrowing JobStore) -> Bool {
-        let (x, y) = (jobs[a].priority, jobs[b].priority)
+        let x = jobs[a].priority
+        let y = jobs[b].priority
         return x != y ? x < y : jobs[a].id < jobs[b].id
     }
     static func place(_ slot: JobStore.Slot, at position: Int, in jobs: inout JobStore) {
@@ -246,7 +249,8 @@ enum ByPriority: HeapOrder {
 /// Order of a tube's delayed or buried jobs: (end of the delay or burial number, id).
 enum ByDeadline: HeapOrder {
     static func precedes(_ a: JobStore.Slot, _ b: JobStore.Slot, in jobs: borrowing JobStore) -> Bool {
-        let (x, y) = (jobs[a].deadline, jobs[b].deadline)
+        let x = jobs[a].deadline
+        let y = jobs[b].deadline
         return x != y ? x < y : jobs[a].id < jobs[b].id
     }
     static func place(_ slot: JobStore.Slot, at position: Int, in jobs: inout JobStore) {

@@ -12,8 +12,8 @@ public struct NewJob: Sendable, Hashable {
     public var ttrMilliseconds: UInt64
     /// In a decoded command, a slice of the buffer that was decoded.
     public var body: ArraySlice<UInt8>
-    /// Deduplication key. While the tube holds a job with this key, or had one put within its dedupe window, another
-    /// put with the key adds nothing and returns the first job's id.
+    /// Deduplication key. A second put with the same key adds nothing and returns the first job's id. That holds while
+    /// the first job exists, and also until the tube's `dedupe-window` has passed since the first put.
     public var key: String?
 
     public init(
@@ -30,14 +30,14 @@ public struct NewJob: Sendable, Hashable {
     }
 }
 
-/// One log entry for the queues. The commands are beanstalkd's, with one difference: a lease token takes the place of
-/// the connection that reserved a job.
+/// One log entry for the queues. The commands are beanstalkd's, with one difference: a reservation belongs to whoever
+/// has its lease token, and not to a connection.
 public enum QueueCommand: Sendable, Hashable {
     /// All jobs of the batch are accepted, or none.
     case put([NewJob])
-    /// Reserves up to `count` ready jobs without waiting, by (priority, id) over all `tubes` that are not paused.
-    /// `holder` identifies the client, so that ``releaseHolder(_:)`` can return its jobs when it disconnects. Jobs of
-    /// holder 0 return only when their lease ends.
+    /// Reserves up to `count` ready jobs without waiting, in (priority, id) order across those `tubes` that are not
+    /// paused. `holder` identifies the client, so that ``releaseHolder(_:)`` can return its jobs when it disconnects.
+    /// Holder 0 is anonymous, so ``releaseHolder(_:)`` does not release its jobs.
     case reserve(tubes: [String], holder: UInt64, count: Int)
     /// Reserves this job, which may be ready, delayed or buried.
     case reserveJob(id: UInt64, holder: UInt64)
@@ -58,10 +58,10 @@ public enum QueueCommand: Sendable, Hashable {
     case purge(tube: String)
     /// Changes settings of a tube: see ``TubeSettings``. An empty text restores the default.
     case setTube(name: String, settings: [String: String])
-    /// Returns all jobs that this holder has reserved, because the holder is gone.
+    /// Releases all jobs that this holder has reserved, because the holder is gone.
     case releaseHolder(UInt64)
 
-    // Feature level 2.
+    // The following commands need feature level 2.
 
     /// The pipelined commands of one connection: puts, reserves, deletes, releases, burials and touches. Executes them
     /// in order, and stops before the first that would fail or find no job, or after a reserve that got fewer jobs
@@ -110,7 +110,8 @@ public enum QueueLimits {
     /// How much of a failed command's standard error is kept, and of the reason.
     public static let standardErrorBytes = 2_048
     public static let reasonBytes = 256
-    /// All tokens of feature level 2 are below this, so that every JSON reader keeps them exact.
+    /// From feature level 2 on, all lease tokens are below this bound, so that JSON readers that use doubles keep them
+    /// exact.
     public static let tokenBound: UInt64 = 1 << 53
 
     /// beanstalkd's rule for tube names: 1 to 200 characters of `A-Z a-z 0-9 - + / ; . $ _ ( )`, not beginning with a
@@ -322,8 +323,8 @@ extension QueueCommand {
 }
 
 extension ByteReader {
-    /// Reads a number up to 2^32 - 1. For plain numbers, not for the length of a list that follows: that is what
-    /// `count(max:)` checks.
+    /// Reads a number up to 2^32 - 1. Do not use it for the length of a list: `count(max:)` does that, and also checks
+    /// that enough bytes follow.
     mutating func quantity() throws(WireError) -> Int {
         let at = position
         let value = try varint()

@@ -1,5 +1,6 @@
 // Read access to the queues: single jobs, lists of tubes, and beanstalkd's statistics, as JSON documents with ordered
-// members. `now` is real time throughout.
+// members. Every `now` is in milliseconds of real time, the replicated clock that also advances while there is no
+// leader.
 import Model
 import Wire
 
@@ -44,8 +45,9 @@ public struct TubeUse: Sendable, Hashable {
 }
 
 /// The part of `stats` that describes the answering node rather than the replicated queues.
-public struct NodeFigures: Sendable, Hashable {
-    /// Commands of this node's sessions that did not go through the log: see ``BeanstalkSession/takeCounts()``.
+public struct NodeStatistics: Sendable, Hashable {
+    /// Counts of the commands that this node's connections answered without the replicated log: see
+    /// ``BeanstalkSession/takeCounts()``.
     public var commands = BeanstalkCounts()
     public private(set) var connections = 0
     public private(set) var producers = 0
@@ -72,9 +74,10 @@ public struct NodeFigures: Sendable, Hashable {
         for (name, use) in others { tubes[name, default: TubeUse()].add(use) }
     }
 
-    /// Counts a connection that has opened, closed, or changed what it does. So no query has to look at all connections.
+    /// Updates the counts when a connection opens (`old` is nil), closes (`new` is nil) or changes its state. Keeping
+    /// the counts up to date saves each query from visiting all connections.
     public mutating func replace(_ old: ConnectionUse?, by new: ConnectionUse?) {
-        // The new one first, so that a tube that both use stays in the table.
+        // Count the new use first, so that a tube that is in both stays in the table.
         if let new { count(new, 1) }
         if let old { count(old, -1) }
     }
@@ -104,7 +107,7 @@ extension QueueMachine {
 
     public func job(_ id: UInt64, now: UInt64 = 0) -> JobView? { slot(of: id).map { view($0, now: now) } }
 
-    /// The tube of a job; nil if there is neither such a job nor its outcome.
+    /// The tube of a job; nil if the job does not exist and no outcome of it is kept.
     public func tube(ofJob id: UInt64) -> String? {
         store.slot(of: id).flatMap { tubeTable[Int(store[$0].tube)]?.name } ?? outcomes[id]?.tube
     }
@@ -139,7 +142,8 @@ extension QueueMachine {
 
     /// Time until the job's lease or delay ends; 0 in other states.
     func timeLeft(of slot: JobStore.Slot, now: UInt64) -> UInt64 {
-        let (deadline, now) = (store[slot].deadline, max(now, realTime))
+        let deadline = store[slot].deadline
+        let now = max(now, realTime)
         switch store[slot].state {
         case .delayed: return deadline - min(deadline, now)
         case .reserved: return deadline - min(deadline, logTime + (now - realTime))
@@ -148,20 +152,23 @@ extension QueueMachine {
     }
 
     func age(of slot: JobStore.Slot, now: UInt64) -> UInt64 {
-        let (created, now) = (store[slot].created, max(now, realTime))
+        let created = store[slot].created
+        let now = max(now, realTime)
         return now > created ? now - created : 0
     }
 
     /// Memory held for job bodies, including bytes no longer in use: see ``BodyStore``.
     public var bodyBytes: Int { store.bodies.heldBytes }
 
-    /// Memory of a job beside its body: the record, its places in the indexes and heaps, a lease.
+    /// The memory that a job takes in addition to its body: its record, its entries in the indexes and heaps, and a
+    /// lease.
     private static let jobBytes = 256
     /// Memory of a deduplication key, in the tables of jobs and of tubes.
     private static let keyBytes = 256
 
-    /// Estimate of the memory that all jobs take, purged ones too until it is free. Replicas may differ a little, because they pack bodies at different
-    /// times: no command may depend on it.
+    /// An estimate of the memory that all jobs take, including purged jobs that have not been freed yet. The value may
+    /// differ a little between replicas, because they compact job bodies at different times. So no command may depend
+    /// on it.
     public var memoryBytes: Int {
         bodyBytes + store.count * QueueMachine.jobBytes + (keyOfJob.count + windows.count) * QueueMachine.keyBytes
             + failures.bytes + outcomes.bytes
@@ -169,9 +176,9 @@ extension QueueMachine {
 
     // MARK: JSON documents
 
-    /// `{"tubes":[{"name","ready","reserved","delayed","buried","waiting","puts","deletes","nextAgeMilliseconds"}]}`, sorted by
-    /// name. Includes tubes that do not exist yet but have waiting reserves. The last figure is the age of the job that is served
-    /// next, null without one.
+    /// `{"tubes":[{"name","ready","reserved","delayed","buried","waiting","puts","deletes","nextAgeMilliseconds"}]}`,
+    /// sorted by name. Includes tubes that do not exist yet but have waiting reserves. `nextAgeMilliseconds` is the age
+    /// of the job that is served next, null without one.
     public func listDocument(waiting: [String: Int] = [:], now: UInt64 = 0) -> JSONValue {
         let names = Set(tubeNames).union(waiting.filter { $0.value > 0 }.keys).sorted()
         let tubes = names.map { name -> JSONValue in
@@ -188,15 +195,16 @@ extension QueueMachine {
         return ["tubes": .array(tubes)]
     }
 
-    /// The job as `queue peek --json` prints it: the members of a reserved job without the lease, plus its state, and
-    /// its last failure if it has one.
+    /// The job as `queue peek --json` prints it: the same JSON keys as `queue reserve` prints except `lease`, plus the
+    /// state of the job and its last failure, if it has one.
     public func peekDocument(job id: UInt64) -> JSONValue? {
         guard let document = job(id)?.document else { return nil }
         guard let failure = failures[id], let members = document.objectValue else { return document }
-        return .object(members + [.init("failure", failure.document(withOutput: true))])
+        return .object(members + JSONMembers.pairs(["failure": failure.document(withOutput: true)]))
     }
 
-    /// The next job of the tube in this state. Without one: ready if there is one, else delayed, else buried.
+    /// The next job of the tube in this state. If `state` is nil, the next ready job, or else the next delayed job, or
+    /// else the next buried job.
     public func peekDocument(tube: String, state: JobState? = nil) -> JSONValue? {
         let states = state.map { [$0] } ?? [.ready, .delayed, .buried]
         return states.flatMap { first(1, in: tube, state: $0) }.first.flatMap { peekDocument(job: store[$0].id) }
@@ -231,9 +239,9 @@ extension QueueMachine {
         ]
     }
 
-    /// beanstalkd's `stats`, in beanstalkd's order. Job counts and logged commands describe the cluster; all other
-    /// figures describe the node.
-    public func statsDocument(node: NodeFigures = NodeFigures()) -> JSONValue {
+    /// beanstalkd's `stats`, in beanstalkd's order. The counts of jobs and of replicated commands are for the whole
+    /// cluster; all other statistics are for this node.
+    public func statsDocument(node: NodeStatistics = NodeStatistics()) -> JSONValue {
         let c = node.commands
         var tubes = tubeIndex.count - vanishedCount + node.tubes.keys.count { !exists($0) }
         if !exists("default"), node.tubes["default"] == nil { tubes += 1 }
@@ -293,7 +301,7 @@ extension QueueMachine {
     }
 
     /// Answers a session's query from this replica.
-    public func answer(_ query: BeanstalkSession.Query, node: NodeFigures = NodeFigures(), now: UInt64 = 0)
+    public func answer(_ query: BeanstalkSession.Query, node: NodeStatistics = NodeStatistics(), now: UInt64 = 0)
         -> BeanstalkSession.Outcome
     {
         let document: JSONValue?

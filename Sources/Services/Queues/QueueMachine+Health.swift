@@ -1,34 +1,37 @@
-// What the list of problems needs to know about tubes. Times are real time.
+// The facts about a tube from which the cluster's problem report is computed. Times are in milliseconds of real time,
+// the replicated clock that also advances while there is no leader.
 
 public struct TubeHealth: Sendable {
     public struct FailedJob: Sendable {
         public var id: UInt64
         public var attempts: UInt32
-        /// Nil for a job that was buried without a reason.
+        /// Why the job failed; nil for a job that was buried without a reason.
         public var failure: JobFailure?
-        /// The time of a buried job's failure; otherwise of the put.
+        /// For a buried job, the time of its failure. For other jobs, the time of the put.
         public var since: UInt64
     }
 
     public struct RunningJob: Sendable {
         public var id: UInt64
         public var since: UInt64
-        /// Its TTR, in milliseconds.
+        /// The job's time to run (TTR), in milliseconds.
         public var timeToRun: UInt64
     }
 
     public var name: String
     public var ready: Int
     public var buried: Int
-    /// Since when jobs are ready while none is reserved; nil if that is not so, or the tube is paused.
+    /// Since when the tube has had ready jobs but no reserved job. Nil if it has no ready job, has a reserved job, or
+    /// is paused.
     public var waitingSince: UInt64?
     /// The other tubes whose jobs occupy this tube's workers.
     public var tubesAhead: Set<String> = []
-    /// When a worker that serves several tubes last became idle, and the tube of its last job.
+    /// When a worker that serves this and other tubes last became idle, and the tube of its last job.
     public var workerFreed: (at: UInt64, tube: String)?
-    /// The reserved job whose first TTR ended first.
+    /// The reserved job whose time to run (TTR) would end first if no job were touched.
     public var longestRunning: RunningJob?
-    /// How long the slowest of the recently finished jobs took, in milliseconds; nil if this node has seen none finish.
+    /// How long the slowest of the recently finished jobs took, in milliseconds; nil if this node has seen no job
+    /// finish.
     public var longestRun: UInt64?
     public var firstBuried: FailedJob?
     /// Of the jobs that have failed and will be tried again, the one with the most attempts.
@@ -36,10 +39,12 @@ public struct TubeHealth: Sendable {
 }
 
 extension QueueMachine {
-    /// How many failed jobs ``tubeHealth(now:)`` looks at, so that its cost does not depend on the number of waiting jobs.
+    /// How many failed jobs ``tubeHealth(now:)`` examines at most, so that its cost stays bounded however many jobs
+    /// there are.
     private static let sampledFailures: Int = 5_000
 
-    /// A holder has given up its last job, which was in the tube `last`. It is free for the other tubes that it serves.
+    /// Records that a holder (a worker) has finished its last job, which was in the tube `last`, and so is free for the
+    /// other tubes that it serves.
     mutating func noteIdle(_ holder: UInt64, after last: Int) {
         guard let lastName = tubeTable[last]?.name else { return }
         for name in tubesOfHolder.removeValue(forKey: holder) ?? [] where name != lastName {
@@ -47,13 +52,13 @@ extension QueueMachine {
         }
     }
 
-    /// Whether a job of the tube is reserved, or was at or after this time.
+    /// Whether the tube has a reserved job now, or had one at or after `time`.
     public func isServed(_ name: String, since time: UInt64) -> Bool {
         guard let tube = tubeIndex[name].flatMap({ tubeTable[$0] }) else { return false }
         return tube.reserved > 0 || tube.lastServed.map { $0 >= time } ?? false
     }
 
-    /// The tubes that have jobs.
+    /// The health of each tube that has jobs.
     public func tubeHealth(now: UInt64) -> [TubeHealth] {
         var retried: [UInt32: TubeHealth.FailedJob] = [:]
         for id in failures.ids.prefix(QueueMachine.sampledFailures) {

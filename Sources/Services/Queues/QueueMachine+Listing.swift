@@ -1,12 +1,14 @@
-// What operators and producers read about jobs: lists by state, failures and outcomes. `now` is real time throughout.
+// What operators and producers read about jobs: lists by state, failures and outcomes. Every `now` is in milliseconds
+// of real time, the replicated clock that also advances while there is no leader.
 import Model
 import Wire
 
 extension QueueMachine {
-    /// The most jobs in one list.
+    /// The maximum number of jobs of one state in a list.
     public static let listLimit = 10_000
 
-    /// The first jobs of a tube in this state, in the order in which they are served or kicked. Reserved ones by id.
+    /// The first jobs of a tube in this state, in the order in which they are served or kicked. Reserved jobs are
+    /// ordered by id.
     func first(_ count: Int, in name: String, state: JobState) -> [JobStore.Slot] {
         guard let index = tubeIndex[name], let tube = tubeTable[index] else { return [] }
         switch state {
@@ -27,7 +29,7 @@ extension QueueMachine {
         static func < (a: Self, b: Self) -> Bool { (a.key, a.id) < (b.key, b.id) }
     }
 
-    /// The smallest items of a binary heap, in a time that does not depend on its size.
+    /// The `count` smallest items of a binary heap. The running time depends on `count`, not on the size of the heap.
     private func first(_ count: Int, of heap: [JobStore.Slot], by key: (Job) -> UInt64) -> [JobStore.Slot] {
         var candidates = MinimumHeap<Candidate>()
         func offer(_ position: Int) {
@@ -74,8 +76,9 @@ extension QueueMachine {
         return ["tube": .string(name), "total": JSONValue(total), "jobs": .array(jobs)]
     }
 
-    /// `{"id","tube","state",…}`. While the job exists: its state and last `failure`. Afterwards, if it was awaited:
-    /// `done` with its `result` or `resultBase64`, or `cancelled`. Otherwise nil.
+    /// `{"id","tube","state",…}`. For an existing job, the document has its state and last `failure`. For a deleted job
+    /// whose producer asked to keep the outcome, the state is `cancelled`, or `done` with `result` or `resultBase64`.
+    /// Nil for any other job.
     public func outcomeDocument(job id: UInt64) -> JSONValue? {
         if let slot = slot(of: id) {
             return [
@@ -94,12 +97,13 @@ extension QueueMachine {
 }
 
 extension JobFailure {
-    /// `{"exitCode","reason"}`, and `standardError` for those who may read the job's body: it often quotes the body.
+    /// `{"exitCode","reason"}`, plus `standardError` if `withOutput` is true. Pass true only for clients that may read
+    /// the job's body, because standard error often quotes the body.
     func document(withOutput: Bool) -> JSONValue {
-        var members: [JSONValue.Member] = [
-            .init("exitCode", exitCode.map { JSONValue(Int($0)) } ?? .null), .init("reason", .string(reason)),
-        ]
-        if withOutput { members.append(.init("standardError", .string(standardError))) }
+        var members: JSONMembers = .pairs([
+            "exitCode": exitCode.map { JSONValue(Int($0)) } ?? .null, "reason": .string(reason),
+        ])
+        if withOutput { members.text("standardError", standardError) }
         return .object(members)
     }
 }

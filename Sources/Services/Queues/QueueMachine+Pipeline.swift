@@ -1,5 +1,6 @@
-// Executes the pipelined commands of a connection as one command of the log. It stops at whatever needs a decision of the
-// connection's session, such as a reserve that must wait. So clients see the same as if each command went alone.
+// Executes the pipelined commands of a connection as one command of the replicated log. Execution stops at the first
+// command that the connection's session must handle itself, such as a reserve that has to wait. So a client sees the
+// same results as if each command had been proposed separately.
 import Model
 
 extension QueueMachine {
@@ -25,7 +26,7 @@ extension QueueMachine {
     private func wouldSucceed(_ command: QueueCommand) -> Bool {
         switch command {
         case .put(let jobs): refusal(of: jobs) == nil
-        // A very large job goes alone, or the reply could exceed the size of a frame.
+        // A very large job is reserved outside the pipeline; otherwise the reply could exceed the size of a frame.
         case .reserve(let tubes, _, _): hasReady(tubes) && !isNextLarge(tubes)
         case .delete(let id, let lease): isHeld(id, under: lease)
         case .release(let id, let lease, _, _), .bury(let id, let lease, _), .touch(let id, let lease):
@@ -36,7 +37,7 @@ extension QueueMachine {
         }
     }
 
-    /// With nil: whether the job exists and is not reserved.
+    /// Whether the job is reserved under this lease, or, if `lease` is nil, exists and is not reserved.
     private func isHeld(_ id: UInt64, under lease: UInt64?) -> Bool {
         slot(of: id).map { leases[$0]?.token == lease } ?? false
     }

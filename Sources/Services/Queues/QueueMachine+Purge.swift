@@ -1,17 +1,19 @@
-// Purging a tube. A tube may hold millions of jobs, and deleting each of them takes many times longer than a leader may
-// be silent. So a purge takes all waiting jobs away from their tube at once, whatever their number. From then on no
-// command and no snapshot knows them. Their memory is freed later, in small parts, whenever the driver finds the time.
+// Purging a tube. A tube may hold millions of jobs, and deleting each of them would block the leader for much longer
+// than the election timeout. So a purge only detaches the tube's heaps of ready, delayed and buried jobs, which is fast
+// for any number of jobs. From then on, commands and snapshots ignore those jobs. Their memory is freed later, in small
+// parts, whenever the driver finds the time.
 //
-// The replicated state does not depend on how many of the purged jobs are freed already: replicas may differ in that.
-// A job is a purged one if its tube no longer has it where the job's own position says.
+// The replicated state does not depend on how many of the purged jobs are freed already: replicas may differ in that. A
+// job counts as purged if its tube's heap no longer has it at the position that the job records.
 import Model
 
 /// The jobs of one purge whose memory is not free yet.
 struct PurgedJobs: Sendable {
     let tube: Int
-    /// The tube's `dedupe-window` when it was purged. It decides how long the keys of these jobs stay taken.
+    /// The tube's `dedupe-window` when it was purged. It decides how long the deduplication keys of these jobs stay
+    /// taken, that is, block new puts with the same key.
     let dedupeMilliseconds: UInt64
-    /// The items of the tube's heaps, each at the position that its job knows.
+    /// The items of the tube's heaps, each still at its job's `heapIndex`.
     var ready: [JobStore.Slot]
     var delayed: [JobStore.Slot]
     var buried: [JobStore.Slot]
@@ -71,10 +73,10 @@ extension QueueMachine {
         for id in failures.ids.filter({ slot(of: $0) == nil }) { failures.remove(id) }
     }
 
-    /// The waiting job with the latest put of all that have a key, if this key will stay taken. It is deleted at once:
-    /// its dedupe window ends after those of all other jobs of the purge, and so the tube exists for exactly as long as
-    /// any of their keys is taken. This looks at every job, but only in a tube with keys and a `dedupe-window`, and for
-    /// some nanoseconds each.
+    /// The tube's newest unreserved job with a deduplication key; nil if that key's dedupe window is already over. A
+    /// purge deletes this job at once, instead of freeing it later. Its window is the last of the purge to end, so it
+    /// keeps the tube in existence for exactly as long as any purged key is taken. The search visits every job, but
+    /// only in a tube with keys and a `dedupe-window`, and takes a few nanoseconds for each job.
     private func lastWindow(of tube: Int) -> JobStore.Slot? {
         guard let value = tubeTable[tube], value.settings.dedupeMilliseconds > 0, !value.keys.isEmpty else {
             return nil
@@ -92,7 +94,7 @@ extension QueueMachine {
 
     // MARK: Purged jobs whose memory is not free yet
 
-    /// The place of a job that exists.
+    /// The slot of a job; nil if the job does not exist or was purged.
     func slot(of id: UInt64) -> JobStore.Slot? {
         guard let slot = store.slot(of: id), !isPurged(slot) else { return nil }
         return slot
@@ -100,7 +102,8 @@ extension QueueMachine {
 
     func isPurged(_ slot: JobStore.Slot) -> Bool {
         guard purgedCount > 0 else { return false }
-        let (tube, position) = (Int(store[slot].tube), Int(store[slot].heapIndex))
+        let tube = Int(store[slot].tube)
+        let position = Int(store[slot].heapIndex)
         let isInTube =
             switch store[slot].state {
             case .ready: tubeTable[tube]?.ready.has(slot, at: position)

@@ -1,4 +1,6 @@
-// The queues' part of a snapshot of the replicated state.
+// The queues' part of a snapshot of the replicated state. The burial number and the vanish number are counters that
+// order the buried jobs and the emptied tubes. Log time is the replicated clock that advances only while there is a
+// leader; real time also advances without one.
 //
 //     version u8 · log time · next id · burial number · vanish number · totals
 //     tubes, by name: name · settings · pause · counters · vanish number · keys whose job is gone
@@ -73,7 +75,8 @@ extension QueueMachine {
         }
     }
 
-    /// Decodes the output of ``encode(into:)``. Throws on a state that no machine can reach.
+    /// Decodes the output of ``encode(into:)``. Throws if the data describes a state that no sequence of commands could
+    /// produce.
     public init(decoding reader: inout ByteReader) throws(WireError) {
         self.init()
         let at = reader.position

@@ -1,7 +1,9 @@
-// Transitions between the states of a job, expiry, and the life of tubes.
+// Transitions between the states of a job, expiry, and the creation and removal of tubes. Leases expire in *log time*,
+// a replicated clock that advances only while there is a leader. Delays, pauses and dedupe windows expire in *real
+// time*, which also advances without a leader.
 import Model
 
-/// What a leader stamps on an entry beside log time, from feature level 2 on.
+/// The times that the leader writes into each log entry in addition to log time, from feature level 2 on.
 public struct RealTimeStamp: Sendable, Hashable {
     /// See ``QueueMachine/realTime``.
     public var real: UInt64
@@ -112,7 +114,7 @@ extension QueueMachine {
         let tube = Int(store[slot].tube)
         store[slot].state = .reserved
         store[slot].deadline = logTime + store[slot].ttr
-        if measures.isOn { measures.reserved(store[slot], now: realTime) }
+        if metrics.isOn { metrics.reserved(store[slot], now: realTime) }
         store[slot].reserves &+= 1
         timers.insert(slot, in: &store)
         tubeTable[tube]?.reserved += 1
@@ -129,8 +131,8 @@ extension QueueMachine {
             kicks: job.kicks, body: Array(store.body(of: slot)))
     }
 
-    /// Puts a job back whose reservation ended without a delete or bury: ready, delayed (by `delay` or the tube's
-    /// backoff), or buried if it has used up its attempts. Returns false if the job was buried.
+    /// Puts a job back after its reservation ended without a delete or bury. The job becomes ready, or delayed (by
+    /// `delay` or the tube's backoff), or buried if it has used up its attempts. Returns false if the job was buried.
     mutating func retry(_ slot: JobStore.Slot, delay: UInt64, isFailure: Bool) -> Bool {
         let settings = tubeTable[Int(store[slot].tube)]?.settings ?? TubeSettings()
         if settings.maxAttempts > 0, store[slot].attempts >= settings.maxAttempts {
@@ -145,8 +147,8 @@ extension QueueMachine {
         return true
     }
 
-    /// Deletes a job. Its key stays taken until the tube's dedupe window ends. Callers then call ``vanishIfUnused(_:)``
-    /// for the tube. `result` is nil unless a worker has done the job.
+    /// Deletes a job. Its deduplication key stays taken until the tube's dedupe window ends. Callers then call
+    /// ``vanishIfUnused(_:)`` for the tube. `result` is nil unless a worker has done the job.
     mutating func remove(_ slot: JobStore.Slot, result: [UInt8]? = nil) {
         leave(slot)
         let tube = Int(store[slot].tube)
@@ -177,12 +179,13 @@ extension QueueMachine {
 
     // MARK: Time
 
-    /// How many delays end with one entry at feature level 2. After downtime millions may be due, and the node stands
-    /// still while it applies an entry. The leader writes further entries at once.
+    /// The maximum number of delayed jobs that become ready with one log entry, from feature level 2 on. After
+    /// downtime, millions may be due, and the node is blocked while it applies an entry. The leader writes further
+    /// entries at once for the remaining jobs.
     static let delaysAtOnce = 1_000
 
-    /// Advances log time to `now`, and real time to the stamp or else by as much. Ends the leases, delays, pauses and
-    /// dedupe windows that are due, each kind in the order of its deadlines.
+    /// Advances log time to `now`. Advances real time to `stamp`, or, without a stamp, by as much as log time. Ends the
+    /// leases, delays, pauses and dedupe windows that are due, each kind in the order of its deadlines.
     public mutating func expire(now: UInt64, stamp: RealTimeStamp? = nil) {
         let before = (log: logTime, real: realTime)
         logTime = max(logTime, min(now, QueueMachine.latestTime))
@@ -238,11 +241,12 @@ extension QueueMachine {
         }
     }
 
-    /// The latest log time up to `time` at which at most `limit` leases and delays have ended. The leader lets log time
-    /// advance no further with one entry: after a pause, for instance of a suspended machine, a great many may be due.
-    /// Those that end in the same millisecond end together.
+    /// The latest log time, no later than `time`, by which at most `limit` leases and delays expire. The leader
+    /// advances log time only this far with one entry, because after a long gap, such as a suspended machine, very many
+    /// may be due at once. Leases and delays that expire in the same millisecond are never split up, even if they
+    /// exceed `limit`.
     public func time(upTo time: UInt64, ending limit: Int) -> UInt64 {
-        // At feature level 2, delays have a limit of their own.
+        // From feature level 2 on, delays are not counted here, because ``delaysAtOnce`` limits them.
         let heaps = isAtLevel2 ? [timers] : [timers, delays]
         func isWithin(_ end: UInt64) -> Bool {
             heaps.reduce(0) { $0 + $1.count(upTo: limit + 1) { store[$0].deadline <= end } } <= limit
@@ -257,7 +261,8 @@ extension QueueMachine {
         return low
     }
 
-    /// The earliest log time at which ``expire(now:stamp:)`` would change something, if real time keeps pace with it.
+    /// The earliest log time at which ``expire(now:stamp:)`` would change something, assuming that real time advances
+    /// as fast as log time.
     public var nextDeadline: UInt64? {
         let lease = timers.first.map { store[$0].deadline }
         let real = min(
@@ -295,7 +300,7 @@ extension QueueMachine {
         readied.append(tube)
     }
 
-    /// Names, sorted, of the tubes in which a job became reservable since the last call and still is. The leader uses
+    /// The sorted names of the tubes that got a reservable job since the last call, and still have one. The leader uses
     /// them to serve waiting reserves.
     public mutating func takeReadied() -> [String] {
         var names: [String] = []
@@ -318,7 +323,8 @@ extension QueueMachine {
         tubes.contains { name in tubeIndex[name].map(isReservable) ?? false }
     }
 
-    /// Returns the tube of this name. Creates it if necessary, and revives it if it had vanished.
+    /// Returns the tube of this name. Creates it if necessary, and revives it if it had vanished (see
+    /// ``vanishIfUnused(_:)``).
     mutating func makeTube(_ name: String) -> Int {
         if let tube = tubeIndex[name] {
             if tubeTable[tube]?.vanished != 0 {
@@ -339,8 +345,8 @@ extension QueueMachine {
         return tube
     }
 
-    /// Marks a tube without jobs, keys, pause or settings as vanished. Its counters are kept until ``rememberedTubes``
-    /// more tubes have vanished after it.
+    /// Marks a tube without jobs, keys, pause or settings as vanished: clients no longer see it. Its counters are kept
+    /// until ``rememberedTubes`` more tubes have vanished after it.
     mutating func vanishIfUnused(_ tube: Int) {
         guard tubeTable[tube]?.jobs == 0, let value = tubeTable[tube], value.vanished == 0, !value.isInUse else {
             return

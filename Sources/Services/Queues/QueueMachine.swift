@@ -13,12 +13,13 @@
 //                         │ kick                       │
 //                         └─────────── BURIED ◀────────┘
 //
-// Source: beanstalkd 1.12 and its protocol.txt. The differences are additions: a lease token holds a reservation
+// Source: beanstalkd 1.12 and its protocol.txt. The differences are additions: a reservation belongs to a lease token
 // instead of a connection, a tube can limit attempts and sizes, and a put can carry a deduplication key.
 //
 // The leader stamps two times on each entry, so every replica expires the same jobs at the same entry. Leases use log
-// time, which stands still without a leader. Delays, pauses, ages and dedupe windows use real time, which does not. Below
-// feature level 2 the two are equal. `apply` never fails: the result of an invalid command is a refusal.
+// time, which stands still without a leader. Delays, pauses, ages and dedupe windows (how long a deduplication key
+// blocks further puts) use real time, which keeps advancing. Below feature level 2 the two are equal. `apply` never
+// fails: the result of an invalid command is a refusal.
 import Model
 import Wire
 
@@ -38,13 +39,15 @@ public struct QueueMachine: Sendable {
     var keyOfJob: [JobStore.Slot: String] = [:]
     /// Ids of the jobs that each holder has reserved. Holder 0 (anonymous) is not listed.
     var holders: [UInt64: Set<UInt64>] = [:]
-    /// The tubes of the holders that serve several. For the list of problems only, like ``Tube/waitBegan``.
+    /// The tubes from which each holder reserves, if there are several. Only the cluster's problem report uses this,
+    /// and snapshots do not store it.
     var tubesOfHolder: [UInt64: [String]] = [:]
     var tubeTable: [Tube?] = []
     /// Unused places in `tubeTable`.
     var freeTubes: [Int] = []
     var tubeIndex: [String: Int] = [:]
-    /// Cache of the tube that the last put used, because the next put often names the same tube. The tube exists.
+    /// Cache of the tube that the last put used, because the next put often names the same tube. The cache is cleared
+    /// when that tube vanishes.
     var recentTube: (name: String, index: Int)?
     /// Reserved jobs, ordered by the end of their lease.
     var timers = Heap<ByTimer>()
@@ -56,12 +59,13 @@ public struct QueueMachine: Sendable {
     var pauses: [PauseEnd] = []
     /// Dedupe windows that outlive their job, ordered by their end.
     var windows = MinimumHeap<WindowEnd>()
-    /// Emptied tubes, oldest first. An entry is stale if the tube's `vanished` number has changed since.
+    /// The tubes that have vanished, which means that they were emptied and only their counters are kept. Oldest first.
+    /// An entry is stale if the tube's `vanished` number has changed since.
     var vanishedTubes: [(number: UInt64, tube: Int)] = []
     var vanishedCount = 0
-    /// Number of the last tube that vanished.
+    /// The sequence number that was given to the tube that vanished last.
     var vanishNumber: UInt64 = 0
-    /// Number of the last burial. Orders the buried jobs.
+    /// The sequence number that was given to the job that was buried last. These numbers order the buried jobs.
     var burialNumber: UInt64 = 0
     /// Jobs that were purged and still take memory: see `QueueMachine+Purge.swift`.
     var purged: [PurgedJobs] = []
@@ -74,24 +78,25 @@ public struct QueueMachine: Sendable {
     public internal(set) var nextID: UInt64 = 1
     /// Log time of the last entry. Never decreases.
     public internal(set) var logTime: UInt64 = 0
-    /// Real time of the last entry: log time plus all the time that log time has missed. Never decreases.
+    /// Real time of the last entry: log time plus all the time during which log time stood still. Never decreases.
     public internal(set) var realTime: UInt64 = 0
     /// The leader's wall clock at ``realTime``, in milliseconds since 1970; 0 if unknown.
     public internal(set) var wallTime: UInt64 = 0
     /// Whether the rules of feature level 2 apply.
     public internal(set) var isAtLevel2 = false
-    /// The last lease token of feature level 2.
+    /// The last lease token that was issued. Used from feature level 2 on.
     var lastToken: UInt64 = 0
     public internal(set) var totals = Totals()
-    /// Not part of the replicated state.
-    public var measures = ReservationMeasures()
-    /// Nil unless somebody watches. No part of the replicated state.
+    /// Metrics about reservations. Not part of the replicated state.
+    public var metrics = ReservationMetrics()
+    /// The recent reservations; nil unless a client watches them. Not part of the replicated state.
     var record: ReservationRecord?
 
     struct Lease: Sendable, Hashable {
         var token: UInt64
         var holder: UInt64
-        /// Real time of the reservation, or of the snapshot that had it. For the list of problems only, like ``Tube/waitBegan``.
+        /// The real time of the reservation, or of the snapshot if the lease was loaded from one. Only the cluster's
+        /// problem report uses this, and snapshots do not store it.
         var began: UInt64
     }
 
@@ -109,7 +114,8 @@ public struct QueueMachine: Sendable {
         static func < (a: Self, b: Self) -> Bool { (a.until, a.id) < (b.until, b.id) }
     }
 
-    /// Counts over all tubes since the cluster was founded. Commands count only if they went through the log.
+    /// Counts over all tubes since the cluster was bootstrapped. The counts of commands include only those that went
+    /// through the replicated log.
     public struct Totals: Sendable, Hashable {
         public var urgent: UInt64 = 0
         public var ready: UInt64 = 0
@@ -218,7 +224,7 @@ public struct QueueMachine: Sendable {
 
     private mutating func putAwaited(_ job: NewJob, _ payload: [UInt8]?) -> QueueResult {
         let result = put([job], payload)
-        // Also for a duplicate: its producer waits for the earlier job.
+        // Mark the job even if the put was a duplicate: the producer then waits for the earlier job.
         if case .inserted(let jobs) = result, let slot = jobs.first.flatMap({ self.slot(of: $0.id) }) {
             store[slot].isAwaited = true
         }
@@ -299,7 +305,8 @@ public struct QueueMachine: Sendable {
             guard let slot = best else { break }
             bytes += Int(store[slot].body.count)
             if !jobs.isEmpty, bytes > QueueLimits.reserveBytes { break }
-            // A suspect is handed out alone, so that its worker can run it apart.
+            // A job that is suspected of crashing its workers is handed out alone, so that its worker can run it in
+            // isolation.
             let isAlone = isAtLevel2 && store[slot].isSuspect
             if isAlone, !jobs.isEmpty { break }
             leave(slot)
@@ -334,7 +341,8 @@ public struct QueueMachine: Sendable {
     private mutating func cancel(_ id: UInt64) -> QueueResult {
         totals.deletes += 1
         guard let slot = slot(of: id) else { return .notFound }
-        let (tube, isReserved) = (Int(store[slot].tube), store[slot].state == .reserved)
+        let tube = Int(store[slot].tube)
+        let isReserved = store[slot].state == .reserved
         tubeTable[tube]?.deletes += 1
         remove(slot)
         if isReserved { record?.explain(id, .lost) }
@@ -478,8 +486,9 @@ public struct QueueMachine: Sendable {
             leave(slot)
             record?.explain(id, .lost)
             if isAtLevel2 {
-                // Any one of several jobs may have killed the holder. None is blamed until it has become a suspect and
-                // had the chance to run apart. The counters already include this loss.
+                // If the holder had several jobs, any one of them may have crashed it, so the attempt does not count
+                // toward `max-attempts`. It does count once the job has lost so many workers before that it was
+                // reserved alone. `losses` already includes this loss.
                 if ids.count > 1, store[slot].losses <= Job.lossesOfSuspect { store[slot].forgiven &+= 1 }
                 failures.set(JobFailure(exitCode: nil, reason: "its worker was lost"), for: id, at: realTime)
             }

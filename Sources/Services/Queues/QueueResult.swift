@@ -5,7 +5,7 @@ import Wire
 /// Result for one job of a put.
 public struct InsertedJob: Sendable, Hashable {
     public var id: UInt64
-    /// True if the key was already taken: `id` is the earlier job's, and no job was added.
+    /// True if the deduplication key was already in use: `id` is the earlier job's, and no job was added.
     public var isDuplicate: Bool
 
     public init(id: UInt64, isDuplicate: Bool = false) {

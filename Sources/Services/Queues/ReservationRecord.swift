@@ -1,5 +1,5 @@
-// Who works on which job, for people who watch the queues. The record is no part of the replicated state: a node keeps it only
-// while somebody asks for it, and then pays some 100 ns for each reservation.
+// A record of which worker reserves which job, for users who watch the queues. The record is not part of the replicated
+// state: a node keeps it only while a client polls it, at a cost of about 100 ns for each reservation.
 import Model
 
 /// One reservation of a job, from the reserve to whatever ended it.
@@ -28,18 +28,18 @@ public struct Reservation: Sendable, Hashable {
     public func hash(into hasher: inout Hasher) { hasher.combine(job) }
 }
 
-/// The latest reservations that have ended, and those that go on.
+/// The most recently ended reservations, and those that are still open.
 struct ReservationRecord: Sendable {
     static let limit = 8_192
     static let openLimit = 65_536
 
     /// The time of the entry that is being applied, by the clock of this node.
     var now: MonotonicTime
-    /// Nobody has asked since: the record ends.
+    /// The record is discarded at this time, unless a client polls it again.
     var until: MonotonicTime
     private var open: [UInt64: Reservation] = [:]
     private var ended: [Reservation] = []
-    /// How many reservations have ended before the first of `ended`.
+    /// The number of ended reservations that have been dropped from the start of `ended`.
     private var forgotten: UInt64 = 0
 
     init(now: MonotonicTime, until: MonotonicTime) {
@@ -52,12 +52,12 @@ struct ReservationRecord: Sendable {
         open[job] = Reservation(job: job, tube: tube, holder: holder, bytes: bytes, began: now)
     }
 
-    /// The reservation is over. Unless ``explain(_:)`` follows, the job is done.
+    /// Records the end of a reservation as `done`. A following call of ``explain(_:_:)`` can set another outcome.
     mutating func end(_ job: UInt64) {
         guard var reservation = open.removeValue(forKey: job) else { return }
         reservation.end = (now, .done)
         ended.append(reservation)
-        // Remove in blocks: removing the first element of an array moves all others.
+        // Remove old reservations in batches, because each removal from the start of an array moves all other elements.
         if ended.count >= ReservationRecord.limit * 5 / 4 {
             let surplus = ended.count - ReservationRecord.limit
             ended.removeFirst(surplus)
@@ -65,7 +65,7 @@ struct ReservationRecord: Sendable {
         }
     }
 
-    /// Says how the reservation of this job ended, which ended last.
+    /// Sets the outcome of the reservation that ended last, if that reservation was for this job.
     mutating func explain(_ job: UInt64, _ how: Reservation.End) {
         if let last = ended.last, last.job == job { ended[ended.count - 1].end = (last.end?.at ?? now, how) }
     }
@@ -80,25 +80,26 @@ struct ReservationRecord: Sendable {
     }
 }
 
-/// What a reader gets of the record at one time.
+/// The part of the record that one poll returns.
 public struct ReservationExcerpt: Sendable {
     public var ended: [Reservation] = []
-    /// The oldest of the reservations that go on.
+    /// The oldest of the reservations that are still open.
     public var running: [Reservation] = []
-    /// Where the reader goes on.
+    /// The position to pass to the next read.
     public var next: UInt64 = 0
-    /// How many have ended since the last time and are forgotten already.
+    /// How many reservations ended since the last read but were already dropped from the record.
     public var missed: UInt64 = 0
 }
 
 extension QueueMachine {
-    /// The reservations after this number, and the record goes on until `until`.
+    /// Returns the reservations from position `number` on, and keeps recording until `until`.
     public mutating func watchReservations(after number: UInt64, limit: Int, now: MonotonicTime, until: MonotonicTime)
         -> ReservationExcerpt
     {
         if record == nil {
             record = ReservationRecord(now: now, until: until)
-            // Who begins to watch sees at once what is reserved, from now on.
+            // Start with the current reservations, so that a new watcher sees them at once. They count as beginning
+            // now.
             for (slot, lease) in leases {
                 let job = store[slot]
                 record?.begin(
@@ -110,7 +111,8 @@ extension QueueMachine {
         return record?.after(number, limit: limit) ?? ReservationExcerpt()
     }
 
-    /// The time of what is applied next, by the clock of this node. Only the record of reservations uses it.
+    /// Sets the time, by this node's clock, for the commands that are applied next. Only the record of reservations
+    /// uses the time. Discards the record if no client has polled it recently.
     public mutating func noteTime(_ now: MonotonicTime) {
         guard let until = record?.until else { return }
         if now > until { record = nil } else { record?.now = now }

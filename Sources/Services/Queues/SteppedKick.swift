@@ -1,4 +1,4 @@
-// Kicking takes time for each job, and nodes stand still while they apply a log entry. So a kick of many jobs goes
+// Kicking takes time for each job, and nodes are blocked while they apply a log entry. So a kick of many jobs goes
 // through the log in steps, between which other commands are served:
 //
 //     var kick = SteppedKick(tube: "t", count: 1_000_000)
@@ -26,7 +26,7 @@ public struct SteppedKick: Sendable {
 
     private let tube: String
     private var left: Int
-    /// Whether this kick is for buried jobs. Not known before the first look.
+    /// Whether this kick is for buried jobs rather than delayed ones. Nil until the first ``Step/look`` is done.
     private var isForBuried: Bool?
     /// Number of jobs kicked so far.
     public private(set) var total = 0
@@ -53,7 +53,8 @@ public struct SteppedKick: Sendable {
         if left <= 0 || count < SteppedKick.stepJobs {
             next = .end
         } else {
-            // After the last buried job, a further command would kick delayed ones.
+            // Check for buried jobs before each further step, because a kick command that finds none would kick delayed
+            // jobs.
             next = isForBuried == true ? .look : .kick(.kick(tube: tube, count: min(left, SteppedKick.stepJobs)))
         }
     }

@@ -14,7 +14,8 @@ struct Tube: Sendable {
     var urgent = 0
     /// Total size of all job bodies.
     var bytes: UInt64 = 0
-    /// Real time at which the pause ends; 0 if the tube is not paused.
+    /// Real time at which the pause ends; 0 if the tube is not paused. Real time is the replicated clock that also
+    /// advances while there is no leader.
     var pausedUntil: UInt64 = 0
     var pauseMilliseconds: UInt64 = 0
     var totalJobs: UInt64 = 0
@@ -22,24 +23,26 @@ struct Tube: Sendable {
     var pauses: UInt64 = 0
     /// Deduplication keys: a put with one of them returns the earlier job.
     var keys: [String: TakenKey] = [:]
-    /// Number of `keys` whose job is gone.
+    /// The number of `keys` that still block puts although their job has been deleted.
     var windows = 0
-    /// 0 while the tube exists. After the tube was emptied: a rising number that says which vanished tube to forget
-    /// first.
+    /// 0 while the tube exists. When the tube is emptied, it vanishes (only its counters are kept) and gets a sequence
+    /// number here. The vanished tube with the lowest number is forgotten first.
     var vanished: UInt64 = 0
     /// Whether ``QueueMachine/readied`` lists the tube.
     var isReadied = false
-    /// Real time at which a reservation or a pause last ended, or a job became ready after none was. For the list of problems only:
-    /// snapshots do not have it, so no command may depend on it.
+    /// The real time from which the tube's ready jobs count as waiting for a worker. It is reset when a reservation or
+    /// a pause ends, and when the tube gets its only ready job. Only the cluster's problem report uses it. Snapshots do
+    /// not store it, so no command may depend on it.
     var waitBegan: UInt64 = 0
-    /// Likewise: the real time at which a reservation last ended.
+    /// The real time at which a reservation last ended. Not in snapshots, like `waitBegan`.
     var lastServed: UInt64?
-    /// Likewise: when a worker that serves several tubes last became idle, and the tube of its last job.
+    /// When a worker that serves several tubes last became idle, and the tube of its last job. Not in snapshots.
     var workerFreed: (at: UInt64, tube: String)?
-    /// Likewise: how long the slowest of the recently finished jobs was reserved, in milliseconds.
+    /// How long the slowest of the recently finished jobs was reserved, in milliseconds. Not in snapshots.
     private(set) var longestRun: UInt64?
 
-    /// Fast limit check: a job up to this size fits whatever the tube holds. Nil if the tube limits its jobs or bytes.
+    /// The size limit of a job, if that is the only limit that a put must check. Nil if the tube also limits its number
+    /// of jobs or its total bytes.
     var plainJobSize: UInt64? { settings.maxJobs > 0 || settings.maxBytes > 0 ? nil : settings.jobSize }
 
     struct TakenKey: Sendable, Hashable {
@@ -52,7 +55,7 @@ struct Tube: Sendable {
 
     init(name: String) { self.name = name }
 
-    /// A long run is forgotten slowly: after 700 shorter ones, it counts half.
+    /// Updates `longestRun` for a finished job. The value decays: after about 700 shorter runs it has halved.
     mutating func noteFinished(after milliseconds: UInt64) {
         let fadingShift: UInt64 = 10
         longestRun = max(milliseconds, longestRun.map { $0 - $0 >> fadingShift } ?? 0)
@@ -62,7 +65,7 @@ struct Tube: Sendable {
     var waiting: Int { ready.count + delayed.count + buried.count }
     var jobs: Int { waiting + reserved }
 
-    /// Whether forgetting the tube would lose more than counters.
+    /// Whether the tube has state other than counters: jobs, a pause, deduplication keys or settings.
     var isInUse: Bool { jobs > 0 || pausedUntil != 0 || windows > 0 || !settings.isDefault }
 
     /// Forgets all jobs that are not reserved.

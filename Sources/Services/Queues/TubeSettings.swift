@@ -16,8 +16,8 @@ public struct TubeSettings: Sendable, Hashable {
     /// `backoff`: how long a job waits after its lease ended or it was released without a delay. Doubles with each
     /// further failure, up to an hour. 0: no wait.
     public var backoffMilliseconds: UInt64 = 0
-    /// `dedupe-window`: how long after a put its key stays taken, even if the job is gone. 0: only while the job
-    /// exists.
+    /// `dedupe-window`: how long after a put its deduplication key blocks further puts with that key, even if the job
+    /// is gone. 0: only while the job exists.
     public var dedupeMilliseconds: UInt64 = 0
 
     public static let names = ["max-attempts", "max-jobs", "max-bytes", "job-size", "backoff", "dedupe-window"]

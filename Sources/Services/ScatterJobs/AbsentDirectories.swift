@@ -1,25 +1,28 @@
-// A node that has run shards in a job's directory, and now refuses it, has probably just booted. It is asked again for a while.
+// Tracks nodes on which a job's shared directory (`--here`) has gone missing: the node has run shards in that directory
+// before, but now refuses the job's pods. Such a node has probably just rebooted and not mounted the directory yet. So
+// its refused pods are recreated every `interval`, for up to `timeout`.
 import Model
 import Scheduling
 
 struct AbsentDirectories: Sendable {
-    static let patience: TimeSpan = .seconds(600)
+    static let timeout: TimeSpan = .seconds(600)
     static let interval: TimeSpan = .seconds(3)
 
     private struct Absence {
         var since: MonotonicTime
-        /// When each of the refused pods was first seen, by its uid.
+        /// When each refused pod was first seen, by its uid.
         var pods: [UInt64: MonotonicTime] = [:]
     }
 
-    /// By job and node.
+    /// The nodes that lack the directory, by job id and node.
     private var absences: [String: [NodeID: Absence]] = [:]
 
     mutating func forget(allBut running: some Collection<String>) {
         absences = absences.filter { running.contains($0.key) }
     }
 
-    /// Returns whether the job waits for such a node, and the uids of the refused pods that are to be made again.
+    /// Returns whether the job still waits for a node to get its directory back, and the uids of the refused pods to
+    /// recreate.
     mutating func review(_ job: LeafCensus.Job, _ nodes: [ScatterNode], now: MonotonicTime)
         -> (isAwaited: Bool, due: [UInt64])
     {
@@ -36,7 +39,7 @@ struct AbsentDirectories: Sendable {
                 since: earlier?.since ?? now, pods: Dictionary(refused.map { ($0, earlier?.pods[$0] ?? now) }) { $1 })
         }
         absences[job.record.id] = current.isEmpty ? nil : current
-        let awaited: [Absence] = current.values.filter { now - $0.since < AbsentDirectories.patience }
+        let awaited: [Absence] = current.values.filter { now - $0.since < AbsentDirectories.timeout }
         let due: [UInt64] = awaited.flatMap { $0.pods.filter { now - $0.value >= AbsentDirectories.interval }.keys }
         return (!awaited.isEmpty, due)
     }

@@ -1,11 +1,13 @@
-// The index of one credential's cached results: from a key to the shards that had it. A node fills it from the jobs' blobs of keys, each
-// of which it reads once. An entry proves nothing: the records decide at each lookup whether its result may be reused.
+// The index of one credential's cached results: it maps a cache key to the shards that had that key. A node fills the
+// index from the blobs (stored files) in which each job lists the keys of its shards, and reads each blob once. An
+// entry is only a hint: at each lookup, the jobs' records decide whether the result may be reused. The *peers* of a
+// lookup are the jobs whose results it may reuse.
 //
 //     a blob of keys:  version u8 | run | first shard | (shard | key)*
 import Model
 import Wire
 
-/// A SHA-256 hash, in less memory than a ``ContentDigest``.
+/// A cache key: a SHA-256 hash that takes less memory than a ``ContentDigest``.
 public struct CacheKey: Hashable, Sendable {
     private var words = SIMD4<UInt64>()
 
@@ -15,7 +17,7 @@ public struct CacheKey: Hashable, Sendable {
         }
     }
 
-    /// The key of a shard that has so many equal ones before it in its job.
+    /// The key for a repeated shard, where `number` is how many earlier shards of the same job have an equal key.
     public func replicate(_ number: Int) -> CacheKey {
         var key: CacheKey = self
         key.words[0] &+= UInt64(number)
@@ -34,13 +36,13 @@ extension CacheKey: TaggedValue {
 public struct CacheIndex: Sendable {
     /// Where a result is stored.
     public struct Place: Equatable, Sendable {
-        /// The position of its job among the peers.
+        /// The index in `peers` of the job that has the result.
         public let peer: Int
         public let batch: Int
         public let shard: Int
     }
 
-    /// One blob of keys. No job has two equal ones.
+    /// Identifies one blob of keys. A job never has two such blobs with the same digest.
     private struct List: Hashable {
         let job: UInt64
         let digest: ContentDigest
@@ -49,14 +51,15 @@ public struct CacheIndex: Sendable {
     private struct Entry {
         let list: Int32
         let shard: Int32
-        /// The entry before it with the same key, or -1.
+        /// The index of the previous entry with the same key, or -1.
         let previous: Int32
     }
 
     private static let version: UInt8 = 1
-    /// No older job is searched once the newer ones have so many keys.
+    /// Older jobs are not indexed once the newer jobs have this many keys in total.
     private static let keyLimit: Int = 2 * ScatterGatherSpec.shardLimit
-    /// An older copy serves if a newer one is lost.
+    /// The most locations that a lookup returns for one key. A second, older result serves as a fallback in case the
+    /// newest one is lost.
     private static let placeLimit: Int = 2
 
     private var lists: [List: Int32] = [:]
@@ -65,14 +68,16 @@ public struct CacheIndex: Sendable {
 
     public init() {}
 
-    /// An estimate of its memory.
+    /// An estimate of the memory that the index uses.
     public var bytes: Int {
         2 * latest.count * MemoryLayout<CacheKey>.stride + entries.count * MemoryLayout<Entry>.stride
     }
-    /// Entries are never removed, so the index is begun again then.
+    /// Whether the index must be rebuilt from scratch. That is the only way to shrink it, because entries are never
+    /// removed.
     public var isFull: Bool { entries.count > 2 * CacheIndex.keyLimit }
 
-    /// The run and the first shard make the blob unique within its job.
+    /// Encodes a blob of keys. `run` (the job's number of retries) and `firstShard` are included so that no two blobs
+    /// of a job are equal.
     public static func encode(_ keys: some Sequence<(shard: Int, key: CacheKey)>, run: Int, firstShard: Int) -> [UInt8]
     {
         var writer = ByteWriter()
@@ -87,7 +92,7 @@ public struct CacheIndex: Sendable {
     }
 
     public static func decode(_ bytes: [UInt8]) throws(WireError) -> [(shard: Int, key: CacheKey)] {
-        var reader: ByteReader = ByteReader(bytes)
+        var reader = ByteReader(bytes)
         var keys: [(Int, CacheKey)] = []
         guard try reader.u8() == version else { throw .invalid(at: 0, what: "version of keys") }
         _ = (try reader.varint(), try reader.varint())
@@ -98,7 +103,7 @@ public struct CacheIndex: Sendable {
     }
 
     /// The blobs of keys that the index lacks, those of the newest job first.
-    /// - Parameter peers: oldest first, as for all lookups.
+    /// - Parameter peers: the jobs whose results may be reused, oldest first.
     public func missing(of peers: [ScatterJob]) -> [(peer: Int, blob: Blob)] {
         var missing: [(peer: Int, blob: Blob)] = []
         var keys: Int = 0
@@ -113,9 +118,9 @@ public struct CacheIndex: Sendable {
     }
 
     public mutating func add(_ keys: [(shard: Int, key: CacheKey)], from blob: Blob, of job: UInt64) {
-        let list: List = List(job: job, digest: blob.digest)
+        let list = List(job: job, digest: blob.digest)
         guard lists[list] == nil else { return }
-        let number: Int32 = Int32(lists.count)
+        let number = Int32(lists.count)
         lists[list] = number
         for (shard, key) in keys {
             let previous: Int32 = latest.updateValue(Int32(entries.count), forKey: key) ?? -1
@@ -123,7 +128,8 @@ public struct CacheIndex: Sendable {
         }
     }
 
-    /// For each list, the peer that has it at present, or -1.
+    /// For each indexed blob of keys, the position in `peers` of the job that it belongs to. The value is -1 if no peer
+    /// still has the blob.
     private func owners(among peers: [ScatterJob]) -> [Int] {
         var owners: [Int] = Array(repeating: -1, count: lists.count)
         for peer in peers.indices {
@@ -169,7 +175,7 @@ public struct CacheIndex: Sendable {
         }
     }
 
-    /// Whether one of the peers had a shard with one of the keys, whatever became of it.
+    /// Whether one of the peers had a shard with one of the keys, whether or not that shard has a usable result.
     public func knowsAny(of keys: [CacheKey], among peers: [ScatterJob]) -> Bool {
         let owners: [Int] = owners(among: peers)
         var isKnown: Bool = false
@@ -177,15 +183,17 @@ public struct CacheIndex: Sendable {
         return isKnown
     }
 
-    /// The shards of the peers that have one of the keys, or whose keys the index lacks.
+    /// For each peer, the shards whose results a job with `refresh` replaces: those that have one of `keys`. Shards
+    /// whose keys are not in the index are included too, because they might have one.
     public func superseded(by keys: [CacheKey], among peers: [ScatterJob]) -> [SupersededResults] {
         let owners: [Int] = owners(among: peers)
         var shards: [[Int]] = Array(repeating: [], count: peers.count)
         for key in keys { visit(key, owners: owners) { shards[$0].append($1) } }
-        // A command has room for only so many ranges.
+        // Limit the number of ranges so that they fit into one command. If a job has too many ranges, they are replaced
+        // by one range that covers them all.
         var room: Int = ScatterGatherSpec.shardLimit / 10
         return zip(peers, shards).reversed().map { peer, shards in
-            var found: SupersededResults = SupersededResults()
+            var found = SupersededResults()
             found.job = peer.key
             found.run = peer.run
             found.shards = ShardSet(shards)
@@ -203,7 +211,8 @@ public struct CacheIndex: Sendable {
 }
 
 extension ScatterJob {
-    /// The successful shards whose results are there and can be trusted, in their order.
+    /// The ranges of successful shards whose results are still stored and can be trusted, in ascending order, each with
+    /// the index of its result batch.
     fileprivate var storedResults: [(shards: Range<Int>, batch: Int)] {
         guard hasTrustedAnswers else { return [] }
         return results.indices.filter { !results[$0].blobs.contains(where: \.isReleased) }

@@ -1,12 +1,13 @@
-// What one node must do so that its content store matches the replicated jobs: fetch the copies that it has lost, pass on
-// blobs that have too few copies, and remove what no job needs.
+// What one node must do so that its content store matches the replicated records of the jobs. The store holds job data
+// as files called blobs, and a record lists the nodes that hold each blob. The node fetches the blobs that it has lost,
+// copies blobs that have too few holders to other nodes (a *repair*), and removes what no job needs.
 import Model
 
 public struct ContentPlan: Sendable {
     /// A file that the node has.
     public struct Stored: Sendable {
         public var size: Int
-        /// Written so long ago that no commit can still be on its way.
+        /// Whether the file is so old that no command that adds it to a job's record can still be on its way.
         public var isOld: Bool
 
         public init(size: Int, isOld: Bool) { (self.size, self.isOld) = (size, isOld) }
@@ -15,11 +16,11 @@ public struct ContentPlan: Sendable {
     public struct Repair: Sendable {
         public var job: String
         public var blob: Blob
-        /// The holders that count, and how many more are needed.
+        /// The holders that are up and keep their copies, and the number of additional copies that are needed.
         public var holders: [NodeID]
         public var missing: Int
 
-        /// The blob with its new holders. Those that are down stay listed, in case they return.
+        /// The blob with its new holders. Holders that are down stay listed, in case they return.
         public func repaired(adding added: [NodeID]) -> Blob {
             let all = holders + added + blob.holders.filter { !holders.contains($0) && !added.contains($0) }
             return Blob(
@@ -27,12 +28,13 @@ public struct ContentPlan: Sendable {
         }
     }
 
-    /// Blobs of which this node is a holder without having them.
+    /// The blobs that list this node as a holder, but are missing from its store.
     public private(set) var fetches: [(job: String, blob: Blob)] = []
     public private(set) var repairs: [Repair] = []
-    /// File names by the key of their job.
+    /// The names of the files to delete, grouped by the key of their job.
     public private(set) var removals: [(key: UInt64, names: [String])] = []
-    /// The keys of the jobs whose next plan may differ although nothing has changed.
+    /// The keys (unique numbers) of the jobs that must be examined again in the next plan, even if their records do not
+    /// change.
     public private(set) var unsettled: Set<UInt64> = []
 
     /// How many copies a job's data needs in a cluster of `members` nodes.
@@ -42,15 +44,16 @@ public struct ContentPlan: Sendable {
 
     /// - Parameters:
     ///   - stored: the node's files, by the key of their job and their name.
-    ///   - known: keys of jobs that this node has seen in the state. Others may be too new for it to know.
+    ///   - known: the keys of all jobs that this node has seen in the replicated state. Files with another key may
+    ///     belong to a new job that this node has not heard of yet, so they are removed only when they are old.
     ///   - living: the nodes that are up, or have not been down for long.
     ///   - leaving: the nodes that give up their copies.
-    ///   - scope: the keys of the only jobs to look at, and of all that `stored` has; nil for all.
+    ///   - scope: the keys of the jobs to examine, which must include every key in `stored`; nil for all jobs.
     public init(
         node: NodeID, jobs: ScatterJobMachine, stored: [UInt64: [String: Stored]], known: Set<UInt64>,
         living: Set<NodeID>, leaving: Set<NodeID> = [], members: Int, scope: Set<UInt64>? = nil
     ) {
-        let stores: Stores = Stores(living: living, counting: living.subtracting(leaving), members: members)
+        let stores = Stores(living: living, counting: living.subtracting(leaving), members: members)
         var unknown = stored
         for job in scope?.sorted().compactMap(jobs.job(withKey:)) ?? jobs.jobs {
             let planned: Int = fetches.count + repairs.count
@@ -64,7 +67,7 @@ public struct ContentPlan: Sendable {
                     examine(blob, of: job, isHere: files[name] != nil, node, stores)
                 }
             }
-            // A running job may yet commit what it has stored, and so may a retry.
+            // Keep files that the record does not name yet, because a running job or a retry may still commit them.
             let useless = files.filter { name, file in
                 !needed.contains(name)
                     && (released.contains(name) || file.isOld && job.state.isTerminal || job.isAbandoned)
@@ -96,7 +99,8 @@ public struct ContentPlan: Sendable {
         var holders: [NodeID] = sources.filter(stores.counting.contains)
         var wanted: Int = ContentPlan.copies(of: job.spec, members: stores.members)
         if sources.count > holders.count { wanted = min(wanted, stores.counting.count) }
-        // One node acts: the first holder, or anyone with the file if the holders are gone, as after a recovery.
+        // Only one node repairs a blob: its first live holder. If all holders are gone, as after a recovery, any node
+        // that has the file does so.
         guard holders.count < wanted, holders.first ?? sources.first ?? node == node else { return }
         if holders.isEmpty, stores.counting.contains(node) { holders = [node] }
         repairs.append(Repair(job: job.id, blob: blob, holders: holders, missing: wanted - holders.count))

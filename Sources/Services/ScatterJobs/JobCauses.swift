@@ -1,6 +1,8 @@
-// The causes in a job's record and commands. Older releases cannot read a field that they do not know, so causes stay out of the log
-// below their feature level, and reach a follower of the job beside its record. The same holds for the other explanations of
-// that level: stopped attempts, unfit nodes, and a setup's output.
+// Keeps the causes (machine-readable reasons for failures and waits) in a job's record and commands compatible with
+// older releases, which cannot decode a field that they do not know. While the cluster is below the feature level of
+// causes, they are removed from commands. A client that follows a job gets the record without causes, and the causes
+// separately as JSON. The other fields of that feature level are treated in the same way: stopped attempts, unfit
+// nodes, and the output of a failed setup command. A follower gets the job's provenance separately too.
 import Model
 import Wire
 
@@ -11,10 +13,12 @@ extension Cause: TaggedValue {
 }
 
 extension RootStatus {
-    /// For a job's document, as far as there are any.
-    var explanations: [JSONValue.Member] {
-        (stoppedAttempts == .absent ? [] : [.init("stoppedAttempts", stoppedAttempts.document)])
-            + (unfitNodes.isEmpty ? [] : [.init("unfitNodes", .array(unfitNodes.map(\.document)))])
+    /// The members `stoppedAttempts` and `unfitNodes` of a job's JSON document, each omitted if it is empty.
+    var explanations: JSONMembers {
+        var members = JSONMembers()
+        if stoppedAttempts != .absent { members.value("stoppedAttempts", stoppedAttempts.document) }
+        members.items("unfitNodes", unfitNodes.map(\.document))
+        return members
     }
 
     /// Why the root cannot store or fetch data at present; empty if it can.
@@ -40,7 +44,7 @@ extension JobEnd {
 }
 
 extension ScatterJobCommand {
-    /// Nil if the command has none.
+    /// The command without causes and the other fields of their feature level; nil if the command has none of these.
     public var withoutCauses: ScatterJobCommand? {
         var hadCause: Bool = false
         func remove(_ cause: inout Cause?) { if cause.take() != nil { hadCause = true } }
@@ -50,7 +54,8 @@ extension ScatterJobCommand {
             remove(&commit.status.waitingCause)
             commit.failures.changeCauses(remove)
             hadCause = hadCause || commit.status.stoppedAttempts != .absent || !commit.status.unfitNodes.isEmpty
-            (commit.status.stoppedAttempts, commit.status.unfitNodes) = (.absent, [])
+            commit.status.stoppedAttempts = .absent
+            commit.status.unfitNodes = []
             hadCause = hadCause || commit.status.directShards != 0
             commit.status.directShards = 0
             plain.action = .commit(commit)
@@ -66,7 +71,7 @@ extension ScatterJobCommand {
 }
 
 extension ScatterJob {
-    /// Visits the places for causes, always in the same order.
+    /// Calls `change` for every field of the job that can hold a cause, always in the same order.
     fileprivate mutating func changeCauses(_ change: (inout Cause?) -> Void) {
         change(&status.waitingCause)
         failures.changeCauses(change)
@@ -75,34 +80,44 @@ extension ScatterJob {
 }
 
 extension ScatterJobUpdate {
-    /// A node's answer to a follower. The member `causes` also tells it that its commands may have some.
+    /// A node's answer to a client that follows the job. The presence of the member `causes` also tells the client that
+    /// its commands may contain causes.
     public func document(withCauses: Bool) -> JSONValue {
         var plain: ScatterJobUpdate = self
         var causes: [JSONValue] = []
         plain.job.changeCauses { causes.append(JSONValue($0.take()?.name)) }
-        (plain.job.status.stoppedAttempts, plain.job.status.unfitNodes) = (.absent, [])
+        let references: String = plain.job.removeReferenceFields()
+        plain.job.status.stoppedAttempts = .absent
+        plain.job.status.unfitNodes = []
         plain.job.status.directShards = 0
         plain.job.end.setupOutput = ""
         plain.job.cacheDifference = ""
-        var members: [JSONValue.Member] = [.init("update", .string(Base64.encode(plain.encoded)))]
-        if withCauses { members.append(.init("causes", .array(causes))) }
+        plain.job.provenance = nil
+        if let error = job.provenance?.labelledError, !error.isEmpty { plain.job.end.failure?.error = error }
+        var members: JSONMembers = .pairs(["update": .string(Base64.encode(plain.encoded))])
+        if withCauses { members.value("causes", .array(causes)) }
+        members.text("references", unlessEmpty: references)
         members += job.status.explanations
-        if !job.end.setupOutput.isEmpty { members.append(.init("setupOutput", .string(job.end.setupOutput))) }
-        if !job.cacheDifference.isEmpty { members.append(.init("cacheDifference", .string(job.cacheDifference))) }
+        members.text("setupOutput", unlessEmpty: job.end.setupOutput)
+        members.text("cacheDifference", unlessEmpty: job.cacheDifference)
+        members.text("provenance", job.provenance.map { Base64.encode($0.encoded) })
         return .object(members)
     }
 
-    /// Nil if the record cannot be read.
+    /// Decodes a node's answer to a client that follows the job. Nil if the record cannot be read.
     public init?(document: JSONValue) {
         guard let bytes = document["update"]?.stringValue.flatMap({ Base64.decode($0) }),
             let update = try? ScatterJobUpdate(encoded: bytes)
         else { return nil }
         self = update
+        guard job.restoreReferenceFields(document["references"]?.stringValue) else { return nil }
         var causes: ArraySlice<JSONValue> = (document["causes"]?.arrayValue ?? [])[...]
         job.changeCauses { $0 = Cause(document: causes.popFirst()) }
         job.status.stoppedAttempts = StoppedAttempts(document: document["stoppedAttempts"])
         job.status.unfitNodes = document["unfitNodes"]?.arrayValue?.map(UnfitNode.init(document:)) ?? []
         job.end.setupOutput = document["setupOutput"]?.stringValue ?? ""
         job.cacheDifference = document["cacheDifference"]?.stringValue ?? ""
+        let provenance: [UInt8]? = document["provenance"]?.stringValue.flatMap { Base64.decode($0) }
+        job.provenance = provenance.flatMap { try? JobProvenance(encoded: $0) }
     }
 }

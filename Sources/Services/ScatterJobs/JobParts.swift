@@ -1,4 +1,5 @@
-// What the replicated record of a job says about its data. The bytes themselves are in the content store.
+// The parts of a job's replicated record that describe its data. The data itself is in the content store, a directory
+// of files on each node.
 import Model
 import Wire
 
@@ -11,11 +12,16 @@ public struct Blob: TaggedRecord, Hashable, Sendable {
 
     public var digest: ContentDigest
     public var size: Int
-    /// Empty once the blob has been released to make room.
+    /// The nodes that store the blob. Empty once the blob has been released (deleted to free disk space).
     public var holders: [NodeID]
+    /// 0 for a blob that holds its data. Otherwise the blob is a part of an archive that only lists references to
+    /// files, and this is the size of these files as a tar archive.
+    public var resolvedBytes: Int = 0
 
     public init(digest: ContentDigest, size: Int, holders: [NodeID]) {
-        (self.digest, self.size, self.holders) = (digest, size, holders)
+        self.digest = digest
+        self.size = size
+        self.holders = holders
     }
 
     public var isReleased: Bool { holders.isEmpty }
@@ -27,6 +33,7 @@ public struct Blob: TaggedRecord, Hashable, Sendable {
         field(1, &digest)
         field(2, &size)
         field(3, &holders)
+        field(4, &resolvedBytes)
     }
 }
 
@@ -38,7 +45,7 @@ extension ScatterJob {
     }
 }
 
-/// A stretch of a blob.
+/// A byte range of a blob.
 public struct BlobPart: TaggedRecord, Hashable, Sendable {
     public var blob: Blob
     public var offset: Int
@@ -73,15 +80,17 @@ extension ContentDigest: TaggedValue {
     }
 }
 
-/// A stretch of the input, with the boundaries of the shards that were cut while it was read. Each segment begins
-/// where the one before ends.
+/// A consecutive part of the job's input, stored as one blob, with the boundaries of the shards that end in it. Each
+/// segment begins where the previous segment ends.
 public struct InputSegment: TaggedRecord, Sendable {
     public var blob = Blob.absent
     /// The number of input bytes, and of shards, up to the end of this segment.
     public var endByte = 0
     public var endShard = 0
-    /// Where the last of those shards ends. Bytes behind it belong to later shards.
+    /// The input offset at which the last of those shards ends. Bytes after this offset belong to later shards.
     public var cutByte = 0
+    /// If these shards are references: the nodes that store most of the data of each large shard.
+    public var homes: [ShardHome] = []
 
     public init() {}
     public static var absent: InputSegment { InputSegment() }
@@ -91,6 +100,7 @@ public struct InputSegment: TaggedRecord, Sendable {
         field(2, &endByte)
         field(3, &endShard)
         field(4, &cutByte)
+        field(5, &homes)
     }
 }
 
@@ -101,12 +111,13 @@ public struct ResultBatch: TaggedRecord, Sendable {
     public var failed = ShardSet()
     public var timedOut = ShardSet()
     public var outputBytes = 0
-    /// Some shard left more than its standard output: standard error, files, or a failure.
+    /// Whether any shard of the batch has more than standard output: standard error, files, or a failure.
     public var hasNotes = false
     /// How many of the results came from the cache.
     public var reused: Int = 0
-    /// Above 0, the first blob only refers to the results, and has this size once they are filled in. The further blobs are then
-    /// among ``ScatterJob/referred``.
+    /// 0 for a batch that holds its results itself. Otherwise the first blob holds references to cached results, which
+    /// a node replaces with those results when the blob is read, and this is the blob's size after that replacement.
+    /// The other blobs of such a batch are also listed in ``ScatterJob/referred``.
     public var resolvedBytes: Int = 0
 
     public init() {}
@@ -123,7 +134,7 @@ public struct ResultBatch: TaggedRecord, Sendable {
         field(111, &resolvedBytes)
     }
 
-    /// The batch as a reader gets it from its node.
+    /// The batch as a reader sees it, after the node has resolved its references to cached results.
     var asRead: ResultBatch {
         guard resolvedBytes > 0, !blobs.isEmpty else { return self }
         var plain: ResultBatch = self
@@ -138,7 +149,7 @@ public struct GatherNodeShare: TaggedRecord, Hashable, Sendable {
     public static let limit = 1_000
 
     public var node: String
-    /// Shards that it has finished.
+    /// The number of shards that the node has finished.
     public var done: Int
     public var running: Int
 
@@ -175,15 +186,19 @@ public struct RootStatus: TaggedRecord, Sendable {
     public var hedged = 0
     /// Why the root cannot store or fetch data at present.
     public var waiting = ""
-    /// Nil from older releases, and below feature level 4. Rules use ``waits``.
+    /// The machine-readable form of `waiting`. It is nil if the root is of an older release or the cluster is below
+    /// feature level 4, so use ``waits`` to make decisions.
     public var waitingCause: Cause?
     public var nodes: [GatherNodeShare] = []
-    /// If their node falls silent, the leader spares these leaves, and the next root waits for these shards.
+    /// The shards that have run for a while. If the node of such a shard stops responding, the leader keeps the pod of
+    /// its leaf. A new root waits for these shards instead of starting them again.
     public var runningShards: [RunningShard] = []
-    /// From feature level 4.
+    /// For a job in a shared directory: the attempts that were stopped because their leaf was lost. Set from feature
+    /// level 4 on.
     public var stoppedAttempts: StoppedAttempts = .absent
     public var unfitNodes: [UnfitNode] = []
-    /// How many shards that are not in the record have lately needed leaves at a time.
+    /// The recent peak number of unfinished direct shards, which clients send straight to the root instead of storing
+    /// them. The job's record does not list these shards, so this number tells the leader that they need leaves.
     public var directShards: Int = 0
 
     public init() {}
@@ -213,7 +228,8 @@ public struct JobEnd: TaggedRecord, Sendable {
     public var failure: GatherFailure?
     /// Shards that the deadline cut off, and that therefore have no stored result.
     public var unfinished: [GatherFailure] = []
-    /// The end of a failed setup's standard output, from feature level 4. It is as private as a result, so no document has it.
+    /// The last part of the standard output of a failed setup command, from feature level 4 on. Like a result, this
+    /// output may be confidential, so the job's public JSON document omits it.
     public var setupOutput: String = ""
 
     public init(_ state: GatherState, because reason: String? = nil, cause: Cause? = nil) {

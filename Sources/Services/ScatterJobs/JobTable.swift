@@ -1,9 +1,11 @@
-// The records of all jobs. Other threads get copies of the table many times a second, so a copy shares each record with the original
-// until that changes. That also tells cheaply which records differ between two copies.
+// The records of all jobs. Other threads get copies of the table many times a second, so records are copy-on-write: two
+// tables share a record until one of them changes it. Comparing the references also shows cheaply which records differ
+// between two tables.
 import Model
 
 struct JobTable: Sendable {
-    /// Sendable, because it is changed only while one table has it.
+    /// A shared record. It is safe to send between threads, because it is mutated only while a single table refers to
+    /// it.
     private final class Box: @unchecked Sendable {
         var job: ScatterJob
 
@@ -12,18 +14,19 @@ struct JobTable: Sendable {
 
     private final class Version: Sendable {}
 
-    /// Copies share it until one of them changes.
+    /// An identity that copies of the table share until one of them changes.
     private var version: Version = Version()
     private var boxes: [String: Box] = [:]
     private var ids: [UInt64: String] = [:]
-    /// By the key of a source, the ids of the jobs that name it.
+    /// Maps the key of a source (a job whose results other jobs read) to the ids of the jobs that read it.
     private(set) var consumers: [UInt64: Set<String>] = [:]
 
     var count: Int { boxes.count }
     subscript(id: String) -> ScatterJob? { boxes[id]?.job }
     func id(ofKey key: UInt64) -> String? { ids[key] }
 
-    /// In no particular order. Unlike a loop over the records, it copies only what `transform` returns.
+    /// Maps the records in no particular order. Unlike a loop over the records, this copies only what `transform`
+    /// returns.
     func compactMap<Value>(_ transform: (borrowing ScatterJob) -> Value?) -> [Value] {
         boxes.values.compactMap { transform($0.job) }
     }
@@ -50,7 +53,8 @@ struct JobTable: Sendable {
         return job
     }
 
-    /// Nil if there is no such job. Its id, its key and those of its sources must stay.
+    /// Edits a job in place, or returns nil if there is no such job. `edit` must not change the job's id, its key or
+    /// the keys of its sources.
     mutating func edit<Value>(_ id: String, _ edit: (inout ScatterJob) -> Value) -> Value? {
         guard let at = boxes.index(forKey: id) else { return nil }
         noteChange()

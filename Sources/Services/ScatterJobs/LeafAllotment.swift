@@ -1,15 +1,18 @@
-// Which job should have how many leaves on which node. Slots are dealt one leaf at a time to the credential that has the fewest,
-// and to its job that has the fewest, until the slots, the room or the work run out (max-min fairness).
+// Decides how many leaves each job should have on each node. A slot is a node's capacity for one running shard. Leaves
+// are allotted one at a time, with max-min fairness: each goes to the credential (the submitter) that has the fewest
+// slots so far, and there to the job with the fewest slots. This stops when the slots, the memory and devices, or the
+// work run out.
 //
-// The leader creates the leaves that are missing. A leaf beyond its job's share stays, and takes turns on the cores, until
-// something else needs its room. Then its node dismisses it between two shards.
+// The leader creates the leaves that are missing. A leaf beyond its job's share stays, and takes turns on the cores,
+// until another pod needs its resources. Its node then dismisses the leaf between two shards.
 import Model
 import Scheduling
 
 /// How many leaves of a job a node keeps.
 public struct LeafLimit: Hashable, Sendable {
     public var count: Int
-    /// The job is to lose all its leaves, so each must have had a turn.
+    /// Whether the job is to lose all its leaves in the cluster, so that another job gets a turn. If so, a leaf is
+    /// dismissed only after it has had time to run shards.
     public var endsTurn: Bool
 
     public init(count: Int, endsTurn: Bool) { (self.count, self.endsTurn) = (count, endsTurn) }
@@ -17,7 +20,7 @@ public struct LeafLimit: Hashable, Sendable {
 
 public struct LeafAllotment {
     struct Share {
-        /// The job may have pods.
+        /// Whether the pod limits allow the job to have pods.
         var isAdmitted = false
         /// The node of each leaf to create; nil leaves the choice to the scheduler.
         var new: [String?] = []
@@ -25,21 +28,23 @@ public struct LeafAllotment {
         fileprivate var leaves: [Int: Int] = [:]
         fileprivate var total = 0
         fileprivate var slots = 0
-        /// The nodes of the allotted leaves that do not exist, and whether a core was idle there.
+        /// The node of each allotted leaf that does not exist yet, and whether that node had an idle core.
         fileprivate var missing: [(node: Int, isIdle: Bool)] = []
     }
 
     let census: LeafCensus
-    /// In the order of the census's jobs.
+    /// Each job's share, in the same order as `census.jobs`.
     private(set) var shares: [Share]
     private var places: PodPlaces
-    /// What is left to deal.
+    /// The slots and resources of each node that have not been allotted yet.
     private var slots: [Int]
     private var room: FreeRoom
-    /// The state of the nodes once the missing leaves exist.
+    /// For each node, the slots in use (`claimed`) and the free resources (`actualRoom`), as they will be once the
+    /// missing leaves are created.
     private var claimed: [Int]
     private var actualRoom: FreeRoom
-    /// Nodes on which a pod waits for memory or devices, or for a place below the pod limit.
+    /// The nodes on which a pod waits for memory or devices (`lackingRoom`), or because of the pod limit
+    /// (`lackingPlaces`).
     private var lackingRoom: Set<Int> = []
     private var lackingPlaces: Set<Int> = []
 
@@ -53,7 +58,8 @@ public struct LeafAllotment {
         let sharing: [Int] = admitted.filter { census.jobs[$0].sharesSlots }.sorted { precedence($0) < precedence($1) }
         for job in sharing { shares[job].candidates = census.candidates(for: census.jobs[job]) }
         deal(among: sharing)
-        // With more jobs than slots, each still gets a leaf, which waits for its turn at the node.
+        // If there are more jobs than slots, each job still gets one leaf. That leaf waits on its node until a slot is
+        // free.
         for job in sharing where shares[job].total == 0 { _ = allot(to: job, needsSlot: false) }
         actualRoom = census.room
         for job in sharing { addSharingLeaves(job) }
@@ -61,7 +67,7 @@ public struct LeafAllotment {
         for pod in census.unplaced { makeRoom(for: pod) }
     }
 
-    /// The jobs, by key, that have too many leaves on this node.
+    /// The leaf limits of the jobs that must give up leaves on this node, by the key of the job.
     public func limits(on id: NodeID) -> [UInt64: LeafLimit] {
         guard let node = census.nodes.firstIndex(where: { $0.view.id == id }) else { return [:] }
         var limits: [UInt64: LeafLimit] = [:]
@@ -74,7 +80,7 @@ public struct LeafAllotment {
             guard job.presence[node]?.leaves ?? 0 > count else { continue }
             let isInTheWay: Bool =
                 lackingPlaces.contains(node) || lackingRoom.contains(node) && job.requests != ResourceAmounts()
-            // The shard that waits here can start at once on another node.
+            // A leaf is misplaced if it waits for a slot here, while its shard could start at once on another node.
             let isMisplaced: Bool = job.demand > 0 && share.total >= job.demand && census.blocked(job, at: node) > 0
             guard isInTheWay || isMisplaced else { continue }
             limits[job.record.key] = LeafLimit(count: count, endsTurn: share.total == 0)
@@ -84,7 +90,8 @@ public struct LeafAllotment {
 
     // MARK: - Dealing
 
-    /// Without a usable node the root is created anyway, and the scheduler says why it waits.
+    /// Decides whether the pod limits allow the job to have pods. If no node is usable, the job is admitted anyway, so
+    /// that its root is created and the scheduler reports why the root waits.
     private mutating func admit(_ job: Int) {
         shares[job].isAdmitted =
             !census.jobs[job].pods.isEmpty || census.usable.isEmpty
@@ -92,8 +99,8 @@ public struct LeafAllotment {
         if !shares[job].isAdmitted { lackingPlaces.formUnion(census.usable) }
     }
 
-    /// Decides between equals. First come jobs without a leaf, the longest waiting ahead, and then those that got one last. So
-    /// if the room is too small for all jobs, it goes round.
+    /// The sort key that breaks ties between jobs. Jobs without a leaf come first, longest wait first. The other jobs
+    /// follow, the one with the newest leaf first. So jobs take turns if the resources do not suffice for all of them.
     private func precedence(_ position: Int) -> (Int, UInt64, Int) {
         let job: LeafCensus.Job = census.jobs[position]
         return job.working == 0 ? (0, job.placeholder?.uid ?? .max, position) : (1, .max - job.newest, position)
@@ -109,7 +116,8 @@ public struct LeafAllotment {
                 owners.append((name, 0, [job]))
             }
         }
-        // A credential does not get ahead by queueing more jobs.
+        // Order credentials by how long they have waited, so that a credential cannot get ahead by queueing more jobs.
+        // A credential waits while none of its jobs has a leaf.
         let since: [UInt64] = owners.count > 1 ? owners.map { census.waitingSince($0.name) } : [0]
         owners = owners.indices.sorted { (since[$0], $0) < (since[$1], $1) }.map { owners[$0] }
         while let owner = owners.indices.min(by: { owners[$0].slots < owners[$1].slots }) {
@@ -125,7 +133,8 @@ public struct LeafAllotment {
         }
     }
 
-    /// Gives the job one more leaf on the best node, and returns its slots; nil if the job can get or use no more.
+    /// Gives the job one more leaf on the best node, and returns the number of slots that the leaf takes. Returns nil
+    /// if no node can take another leaf, or the job has no work for one.
     private mutating func allot(to position: Int, needsSlot: Bool) -> Int? {
         let job: LeafCensus.Job = census.jobs[position]
         guard shares[position].total < job.demand else { return nil }
@@ -154,7 +163,7 @@ public struct LeafAllotment {
         return weight
     }
 
-    /// What a further leaf on a node would be, best first.
+    /// The situation of a job's next leaf on a node, from the most to the least preferred.
     private enum Option: Comparable {
         case holding, existing, idleCore, existingButBlocked, busyCore, takenRoom
     }
@@ -173,7 +182,8 @@ public struct LeafAllotment {
     private mutating func addSharingLeaves(_ position: Int) {
         let job: LeafCensus.Job = census.jobs[position]
         var count: Int = census.staying(job)
-        // A job that has its share, but on other nodes, adds leaves only on idle cores.
+        // If the job already has its share of leaves, but on other nodes than planned, add leaves only where a core is
+        // idle.
         for (node, isIdle) in shares[position].missing where count < (isIdle ? job.demand : shares[position].total) {
             if !actualRoom.fits(job.requests, at: node) {
                 lackingRoom.insert(node)
@@ -185,18 +195,20 @@ public struct LeafAllotment {
                 count += 1
             }
         }
-        // If all its nodes have turned a leaf away, those leaves say why the job waits.
+        // A job without any leaf gets a placeholder: a leaf without a node, which marks the job's place in the queue.
+        // Create none if all suitable nodes have rejected a leaf, because the rejected leaves then show why the job
+        // waits.
         let isTurnedAway: Bool = !job.avoided.isEmpty && shares[position].candidates.isEmpty
         if count == 0, job.working == 0, job.demand > 0, job.placeholder == nil, !isTurnedAway {
             shares[position].new.append(nil)
         }
     }
 
-    /// The leaves of `--parallel` take no turns, and the scheduler places them.
+    /// Adds the leaves of a job with `--parallel`. These leaves do not share slots, and the scheduler places them.
     private mutating func addFixedLeaves(_ position: Int) {
         let job: LeafCensus.Job = census.jobs[position]
         let leaves: [PodRecord] = job.leaves
-        let unenforced: UnenforcedLimits = UnenforcedLimits(leaves, leaf: job.leaf, census.nodes)
+        let unenforced = UnenforcedLimits(leaves, leaf: job.leaf, census.nodes)
         var others: [String] = unenforced.otherNodes
         let present: Int = leaves.count - (others.isEmpty ? 0 : unenforced.leaves.count)
         if !job.unfit.isEmpty {
@@ -204,7 +216,8 @@ public struct LeafAllotment {
             others = census.places(for: job.record.id).filter { !unfit.contains($0) }
             guard !others.isEmpty else { return }
         }
-        // Leaves that wait for a node take no place, so they must not grow without bound.
+        // Leaves without a node do not count against any node's pod limit, so they could pile up. Add no more while the
+        // scheduler cannot place one of them.
         guard present < job.demand, !leaves.contains(where: { $0.isUnbound && !$0.pendingReasons.isEmpty }) else {
             return
         }

@@ -1,4 +1,5 @@
-// Where else a job could run, for a node that is cordoned or unfit.
+// Finds other nodes for a job whose leaves are on a cordoned or unfit node. A node is unfit for a job if the job's
+// program is missing there or its setup command fails.
 import Model
 import Scheduling
 
@@ -16,19 +17,21 @@ extension LeafCensus {
         positions[id].map { places(for: jobs[$0]).map { nodes[$0].view.name } } ?? []
     }
 
-    /// False only for a running job that no other node can take.
+    /// Whether a node other than `node` can run the job. Also true if the job is not running.
     public func hasOtherNodes(_ id: String, than node: NodeID) -> Bool {
         guard let job = positions[id].map({ jobs[$0] }) else { return true }
         return places(for: job).contains { nodes[$0].view.id != node && !job.unfit.contains($0) }
     }
 
-    /// Whether the job's leaves on a cordoned node are to end after their shards.
+    /// Whether the job's leaves on this node must end after their current shards, because the node is cordoned.
     func mustLeave(_ job: Job, _ node: Int) -> Bool {
         guard nodes[node].view.isCordoned else { return false }
         let others: [Int] = places(for: job).filter { !job.unfit.contains($0) }
         let running: Set<NodeID?> = Set(job.leaves.filter { $0.status.phase == .running }.map(\.node))
         if others.contains(where: { running.contains(nodes[$0].view.id) }) { return true }
-        // A job that takes turns gets a leaf elsewhere first. One with `--parallel` must not have a leaf more.
+        // No leaf runs elsewhere yet. A job that takes turns on the nodes' slots keeps its leaves here until one does.
+        // A job with `--parallel` must not exceed its number of leaves, so its leaf ends first, provided that another
+        // node has room.
         return !job.sharesSlots && job.leaf.here == nil && others.contains { room.fits(job.requests, at: $0) }
     }
 

@@ -3,10 +3,11 @@ import Model
 import Scheduling
 
 extension LeafCensus {
-    /// A root first reports its running shards after half a second. In milliseconds.
+    /// The time that a root gets to report its first running shards, in milliseconds from the job's start. That report
+    /// takes at least half a second.
     private static let startTime: UInt64 = 2_000
 
-    /// - Parameter now: the log time.
+    /// - Parameter now: the current time on the replicated log's clock.
     public func waits(of id: String, now: UInt64) -> [String] {
         guard let job = positions[id].map({ jobs[$0] }) else { return [] }
         guard !job.pods.isEmpty else { return podLimit(.root, on: usable, for: job, "its root") }
@@ -26,7 +27,7 @@ extension LeafCensus {
         return reasons
     }
 
-    /// What nodes say about the pods that they do not start, unless a leaf runs anyway.
+    /// The status messages of the job's pods that have not started. Messages of leaves are omitted if any leaf runs.
     private func podMessages(of job: Job) -> [String] {
         let root: String = ScatterPods.rootName(job.record.id)
         let hasLeaf: Bool = job.leaves.contains { $0.status.phase == .running }
@@ -40,7 +41,7 @@ extension LeafCensus {
         return isStarting ? messages : messages + unenforcedLimits(of: job, rejected: unenforced)
     }
 
-    /// Which nodes cannot enforce the job's limits, and what the others lack.
+    /// Messages that say which nodes cannot enforce the job's resource limits, and why no other node can run the job.
     private func unenforcedLimits(of job: Job, rejected: [PodRecord]) -> [String] {
         guard let message = rejected.map(\.status.message).min() else { return [] }
         let unable: [Int] = nodes.indices.filter { node in rejected.contains { $0.node == nodes[node].view.id } }

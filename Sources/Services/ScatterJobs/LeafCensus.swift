@@ -1,15 +1,18 @@
-// Where the pods of the running scatter jobs are, what they hold, and how many leaves each job could use. It derives from the
-// replicated state and the members, so the leader, which adds leaves, and the nodes, which dismiss them, see the same.
+// A snapshot (census) of the running scatter jobs: where their pods are, which resources they hold, and how many leaves
+// each job could use. The census is derived from the replicated state and the member list, so the leader, which adds
+// leaves, and the nodes, which dismiss them, agree on it. A *slot* is a node's capacity for one running shard, and
+// *room* is its free resources. Jobs without `--parallel` normally *share slots*: their leaves take turns on a node's
+// slots. An *unbound* pod is one that the scheduler has not given a node yet.
 import Model
 import Scheduling
 
-/// Nodes are addressed by their position in the list.
+/// Nodes are identified by their index in `nodes`.
 public struct LeafCensus {
     /// The leaves of one job on one node.
     struct Presence {
-        /// Those that run or are about to.
+        /// The number of leaves that run or are about to run.
         var leaves = 0
-        /// Those that hold their slots for a long shard.
+        /// The number of leaves that hold their slots for a long-running shard.
         var holding = 0
     }
 
@@ -17,22 +20,25 @@ public struct LeafCensus {
         let record: ScatterJob
         let leaf: PodSpec
         let requests: ResourceAmounts
-        /// The usable nodes that the job selects.
+        /// The usable nodes that match the job's node selector and other placement rules.
         let selected: [Int]
         /// How many leaves would have work.
         let demand: Int
-        /// Its root and leaves.
+        /// The job's root and leaves.
         var pods: [PodRecord] = []
         var presence: [Int: Presence] = [:]
-        /// The sum of the leaves in ``presence``, and the uid of the newest.
+        /// The total number of leaves in ``presence``, and the uid of the newest of them.
         var working = 0
         var newest: UInt64 = 0
-        /// Nodes where one of its leaves cannot start, or that its root has found unfit.
+        /// The nodes that get no new leaf of the job (`avoided`), because a leaf cannot start there or the node is
+        /// unfit. A node is `unfit` if the root has found that the job's program is missing there or its setup command
+        /// fails.
         var avoided: Set<Int> = []
         var unfit: Set<Int> = []
-        /// An unbound leaf that names no node. Its uid is the job's place in the queue for room.
+        /// An unbound leaf that is not assigned to a particular node. Its uid gives the job's position among the jobs
+        /// that wait for room.
         var placeholder: PodRecord?
-        /// Unbound leaves whose room another pod has taken.
+        /// Unbound leaves that are no longer useful, for example because another pod has taken the room on their node.
         var displaced: [PodRecord] = []
 
         var sharesSlots: Bool { record.spec.sharesSlots }
@@ -42,32 +48,36 @@ public struct LeafCensus {
         }
     }
 
-    /// After a failed attempt, a job gets leaves on up to so many nodes, so that the next attempts can run elsewhere.
+    /// After a failed attempt, a job gets leaves on up to this many nodes, so that retries can run elsewhere.
     private static let retryNodes = 4
 
     let nodes: [ScatterNode]
     let usable: [Int]
-    /// Nodes that are down or cordoned, and may take pods again: they have been neither removed nor replaced.
+    /// Nodes that are down or cordoned but may take pods again later, because they have been neither removed nor
+    /// replaced.
     private let absent: [Int]
     let slots: [Int]
-    /// Oldest first.
+    /// The running jobs, oldest first.
     private(set) var jobs: [Job] = []
     private(set) var positions: [String: Int] = [:]
     private(set) var places: PodPlaces
     private(set) var room: FreeRoom
-    /// What would be free without the leaves that take turns.
+    /// The resources that would be free without the leaves that share slots.
     private(set) var sharedRoom: FreeRoom
-    /// On each node: the slots of leaves that have work, and those that long shards hold.
+    /// For each node: the slots of leaves that have work (`claimed`), and the slots held by long-running shards
+    /// (`held`).
     private(set) var claimed: [Int]
     private(set) var held: [Int]
-    /// The part of ``claimed`` whose leaves wait for long shards to end. Smaller shards may use the free slots meanwhile.
+    /// For each node, the part of ``claimed`` whose leaves cannot get their slots until a long-running shard ends.
+    /// Shards that need fewer slots may run meanwhile.
     private(set) var stalled: [Int]
     private let machine: ScatterJobMachine
-    /// Pods that the scheduler could not place, and that do not take turns.
+    /// The pods that the scheduler could not place, apart from leaves that share slots.
     private(set) var unplaced: [PodSpec] = []
 
     public init(_ machine: ScatterJobMachine, _ scheduling: SchedulingMachine, nodes: [ScatterNode]) {
-        (self.machine, self.nodes) = (machine, nodes)
+        self.machine = machine
+        self.nodes = nodes
         usable = nodes.indices.filter { nodes[$0].isUsable }
         let liveNames: Set<String> = Set(nodes.filter(\.view.isAlive).map(\.view.name))
         absent = nodes.indices.filter {
@@ -108,12 +118,16 @@ public struct LeafCensus {
         guard !job.awaitsSourceFiles else { return 0 }
         var demand: Int = job.backlog
         if demand > 0, job.status.retried > 0 { demand = max(demand, min(nodes, retryNodes)) }
-        // A hedge needs an idle leaf. Automatic ones come near the end, when there are some.
-        if case .after = job.spec.hedge { demand *= 2 }
-        // The first leaf starts beside the root. Skipped shards count as settled before their input has arrived.
+        // A hedge (an extra attempt of a slow shard) needs an idle leaf. The job may have none left from earlier shards.
+        // The last slow shard may get two hedges.
+        if job.mayHedge { demand = demand == 1 && job.spec.hedge == .automatic ? 3 : demand * 2 }
+        // While input is still arriving, ask for at least one leaf in two cases. Before the first root has started,
+        // this lets a leaf start together with the root. In a job with skipped shards, those count as finished even
+        // before their input arrives, so the backlog is too low.
         if !job.inputEnded, job.epoch == 0 || job.skipped.count > 0 { demand = max(demand, 1) }
         guard !job.spec.sharesSlots else { return min(demand, ScatterGatherSpec.parallelLimit) }
-        // An executor with a fixed number of workers has them ready between calls.
+        // A job with `streamFrames` whose input has not ended serves a client's executor, which sends one shard for
+        // each function call. All its leaves stay, so that they are ready for the next call.
         return job.spec.streamFrames && !job.inputEnded ? job.spec.parallel : min(demand, job.spec.parallel)
     }
 
@@ -125,7 +139,7 @@ public struct LeafCensus {
         job.selected.filter { !job.avoided.contains($0) && sharedRoom.fits(job.requests, at: $0) }
     }
 
-    /// The absent nodes that might run a job which all others reject.
+    /// The down or cordoned nodes that match the job and have not rejected it, and so might run it when they return.
     func awaitedNodes(for job: Job) -> [Int] {
         absent.filter { node in
             nodes[node].view.selects(job.leaf)
@@ -139,7 +153,8 @@ public struct LeafCensus {
         return presence.leaves - presence.holding
     }
 
-    /// The log time since which none of a credential's jobs has had a leaf; the maximum if one has, or has just lost its last.
+    /// Since when none of a credential's jobs has had a leaf, on the replicated log's clock. Returns `UInt64.max` if
+    /// one of the jobs has a leaf, or has only just lost its last leaf.
     func waitingSince(_ owner: String) -> UInt64 {
         let own: [Job] = jobs.filter { $0.record.owner == owner && $0.sharesSlots && $0.demand > 0 }
         let queued: UInt64 =
@@ -162,7 +177,8 @@ public struct LeafCensus {
 
     // MARK: - Counting
 
-    /// Adds the pod to its job, and returns the job's position.
+    /// Adds the pod to its job's list of pods. Returns the job's index in `jobs`, and whether the pod is a leaf that
+    /// shares slots.
     private mutating func file(_ pod: PodRecord) -> (job: Int?, takesTurns: Bool) {
         guard case .gather(let id) = pod.owner, let job = positions[id] else { return (nil, false) }
         jobs[job].pods.append(pod)
@@ -173,7 +189,7 @@ public struct LeafCensus {
         let (job, takesTurns) = file(pod)
         guard let node else { return }
         let cannotStart: Bool =
-            takesTurns && !pod.deleting && (pod.isTurnedAway || !scheduling.obstacles(ofPods: [pod.name]).isEmpty)
+            takesTurns && !pod.deleting && (pod.isTurnedAway || !scheduling.blockers(ofPods: [pod.name]).isEmpty)
         if let job, cannotStart { jobs[job].avoided.insert(node) }
         guard !pod.status.phase.isTerminal else { return }
         let requests: ResourceAmounts = pod.spec.requests
@@ -205,7 +221,8 @@ public struct LeafCensus {
                 jobs[job].displaced.append(pod)
             }
         } else if let node, hasRoom(for: job, at: node) {
-            // Something other than room keeps it from the node, such as its affinity.
+            // The node has room. If the scheduler has nevertheless failed to place the leaf, another constraint, such
+            // as affinity, keeps it from the node, so avoid the node.
             guard !isExplained else { return _ = jobs[job].avoided.insert(node) }
             places.take(at: node, for: jobs[job].record.owner)
             room.take(jobs[job].requests, at: node)
@@ -237,7 +254,8 @@ public struct LeafCensus {
 
     private mutating func countClaimedSlots(of job: Int) {
         var others: Int = jobs[job].presence.values.reduce(jobs[job].demand) { $0 - $1.holding }
-        // The record does not say which leaves have the other shards.
+        // The job's record says where the long-running shards are, but not the others. Assume that those keep the
+        // remaining leaves busy, node by node.
         for (node, presence) in jobs[job].presence.sorted(by: { $0.key < $1.key }) {
             let busy: Int = max(0, min(others, presence.leaves - presence.holding))
             claimed[node] += (presence.holding + busy) * weight(of: jobs[job], at: node)
@@ -248,11 +266,20 @@ public struct LeafCensus {
 }
 
 extension ScatterJob {
-    /// The shards that are known and have no committed result, and the direct ones.
+    /// The number of known shards without a committed result, plus the shards that clients send straight to the root.
     var backlog: Int {
         guard !awaitsSourceFiles else { return 0 }
         var total: Int = runnableCount
         if case .index(let count) = spec.sharder, !spec.cache { total = count }
         return total - min(total, settledCount) + status.directShards
+    }
+
+    /// Whether the root may start hedges now. Automatic ones begin when three quarters of the shards have ended.
+    fileprivate var mayHedge: Bool {
+        switch spec.hedge {
+        case .off: false
+        case .after: true
+        case .automatic: inputEnded && settledCount * 4 >= shardCount * 3
+        }
     }
 }

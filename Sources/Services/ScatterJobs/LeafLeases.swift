@@ -1,8 +1,10 @@
-// The leaves of a job with `here` all write into one directory, so a shard must not start again while an attempt may still run.
+// The leaves of a job with the option `here` all write into one shared directory, so a shard must not start again while
+// an attempt may still run.
 //
-// Such a leaf runs shards only under a lease, which it extends by a linearizable read of this value. When the lease is over, it
-// kills its command. The leader keeps the leaf's pod until then, also if the node is down, and the root keeps the leaf's shards for
-// as long as the pod is there. A leaf whose shards no other node could run needs no end to its lease, and its pod stays.
+// Such a leaf runs shards only under a lease. It renews the lease with a linearizable read of the job's `LeafLeases`,
+// and kills its command if the lease expires. The leader does not remove the leaf's pod before the lease has expired,
+// even if the node is down. The root does not give the leaf's shards to another leaf while that pod exists. If no other
+// node could run a leaf's shards, its lease never expires, and its pod stays.
 import Model
 import Scheduling
 import Wire
@@ -10,9 +12,9 @@ import Wire
 public struct LeafLeases: Equatable, Sendable {
     public struct Leaf: Equatable, Sendable {
         public var node: String
-        /// False once the pod is being stopped.
+        /// Whether the lease is still being renewed; false once the pod is being stopped.
         public var isRenewed: Bool
-        /// Another node might run its shards.
+        /// Whether another node could run the leaf's shards.
         public var isMovable: Bool
 
         public init(node: String, isRenewed: Bool, isMovable: Bool) {
@@ -22,15 +24,16 @@ public struct LeafLeases: Equatable, Sendable {
         }
     }
 
-    /// A lease must outlast an election, whatever the grace period is.
+    /// The lower bound of the grace period, because a lease must outlast a leader election.
     private static let shortestGrace: TimeSpan = .seconds(3)
     private static let renewalsPerGrace: Int = 10
-    /// For a slower clock, a leaf's heartbeat, and the time that it takes to kill a command.
+    /// The safety margin after a lease expires: 1/`share` of the lease's length for a slower clock, plus `time` for the
+    /// leaf's heartbeat interval and for killing a command.
     private static let margin: (share: Int, time: TimeSpan) = (20, .seconds(1))
 
     /// The leaves that may be running a command, by the names of their pods.
     public var leaves: [String: Leaf]
-    /// How long a node may be silent.
+    /// The grace period: how long a leaf's node may be out of contact before the leaf must stop.
     public let grace: TimeSpan
 
     public init(leaves: [String: Leaf], grace: TimeSpan) {
@@ -39,8 +42,8 @@ public struct LeafLeases: Equatable, Sendable {
     }
 
     /// - Parameters:
-    ///   - pods: those of the job.
-    ///   - nodes: all members, also those that are down.
+    ///   - pods: the job's pods.
+    ///   - nodes: all members, including those that are down.
     public init(of job: ScatterJob, pods: [PodRecord], nodes: [NodeView], grace: TimeSpan, name: (NodeID) -> String) {
         let refusing: [NodeID] = pods.filter { $0.status.reason == PodStatus.directoryNotShared }.compactMap(\.node)
         let suitable: [NodeID] = nodes.filter { job.leafPod.map($0.selects) == true && !refusing.contains($0.id) }
@@ -55,10 +58,11 @@ public struct LeafLeases: Equatable, Sendable {
     }
 
     public var renewalInterval: TimeSpan { grace / LeafLeases.renewalsPerGrace }
-    /// From the start of a read. An outage may begin just before the next one.
+    /// The lease's length, measured from the start of the read that renews it. The length is the grace period plus one
+    /// renewal interval, because an outage may begin just before the next read.
     public var length: TimeSpan { grace + renewalInterval }
-    /// So long after its last read, a movable leaf has certainly killed its command.
-    public var patience: TimeSpan { length + length / LeafLeases.margin.share + LeafLeases.margin.time }
+    /// How long after its last renewal a leaf has certainly killed its command. This applies only to a movable leaf.
+    public var timeout: TimeSpan { length + length / LeafLeases.margin.share + LeafLeases.margin.time }
 
     // MARK: - In the job's document
 
@@ -70,7 +74,8 @@ public struct LeafLeases: Equatable, Sendable {
         return .init("leases", .object(members))
     }
 
-    /// Nil for a job without `here`, and from a node of an older release.
+    /// Reads the leases from a job's JSON document. Nil for a job without `here`, and for a document from a node of an
+    /// older release.
     public init?(inJob document: JSONValue) {
         guard let members = document["leases"]?.objectValue else { return nil }
         var leaves: [String: Leaf] = [:]

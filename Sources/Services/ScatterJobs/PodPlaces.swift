@@ -1,9 +1,10 @@
-// How the pod limit of each node is shared. A credential may add a pod while it has fewer than a multiple of the places that
-// are still free, so it never gets the last ones (Choudhury and Hahne, "Dynamic queue length thresholds", 1998).
+// Shares each node's pod limit among credentials. A *place* is the capacity for one pod. A credential may add a pod
+// only while its pod count is below a multiple of the free places, so it never gets the last places (Choudhury and
+// Hahne, "Dynamic queue length thresholds", 1998).
 
 struct PodPlaces {
     enum Purpose {
-        /// A root needs a second place, for its first leaf.
+        /// A root takes two places, one for itself and one for its first leaf.
         case root
         case firstLeaf
         case furtherLeaf
@@ -14,13 +15,14 @@ struct PodPlaces {
 
     init(limits: [Int]) { (free, held) = (limits, Array(repeating: [:], count: limits.count)) }
 
-    /// - Parameter owner: nil for a pod that belongs to no running job.
+    /// - Parameter owner: the credential of the pod's job; nil for a pod that belongs to no running job.
     mutating func take(at node: Int, for owner: String?) {
         free[node] -= 1
         if let owner { held[node][owner, default: 0] += 1 }
     }
 
-    /// Of 250 places, one credential can fill 225 with leaves, and 240 by starting more jobs.
+    /// Whether the credential may add a pod on this node. For example, on a node with 250 places, one credential can
+    /// fill 225 places with further leaves, and 240 with the roots and first leaves of new jobs.
     func allows(_ purpose: Purpose, at node: Int, for owner: String) -> Bool {
         let own: Int = held[node][owner] ?? 0
         switch purpose {

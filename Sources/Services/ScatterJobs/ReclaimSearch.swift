@@ -1,9 +1,11 @@
-// Finds a request for room that would release something. A node that stays full asks again and again, so a request that was
-// useless is tried only on the jobs that have changed since.
+// Finds a reclaim request (a command to delete job data that is no longer needed) that would actually free space. A
+// node whose disk stays full repeats its requests. To keep that cheap, a request that would have freed nothing last
+// time is checked only against the jobs that have changed since.
 import Model
 
 public struct ReclaimSearch: Sendable {
-    /// The requests of the last search that would have released nothing, without their sizes, and what it has seen.
+    /// The requests of the last search that would have freed nothing. Their `bytes` is set to 0, so that requests for
+    /// different amounts compare equal. `seen` and `seenLevel` are the jobs and the feature level at that search.
     private var useless: [ScatterJobCommand.Reclaim] = []
     private var seen: ScatterJobMachine = ScatterJobMachine()
     private var seenLevel: Int = 0
@@ -31,7 +33,8 @@ public struct ReclaimSearch: Sendable {
         return nil
     }
 
-    /// With their sources, which they may no longer need.
+    /// The jobs that have changed since the last search, and the jobs whose results they read, because those results
+    /// may no longer be needed.
     private func changedJobs(in jobs: ScatterJobMachine) -> [ScatterJob] {
         let changed: Set<UInt64> = jobs.changedKeys(since: seen)
         let sources: [UInt64] = changed.flatMap { seen.job(withKey: $0)?.chain.sources.map(\.key) ?? [] }

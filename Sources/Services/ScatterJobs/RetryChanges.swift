@@ -1,5 +1,6 @@
-// The checks of a retry's changes, and their effect on the job's pods. The record itself is generated. A retry never carries a pod: the
-// machine edits the limits and tags of the stored one, so the job gets nothing that its submitter was not allowed.
+// Validates the changes that a retry makes to a job, and applies them to the job's pods. `RetryChanges` itself is
+// generated. A retry command cannot supply a new pod specification. It only edits the resource limits and the node
+// selector (tags) of the stored one, so the job gains no privilege that its submitter did not have.
 import Model
 import Wire
 
@@ -10,7 +11,8 @@ extension RetryChanges {
     /// Why no job can take these changes; nil if they are valid.
     public var violation: String? { rangeViolation ?? variableViolation ?? tagViolation }
 
-    /// Pods with these tags must stay within the limits of their codec.
+    /// Why the node selector is invalid; nil if it is valid. A pod with these tags must stay within the limits of its
+    /// codec.
     private var tagViolation: String? {
         guard let nodeSelector else { return nil }
         let sizes: ClosedRange<Int> = 0...RetryChanges.tagBytes
@@ -35,11 +37,11 @@ extension RetryChanges {
         guard var root = job.rootPod, var leaf = job.leafPod else { return (job.rootPod, job.leafPod) }
         apply(to: &leaf, sharesSlots: job.spec.sharesSlots)
         guard let nodeSelector else { return (root, leaf) }
-        // The tags that a template has added stay.
+        // Replace only the job's own tags, and keep those that a pod template has added.
         leaf.nodeSelector = leaf.nodeSelector.filter { job.spec.nodeSelector[$0.key] == nil }.merging(nodeSelector) {
             $1
         }
-        // Such a root needs the directory, so it runs where the leaves do.
+        // The root of a job with a shared directory needs that directory too, so it uses the same nodes as the leaves.
         if root.here != nil { root.nodeSelector = nodeSelector }
         let fits: Bool = [root, leaf].allSatisfy {
             $0.nodeSelector.count <= PodLimits.labels && $0.encoded.count <= PodLimits.specBytes
@@ -58,7 +60,8 @@ extension RetryChanges {
         if let cpuMilli {
             let limit: UInt64? = cpuMilli > 0 ? cpuMilli : nil
             resources.cpuMilli = limit
-            // Slots reserve the cores, shard by shard.
+            // A leaf that takes turns on its node's slots (one for each core) requests no CPU, because the slots
+            // already reserve cores for each running shard.
             resources.requestedCPUMilli =
                 sharesSlots && limit != nil ? 0 : resources.requestedCPUMilli.map { min($0, limit ?? $0) }
         }

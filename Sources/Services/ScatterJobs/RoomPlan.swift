@@ -1,5 +1,6 @@
-// What a full node does for the running jobs whose writes no node could take, once there is nothing else to release. A job
-// without a merge gives up its own acknowledged results, and with them its retry. A job with a merge cannot, and fails.
+// Decides what a node with a full disk does when no node could store a running job's write, and all unneeded data has
+// already been deleted. A job without a merge command releases (deletes) the results that its client has acknowledged,
+// and can then no longer be retried. A job with a merge command needs all its results, so it fails.
 import Model
 
 public struct RoomPlan: Sendable {
@@ -8,15 +9,17 @@ public struct RoomPlan: Sendable {
         public var key: UInt64
         /// The bytes that must leave this node before the write fits.
         public var shortage: Int
-        /// The result that all later ones wait for.
+        /// Whether the write is the next result in output order, which all later results wait for.
         public var isNext: Bool
 
         public init(key: UInt64, shortage: Int, isNext: Bool) {
-            (self.key, self.shortage, self.isNext) = (key, shortage, isNext)
+            self.key = key
+            self.shortage = shortage
+            self.isNext = isNext
         }
     }
 
-    /// The keys of the jobs whose acknowledged results must go.
+    /// The keys of the jobs whose acknowledged results must be released.
     public private(set) var streams: [UInt64] = []
     /// The jobs with a merge whose own data fills the node.
     public private(set) var oversized: [ScatterJob] = []
@@ -27,7 +30,8 @@ public struct RoomPlan: Sendable {
         for job in jobs.running.sorted().compactMap({ jobs[$0] }) {
             let writes: [RefusedWrite] = refused.filter { $0.key == job.key }
             guard let shortage = writes.map(\.shortage).min() else { continue }
-            // Otherwise more shards will finish, which frees their input.
+            // A job is stuck if its next result cannot be stored, or if all its known shards have ended. Otherwise more
+            // of its shards will finish, which frees the space of their input.
             let isStuck: Bool = writes.contains(where: \.isNext) || job.settledCount >= job.shardCount
             let acknowledged: Int = jobs.isNeeded(job) ? 0 : job.acknowledgedResults.bytes(on: node)
             if job.spec.merge != nil {
@@ -36,7 +40,8 @@ public struct RoomPlan: Sendable {
                 candidates.append((job.key, acknowledged, shortage))
             }
         }
-        // No job loses its retry unless that lets a write through.
+        // Releasing results makes a job impossible to retry, so release them only if that frees enough for a refused
+        // write.
         var freed = 0
         let shortage: Int = candidates.map(\.shortage).min() ?? 0
         for candidate in candidates.sorted(by: { $0.bytes > $1.bytes }) where freed < shortage {
@@ -45,7 +50,8 @@ public struct RoomPlan: Sendable {
         }
         if freed < shortage { streams = [] }
 
-        // If most of the data belongs to other jobs, a merge waits for their room, as any job does.
+        // If most of the data belongs to other jobs, a job with a merge does not fail, but waits for them to free
+        // space.
         guard streams.isEmpty, !merges.isEmpty else { return }
         let own: Int = merges.reduce(0) { $0 + $1.bytes }
         let all: Int = jobs.table.compactMap { $0.blobs.bytes(on: node) }.reduce(0, +)
@@ -54,7 +60,7 @@ public struct RoomPlan: Sendable {
 }
 
 extension ScatterJobMachine {
-    /// What a user can do to the jobs so that the one with this key gets room.
+    /// Suggestions to the user for freeing disk space for the job with this key.
     public func remediesForLackOfRoom(of key: UInt64) -> [String] {
         func hasOther(isEnded: Bool) -> Bool {
             table.contains { job in

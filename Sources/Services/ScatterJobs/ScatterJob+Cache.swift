@@ -1,14 +1,15 @@
-// The result cache, as far as the replicated record has it. There is no store beside the jobs: the cache is the results of the
-// same owner's jobs with `cache`.
+// The parts of the result cache that are in the replicated job records. The cache has no store of its own: it consists
+// of the results of the same owner's earlier jobs with the option `cache`.
 //
-// A result's key has three parts. The nodes compare the *recipe*, because only they know the leaves' pod with its Secrets. The root
-// hashes the *context*, which is the shipped files and the header, and each shard's input. It stores these hashes, and releases a shard
-// to the leaves only after that, and only if no earlier job had its result.
+// A result is reused only if three things are equal: the *recipe* (the job's options and leaf pod), the *context* (the
+// files shipped with the job, and the input's header), and the shard's input. The nodes compare recipes, because only
+// they know the leaf pod with its Secrets. The root hashes the context and each shard's input, and stores the hashes.
+// Only then does it give the shard to a leaf, unless an earlier job has the result.
 import Model
 import Scheduling
 import Wire
 
-/// The keys of a stretch of shards, which begins where the one before ends.
+/// The cache keys of a range of shards. Each range begins where the previous range ends.
 public struct CacheKeys: TaggedRecord, Sendable {
     /// From this feature level on, a job refers to the results that it reuses, instead of copying them.
     public static let referenceLevel: Int = 4
@@ -27,26 +28,44 @@ public struct CacheKeys: TaggedRecord, Sendable {
     }
 }
 
-/// What all shards of a job get, apart from data.
+/// The options and the leaf pod that all shards of a job have in common. Jobs share results only if their recipes are
+/// equal.
 struct CacheRecipe: Equatable {
     private var spec: ScatterGatherSpec
     private var pod: PodSpec
 
-    /// Takes everything and removes what cannot change a result, so that a new option counts until it is listed here.
+    /// Starts from the whole specification and clears the fields that cannot change a result, so that a newly added
+    /// option is part of the recipe by default.
     init?(of job: ScatterJob) {
         guard job.spec.cache, let leaf = job.leafPod else { return nil }
         (spec, pod) = (job.spec, leaf)
         let plain = ScatterGatherSpec.absent
-        (spec.merge, spec.mergeFiles, spec.outputHeader, spec.unordered) = (nil, false, nil, false)
-        (spec.parallel, spec.sharesSlots, spec.copies, spec.keep) = (plain.parallel, false, plain.copies, plain.keep)
-        (spec.retries, spec.hedge, spec.minSuccess) = (plain.retries, plain.hedge, plain.minSuccess)
-        (spec.shardTimeout, spec.deadline, spec.resources.memoryBytes) = (nil, nil, 0)
+        spec.merge = nil
+        spec.mergeFiles = false
+        spec.outputHeader = nil
+        spec.unordered = false
+        spec.parallel = plain.parallel
+        spec.sharesSlots = false
+        spec.copies = plain.copies
+        spec.keep = plain.keep
+        spec.retries = plain.retries
+        spec.hedge = plain.hedge
+        spec.minSuccess = plain.minSuccess
+        spec.shardTimeout = nil
+        spec.deadline = nil
+        spec.resources.memoryBytes = 0
         spec.failFast = false
         spec.refresh = false
-        // What the sources give is input and files like any others.
+        // Data that comes from other jobs is hashed like any other input and files, so the names of those jobs do not
+        // matter.
         (spec.fromJob, spec.fromFiles, spec.fileFrom) = (nil, [], [])
-        // The pod has the image, and each shard's own key has its part of the grid and the sheet.
-        (spec.image, spec.grid, spec.fileColumns) = (plain.image, [], [])
+        spec.eachJobs = []
+        spec.afterJobs = []
+        // These fields are covered elsewhere. The image is part of the pod, and each shard's key includes that shard's
+        // values from the parameter grid and the sample sheet.
+        spec.image = plain.image
+        spec.grid = []
+        spec.fileColumns = []
         if spec.sharder != .arguments, job.spec.indexCount == nil { spec.sharder = .lines(1) }
 
         let names: Set<String> = [job.id, ScatterPods.rootName(job.id)]
@@ -61,7 +80,7 @@ struct CacheRecipe: Equatable {
         }
     }
 
-    /// Names the parts that are not the same, without their values.
+    /// Names the options in which two recipes differ, without revealing their values.
     func differences(from other: CacheRecipe) -> [String] {
         let variables: [String] = Set(spec.environment.keys).union(other.spec.environment.keys)
             .filter { spec.environment[$0] != other.spec.environment[$0] }.sorted()
@@ -82,14 +101,15 @@ struct CacheRecipe: Equatable {
 }
 
 extension PodSpec {
-    /// Whether a variable or a file has a limit or a request as its value.
+    /// Whether the pod exposes a resource limit or request to its containers, through a variable or a file.
     fileprivate var showsResources: Bool {
         var sources: [EnvironmentVariable.Source] = allContainers.flatMap { $0.environment.map(\.value) }
         for case .fields(let fields) in volumes.flatMap(\.source.parts) { sources += fields.values }
         return sources.contains { if case .resource = $0 { true } else { false } }
     }
 
-    /// The pod with a digest in each image's name, so that all leaves run what the key says, whatever becomes of a tag.
+    /// The pod with each image pinned to a digest, so that all leaves run the image that the cache key covers, even if
+    /// a tag is moved.
     fileprivate func pinnedForCache(_ scheduling: SchedulingMachine) throws(CoterieError) -> PodSpec {
         for volume in volumes {
             switch volume.source {
@@ -123,7 +143,8 @@ extension PodSpec {
 }
 
 extension ScatterJobCommand {
-    /// The same command, in which a new job with the cache has fixed images. Throws if no key can cover what its leaves get.
+    /// The same command, with pinned images if it creates a job that uses the cache. Throws if the leaves depend on
+    /// something that a cache key cannot cover.
     public func preparedForCache(_ scheduling: SchedulingMachine) throws(CoterieError) -> ScatterJobCommand {
         guard case .create(var job) = action, job.spec.cache else { return self }
         guard let leaf = job.leafPod else {
@@ -137,7 +158,7 @@ extension ScatterJobCommand {
 }
 
 extension ScatterJob {
-    /// The number of shards that leaves may get. With the cache, the others have not been looked up yet.
+    /// The number of shards that leaves may get. With the cache, this excludes shards that have not been looked up yet.
     public var runnableCount: Int { spec.cache ? cacheKeys.last?.endShard ?? 0 : shardCount }
     /// No more shards will become runnable.
     public var hasAllRunnable: Bool { inputEnded && runnableCount == shardCount }
@@ -160,9 +181,11 @@ extension ScatterJob {
         referred += blobs.filter { known.insert($0.digest).inserted }
     }
 
-    /// A retry may change the commands or the files. The results so far were then made in another way, and must lose their keys.
+    /// Applies a retry. If the retry changes the recipe or the shipped files, the job's cache keys are dropped, because
+    /// its earlier results were produced in another way.
     mutating func forgettingStaleKeys(_ retry: (inout ScatterJob) -> SchedulingResult) -> SchedulingResult {
-        let (recipe, shipped): (CacheRecipe?, [ContentDigest]) = (CacheRecipe(of: self), files.map(\.digest))
+        let recipe: CacheRecipe? = CacheRecipe(of: self)
+        let shipped: [ContentDigest] = files.map(\.digest)
         let result: SchedulingResult = retry(&self)
         if recipe != CacheRecipe(of: self) || shipped != files.map(\.digest) {
             cacheKeys = []

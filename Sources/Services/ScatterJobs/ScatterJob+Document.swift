@@ -19,8 +19,9 @@ extension ScatterGatherSpec {
 }
 
 extension PodSpec {
-    /// Tells one template of leaves from another. It covers only what `get pod` shows, so not the values of Secrets and
-    /// ConfigMaps. Nil for a leaf pod without a template, which has no variables.
+    /// A checksum that distinguishes one pod template for leaves from another. It covers only what `get pod` shows, and
+    /// so not the values of Secrets and ConfigMaps. Nil if the leaf pod was not made from a template, which shows in
+    /// its having no environment variables.
     public var templateChecksum: String? {
         guard containers.contains(where: { !$0.environment.isEmpty }) else { return nil }
         let shown: JSONValue = [JSONValue(labels), JSONValue(annotations), document(withDefaults: false)]
@@ -32,7 +33,7 @@ extension ScatterJob {
     /// - Parameters:
     ///   - pods: the names of the job's pods.
     ///   - census: needed only for a running job.
-    ///   - jobs: those among which the job's sources and consumers are.
+    ///   - jobs: the state in which to look up the jobs that this job reads from, and those that read from it.
     public func document(
         pods: [String], _ scheduling: SchedulingMachine, now: UInt64, census: LeafCensus? = nil,
         among jobs: ScatterJobMachine = ScatterJobMachine()
@@ -44,29 +45,24 @@ extension ScatterJob {
         let root = ScatterPods.rootName(id)
         let leaves = pods.filter { $0 != root }
         var parallel: Int = spec.sharesSlots ? max(leaves.count, status.nodes.count) : spec.parallel
-        // A client that still sends input learns from this how many shards to keep ready.
+        // While a client still sends input, report how many shards could run at a time. The client uses that number to
+        // decide how many shards to send ahead.
         if spec.sharesSlots, !inputEnded, let census, let position = census.positions[id] {
             parallel = census.width(of: census.jobs[position])
         }
-        members += [
-            .init("client", .string(client)), .init("leaf", .string(spec.leaf)), .init("merge", JSONValue(spec.merge)),
-            .init("sharder", .string(spec.sharder.text)),
-            .init("parallel", JSONValue(parallel)),
-            .init("minSuccess", .double(spec.minSuccess)), .init("options", JSONValue(options)),
-            .init("pods", .array(([root] + leaves).map { .string($0) })), .init("durable", true),
-            .init("roots", JSONValue(epoch - run)), .init("run", JSONValue(run + 1)),
-            .init("inputStored", .bool(isSubmitted)), .init("collected", .bool(isCollected)),
-            .init("owner", .string(owner)),
-        ]
-        if let account = sharedDirectory?.account, !account.isEmpty {
-            members.append(.init("account", .string(account)))
-        }
-        if let checksum = leafPod?.templateChecksum { members.append(.init("templateChecksum", .string(checksum))) }
+        members.add([
+            "client": .string(client), "leaf": .string(spec.leaf), "merge": JSONValue(spec.merge),
+            "sharder": .string(spec.sharder.text), "parallel": JSONValue(parallel),
+            "minSuccess": .double(spec.minSuccess), "options": JSONValue(options), "pods": .strings([root] + leaves),
+            "durable": true, "roots": JSONValue(epoch - run), "run": JSONValue(run + 1),
+            "inputStored": .bool(isSubmitted), "collected": .bool(isCollected), "owner": .string(owner),
+        ])
+        members.text("submittedAt", submittedAt)
+        members.text("account", unlessEmpty: sharedDirectory?.account ?? "")
+        members.text("templateChecksum", leafPod?.templateChecksum)
         members += status.explanations + jobs.chainMembers(of: self)
-        if reusedCount == 0, !cacheDifference.isEmpty {
-            members.append(.init("cacheDifference", .string(cacheDifference)))
-        }
-        if state.isTerminal, hasReleasedResults { members.append(.init("resultsRemoved", true)) }
+        if reusedCount == 0 { members.text("cacheDifference", unlessEmpty: cacheDifference) }
+        if state.isTerminal, hasReleasedResults { members.value("resultsRemoved", true) }
         var waits: [WaitReason] = jobs.waitsForSources(of: self) + scheduling.waits(ofPods: pods) + status.waits
         let known: [String] = waits.map(\.text)
         waits += census?.waits(of: id, now: now).filter { !known.contains($0) }.map { WaitReason($0) } ?? []

@@ -4,11 +4,12 @@ import Scheduling
 import Wire
 
 extension ScatterJob {
-    /// When the job is cancelled for want of input, or removed.
+    /// The time at which an ended job is removed, or a job with incomplete input is cancelled because its client is
+    /// silent.
     var deadline: UInt64? {
         if isDeleted { return nil }
         if state.isTerminal { return endedAt + UInt64(clamping: spec.keep.milliseconds) }
-        return isSubmitted ? nil : fedAt + UInt64(clamping: ScatterJobMachine.clientPatience.milliseconds)
+        return isSubmitted ? nil : fedAt + UInt64(clamping: ScatterJobMachine.clientTimeout.milliseconds)
     }
 
     mutating func apply(_ action: ScatterJobCommand.Action, now: UInt64, level: Int) -> SchedulingResult {
@@ -18,7 +19,8 @@ extension ScatterJob {
             guard !state.isTerminal else { return hasEnded }
             guard !awaitsSources else { return .refused(.conflict, "gather \(id) waits for its sources", hint: nil) }
             epoch += 1
-            (status.running, status.waiting) = (0, "")
+            status.running = 0
+            status.waiting = ""
             status.waitingCause = nil
             status.directShards = 0
             return .created([UInt64(epoch)])
@@ -30,13 +32,19 @@ extension ScatterJob {
                 end.merged?.blobs.allSatisfy(\.isValid) ?? true
             else { return invalid("end") }
             return finish(end, now: now)
-        case .retry(let retry): return forgettingStaleKeys { $0.take(retry, now: now, level: level) }
+        case .retry(let retry):
+            let earlier: ScatterJob = self
+            let result: SchedulingResult = forgettingStaleKeys { $0.take(retry, now: now, level: level) }
+            if result == .done { noteRetry(of: earlier) }
+            return result
         case .deliver(let position, let isWhole, let run):
-            // A reader of an earlier run has passed over shards that a retry has run since.
+            // Ignore the acknowledgement of a client that began to read before a retry. That client skipped the failed
+            // shards, and the retry may since have produced results for them.
             guard run == self.run else { return .unchanged }
             let isCollected = self.isCollected || isWhole && state == .succeeded
             guard position > delivered || isCollected != self.isCollected else { return .unchanged }
-            (delivered, self.isCollected) = (max(delivered, position), isCollected)
+            delivered = max(delivered, position)
+            self.isCollected = isCollected
             return .done
         case .rootFailed(let reason):
             guard !state.isTerminal else { return .unchanged }
@@ -55,26 +63,31 @@ extension ScatterJob {
         }
     }
 
-    /// The first end stands: a root that finishes after its job was cancelled changes nothing.
+    /// Ends the job. Only the first end counts, so a root that finishes after its job was cancelled changes nothing.
     mutating func finish(_ end: JobEnd, now: UInt64) -> SchedulingResult {
         guard !state.isTerminal else { return .unchanged }
         self.end = end
         self.end.failure = end.failure.map(ScatterJob.clipped)
         self.end.setupOutput = end.setupOutput.ending(bytes: GatherFailure.standardErrorBytes)
         self.end.unfinished = ScatterJob.bounded(end.unfinished)
-        (endedAt, status.running, status.waiting, status.runningShards) = (now, 0, "", [])
+        endedAt = now
+        status.running = 0
+        status.waiting = ""
+        status.runningShards = []
         status.waitingCause = nil
         if end.state == .succeeded || end.state == .partial { status.noteMergeSucceeded() }
         return .done
     }
 
     private mutating func take(_ feed: ScatterJobCommand.Feed, now: UInt64) -> SchedulingResult {
+        if feed.notes != .absent { return take(feed.notes) }
         if !feed.filesDigest.isEmpty { return take(archive: feed, now: now) }
         guard feed.epoch > 0 else {
             return chain.input == nil ? take(input: feed, now: now) : take(clientFiles: feed, now: now)
         }
         guard feed.epoch == epoch else { return isFenced }
         guard !state.isTerminal else { return hasEnded }
+        if !feed.borrowed.isEmpty { return take(borrowed: feed.borrowed) }
         guard chain.isReady, chain.input != nil || !feed.sourceFiles.isEmpty else { return invalid("data of a source") }
         let result: SchedulingResult =
             feed.sourceFiles.isEmpty ? take(input: feed, now: now) : take(sourceFiles: feed.sourceFiles)
@@ -96,9 +109,11 @@ extension ScatterJob {
             guard segment.blob.isValid, segment.endByte >= last.endByte, segment.cutByte <= segment.endByte,
                 (last.endShard...ScatterGatherSpec.shardLimit).contains(segment.endShard)
             else { return invalid("input segment") }
+            guard segment.homes.allSatisfy({ $0.shards.end <= segment.endShard }) else { return invalid("location") }
             last = segment
         }
-        guard (feed.files + feed.header).allSatisfy(\.isValid), isOpen || feed.opens || feed == .absent else {
+        guard (feed.files + feed.header + feed.rows).allSatisfy(\.isValid), isOpen || feed.opens || feed == .absent
+        else {
             return invalid("start of the input")
         }
         if feed.opens, !isOpen {
@@ -107,6 +122,7 @@ extension ScatterJob {
             )
         }
         input += feed.segments
+        if feed.isLast { rows = feed.rows }
         (inputEnded, fedAt) = (feed.isLast, now)
         return .done
     }
@@ -195,11 +211,16 @@ extension ScatterJob {
         (rootPod, leafPod) = pods
         if !retry.files.isEmpty { (files, filesDigest) = (retry.files, "") }
         (run, firstBatchOfRun, startedAt) = (run + 1, results.count, now)
-        (end, failures, rootFailures, delivered, isCollected) = (.absent, [], 0, 0, false)
+        end = .absent
+        failures = []
+        rootFailures = 0
+        delivered = 0
+        isCollected = false
         status.unfitNodes = []
         if !retry.files.isEmpty { chain.isArchiveChecked = false }
         if !neededSources.isEmpty { chain.isReady = false }
-        // A root of the last run may still be alive.
+        // A root of the previous run may still be alive. Only the root with the current epoch may commit, so raise the
+        // epoch.
         epoch += 1
         derive()
         return .done
@@ -234,7 +255,7 @@ extension ScatterJob {
             cause: failure.recordedCause)
     }
 
-    /// The failures of the lowest shards, within the limits of a job's document.
+    /// The failures of the shards with the lowest numbers, cut to the limits of a job's JSON document.
     private static func bounded(_ failures: [GatherFailure]) -> [GatherFailure] {
         let first = failures.sorted { $0.shard ?? 0 < $1.shard ?? 0 }.prefix(GatherProgress.failureLimit)
         var progress = GatherProgress(failures: first.map(clipped))

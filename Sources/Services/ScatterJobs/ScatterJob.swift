@@ -5,28 +5,40 @@ import Wire
 
 public struct ScatterJob: TaggedRecord, Sendable {
     public var id = ""
-    /// Random. Names the job's directory in the content store, and tells it from an earlier job with the same id.
+    /// A random number that names the job's directory in the content store (where nodes keep job data as files called
+    /// blobs), and distinguishes the job from an earlier job with the same id.
     public var key: UInt64 = 0
-    /// The credential or pod that submitted the job, for its share of the disk; empty for an operator.
+    /// The credential or pod that submitted the job; empty for an operator. The job's data counts against this owner's
+    /// share of the disk.
     public var owner = ""
-    /// The client's host, for people.
+    /// The name of the client's host, for display.
     public var client = ""
     public var spec = ScatterGatherSpec.absent
-    /// The pods that the leader keeps running. Nil if they were applied by hand.
+    /// The specifications of the root and leaf pods that the leader creates. Nil if the user has applied the job's pods
+    /// by hand.
     public var rootPod: PodSpec?
     public var leafPod: PodSpec?
-    /// Shards whose results the client has from an earlier job, which a pool has lost.
+    /// Shards that need not run, because the client already has their results. This happens when a pool (a root and
+    /// leaves that stay up on Kubernetes) has lost a job, and the client submits the job again.
     public var skipped = ShardSet()
     public var chain: JobChain = .absent
+    /// The blobs of the job's sources to which its input and files refer, sorted by digest. This job's directory has
+    /// its own links to their files.
+    public internal(set) var borrowed: [Blob] = []
+    /// The names, arguments and variables of shards that are files, for jobs that continue them with `each`. Empty if
+    /// the input is small enough to be kept for that purpose.
+    public internal(set) var rows: [Blob] = []
 
     /// Orders jobs by creation.
     public internal(set) var uid: UInt64 = 0
-    /// Rises with every change.
+    /// A counter that increases with every change of the record.
     public internal(set) var revision = 0
-    /// An archive of the shipped files, and the header that precedes every shard. Both come with the first input.
+    /// An archive of the files that the client ships with the job, and the header that precedes the input of every
+    /// shard. The client sends both with the first input.
     public internal(set) var files: [Blob] = []
     public internal(set) var header: [Blob] = []
-    /// The SHA-256 of the archive, if it was uploaded as one. A later job of the same owner finds it by this.
+    /// The SHA-256 of the archive in `files`, if the client uploaded the archive separately. A later job of the same
+    /// owner uses this hash to find and reuse the archive.
     public internal(set) var filesDigest = ""
     /// A second archive, for files that many jobs have in common, and its SHA-256. A retry keeps it.
     public internal(set) var baseFiles: [Blob] = []
@@ -35,26 +47,28 @@ public struct ScatterJob: TaggedRecord, Sendable {
     public internal(set) var input: [InputSegment] = []
     public internal(set) var inputEnded = false
     public internal(set) var results: [ResultBatch] = []
-    /// With the cache: the keys of the shards that have been looked up.
+    /// For a job that uses the result cache: the cache keys of the shards that have been looked up.
     public internal(set) var cacheKeys: [CacheKeys] = []
-    /// The blobs of earlier jobs that hold the reused results. The job has its own names for their files.
+    /// The blobs of earlier jobs that hold the reused results. This job's directory has its own links to their files.
     public internal(set) var referred: [Blob] = []
-    /// The shards whose results must not be reused, because a later job has refreshed them.
+    /// The shards whose results must not be reused, because a later job with the option `refresh` computes them again.
     public internal(set) var superseded: ShardSet = ShardSet()
     /// Why the first shards were not in the cache.
     public internal(set) var cacheDifference: String = ""
-    /// The number of roots so far. Only the last one may commit.
+    /// Increases with each new root and each retry. Only the root with the current epoch may commit.
     public internal(set) var epoch = 0
-    /// The number of retries, and the first batch of the last one. Failures in earlier batches no longer count.
+    /// `run` is the number of retries, and `firstBatchOfRun` is the index in `results` at which the latest retry began.
+    /// Failures in earlier batches no longer count.
     public internal(set) var run = 0
     public internal(set) var firstBatchOfRun = 0
     public internal(set) var status = RootStatus()
-    /// The first failures, for the job's document. The batches have all of them.
+    /// The first failures, for the job's document. The result batches record every failure.
     public internal(set) var failures: [GatherFailure] = []
     /// Roots that have failed since the last commit.
     var rootFailures = 0
     public internal(set) var end = JobEnd.absent
-    /// Log times: the start of the last run, its end, and the last sign of the client that sends the input.
+    /// Times on the replicated log's clock: when the last run started, when it ended, and when the client last sent
+    /// input or a keep-alive.
     public internal(set) var startedAt: UInt64 = 0
     public internal(set) var endedAt: UInt64 = 0
     var fedAt: UInt64 = 0
@@ -62,8 +76,10 @@ public struct ScatterJob: TaggedRecord, Sendable {
     public internal(set) var delivered = 0
     /// The job succeeded, and a client has acknowledged the whole result.
     public internal(set) var isCollected = false
+    /// Nil for a job that was created below ``JobProvenance/featureLevel``.
+    public internal(set) var provenance: JobProvenance?
 
-    // Derived from `results`.
+    // The shard sets and the output size, which are derived from `results`.
     public private(set) var done = ShardSet()
     public private(set) var failed = ShardSet()
     public private(set) var timedOut = ShardSet()
@@ -109,6 +125,9 @@ public struct ScatterJob: TaggedRecord, Sendable {
         field(112, &superseded)
         field(113, &cacheDifference)
         field(120, &chain)
+        field(121, &borrowed)
+        field(122, &rows)
+        field(130, &provenance)
     }
 
     public var state: GatherState { end.state }
@@ -124,13 +143,13 @@ public struct ScatterJob: TaggedRecord, Sendable {
         done.contains(shard) || failed.contains(shard) || timedOut.contains(shard)
     }
 
-    /// The archives of the shipped files. If both have a path, the last one wins.
+    /// The archives of the shipped files. If several archives contain the same path, the last one wins.
     public var fileArchives: [[Blob]] { [baseFiles, chain.archive, files].filter { !$0.isEmpty } }
 
     /// Every blob that the record names, released ones included.
     public var blobs: [Blob] {
         files + baseFiles + header + input.map(\.blob) + results.flatMap(\.blobs) + (end.merged?.blobs ?? [])
-            + cacheKeys.map(\.blob) + referred + chain.archive
+            + cacheKeys.map(\.blob) + referred + chain.archive + borrowed + rows
     }
 
     mutating func changeBlobs(_ change: (inout Blob) -> Void) {
@@ -142,6 +161,8 @@ public struct ScatterJob: TaggedRecord, Sendable {
         for i in cacheKeys.indices { change(&cacheKeys[i].blob) }
         for i in referred.indices { change(&referred[i]) }
         for i in chain.archive.indices { change(&chain.archive[i]) }
+        for i in borrowed.indices { change(&borrowed[i]) }
+        for i in rows.indices { change(&rows[i]) }
         if var merged = end.merged {
             for j in merged.blobs.indices { change(&merged.blobs[j]) }
             end.merged = merged
@@ -165,7 +186,7 @@ public struct ScatterJob: TaggedRecord, Sendable {
         for batch in batches { append(batch) }
     }
 
-    /// The job's figures at log time `now`. Only committed shards count as successful or failed.
+    /// The job's statistics at log time `now`. Only committed shards count as successful or failed.
     public func progress(now: UInt64) -> GatherProgress {
         let total = max(shardCount, spec.sharder.fixedCount ?? 0, settledCount)
         let rest = total - settledCount
@@ -178,7 +199,9 @@ public struct ScatterJob: TaggedRecord, Sendable {
             failures: Array((failures + end.unfinished).prefix(GatherProgress.failureLimit)))
         progress.reused = reusedCount
         if end.deadlinePassed {
-            (progress.timedOut, progress.running, progress.pending) = (timedOut.count + rest, 0, 0)
+            progress.timedOut = timedOut.count + rest
+            progress.running = 0
+            progress.pending = 0
         }
         if state.isTerminal { progress.cancelRest() }
         if let failure = end.failure { progress.fail(failure) }
@@ -186,16 +209,17 @@ public struct ScatterJob: TaggedRecord, Sendable {
     }
 }
 
-/// What a follower of a job has not seen yet.
+/// The changes to a job that a follower (a client that keeps a copy of the job's record) has not seen yet.
 public struct ScatterJobUpdate: TaggedRecord, Sendable {
     /// The most segments, and the most batches, in one update.
     static let pageItems = 2_000
 
-    /// The record without its pods, and with only the new parts of its lists.
+    /// The job's record without its pod specifications. Its `input` and `results` have only the items that the follower
+    /// lacks.
     var job = ScatterJob.absent
     /// Further updates are needed before the follower's copy is whole.
     public private(set) var isPartial = false
-    /// The present log time.
+    /// The current time on the replicated log's clock.
     public private(set) var now: UInt64 = 0
 
     public static var absent: ScatterJobUpdate { ScatterJobUpdate() }
@@ -204,12 +228,17 @@ public struct ScatterJobUpdate: TaggedRecord, Sendable {
     /// - Parameters:
     ///   - segments: the number of input segments that the follower has.
     ///   - batches: the number of result batches that it has.
-    public init(of whole: ScatterJob, segments: Int, batches: Int, now: UInt64) {
-        (job, self.now) = (whole, now)
+    ///   - withRows: whether the follower needs ``ScatterJob/rows``, as the root of a later job does.
+    public init(of whole: ScatterJob, segments: Int, batches: Int, withRows: Bool = false, now: UInt64) {
+        job = whole
+        self.now = now
         (job.rootPod, job.leafPod) = (nil, nil)
-        // Nodes resolve references, so followers of every release see plain results.
+        // A node replaces references to cached results with the results themselves when a follower reads them. So
+        // followers do not need these fields, which older releases could not decode.
         job.referred = []
         job.superseded = ShardSet()
+        job.borrowed = []
+        if !withRows { job.rows = [] }
         job.input = Array(whole.input.dropFirst(segments).prefix(ScatterJobUpdate.pageItems))
         var blobs = 0
         job.results = Array(
@@ -229,9 +258,11 @@ public struct ScatterJobUpdate: TaggedRecord, Sendable {
 
     /// Brings a follower's copy up to date.
     public func apply(to copy: inout ScatterJob) {
-        let (segments, batches) = (job.input, job.results)
+        let segments = job.input
+        let batches = job.results
         if copy.revision == 0 || copy.run != job.run {
-            let (input, results) = (copy.input, copy.results)
+            let input = copy.input
+            let results = copy.results
             copy = job
             (copy.input, copy.results) = (input, results)
             copy.derive()

@@ -4,47 +4,60 @@ import Wire
 
 public struct ScatterJobCommand: TaggedRecord, Sendable {
     public enum Action: Equatable, Sendable {
-        /// Takes what a client may set of the record. Answers with the job's key.
+        /// Creates a job from those fields of the record that a client may set. The result is the job's key (its unique
+        /// number).
         case create(ScatterJob)
-        /// Adds input. Without segments it only shows that the client is still there.
+        /// Adds input. A feed without segments is a keep-alive from the client.
         case feed(Feed)
-        /// Makes the caller the job's root, which fences every earlier one. Answers with the new epoch.
+        /// Makes the caller the job's root. This raises the job's epoch, so earlier roots can no longer commit. The
+        /// result is the new epoch.
         case claim
         case commit(Commit)
         case finish(epoch: Int, JobEnd)
         /// Runs an ended job's missing shards, and its merge, again.
         case retry(Retry)
-        /// A client has the result up to here: see ``ScatterJob/delivered``. `run` is the one in which it began to read.
+        /// A client acknowledges the result up to `position`: see ``ScatterJob/delivered``. `run` is the job's
+        /// ``ScatterJob/run`` (its number of retries) at the time when the client began to read.
         case deliver(position: Int, isWhole: Bool, run: Int)
         /// From the leader: the root's pod has failed.
         case rootFailed(String)
         /// From the leader: the agent of this node has ended, so the next root must not wait for its running shards.
         case nodeEnded(String)
-        /// From a node that needs room: releases data that nobody needs any more. Names no job.
+        /// From a node that needs disk space: deletes job data that nobody needs any more. The command is not about one
+        /// particular job.
         case reclaim(Reclaim)
-        /// From a node that has repaired blobs: their new holders.
+        /// From a node that has made new copies of blobs (files of job data): the updated lists of the nodes that hold
+        /// them.
         case relocate([Blob])
     }
 
     public struct Feed: TaggedRecord, Sendable {
-        /// The number of segments that the job must have so far. A repeated command therefore changes nothing.
+        /// The number of input segments that the job must already have. This makes the command idempotent.
         public var position = 0
         public var segments: [InputSegment] = []
-        /// The first command that opens the job sets its files and header.
+        /// Whether this feed starts the job's input. The first such feed sets the job's `files` and `header`.
         public var opens = false
         public var files: [Blob] = []
         public var header: [Blob] = []
         public var isLast = false
-        /// The SHA-256 of the archive. With it, a command sets only the files of a job that is not open yet.
+        /// The SHA-256 of the archive in `files`. If set, the command only sets the files of a job whose input has not
+        /// started yet.
         public var filesDigest = ""
-        /// That archive becomes ``ScatterJob/baseFiles``.
+        /// Whether the archive in `files` becomes ``ScatterJob/baseFiles``.
         public var isBase = false
-        /// Above 0, the root sends what it has taken from the job's sources: their files, or else input.
+        /// If above 0, the sender is the root with this epoch, and the feed carries files or input that the root has
+        /// copied from other jobs' results.
         public var epoch: Int = 0
         public var sourceFiles: [Blob] = []
         /// The size of the shards, if the root has chosen it.
         public var shardBytes: UInt64 = 0
         public var warnings: [String] = []
+        /// If set, the command only adds these notes to the job's provenance.
+        public var notes: JobNotes = .absent
+        /// Blobs of the job's sources that have been linked into the job. If set, the command adds nothing else.
+        public var borrowed: [Blob] = []
+        /// With the last input: see ``ScatterJob/rows``.
+        public var rows: [Blob] = []
 
         public init() {}
         public static var absent: Feed { Feed() }
@@ -62,24 +75,33 @@ public struct ScatterJobCommand: TaggedRecord, Sendable {
             field(121, &sourceFiles)
             field(122, &shardBytes)
             field(123, &warnings)
+            field(124, &borrowed)
+            field(125, &rows)
+            field(130, &notes)
+        }
+
+        fileprivate var needsReferenceLevel: Bool {
+            !borrowed.isEmpty || !rows.isEmpty || segments.contains { !$0.homes.isEmpty }
+                || sourceFiles.contains { $0.resolvedBytes > 0 }
         }
     }
 
     public struct Commit: TaggedRecord, Sendable {
         public var epoch = 0
-        /// The number of batches that the job must have so far.
+        /// The number of result batches that the job must already have. This makes the command idempotent.
         public var position = 0
         public var batches: [ResultBatch] = []
         /// The first failures among these batches.
         public var failures: [GatherFailure] = []
         public var status = RootStatus()
-        /// If set, the command adds only these.
+        /// Cache keys of further shards. If set, the command commits no results and no status.
         public var cacheKeys = CacheKeys.absent
-        /// What the batches refer to.
+        /// The blobs of earlier jobs that hold the cached results to which the batches refer.
         public var referred: [Blob] = []
-        /// With the keys of a job with `refresh`: the earlier results under them.
+        /// For a job with `refresh`: the results of earlier jobs that have the same keys as `cacheKeys`, and must no
+        /// longer be reused.
         public var superseded: [SupersededResults] = []
-        /// With keys: why they were not in the cache.
+        /// Sent with `cacheKeys`: an explanation of why the keys were not in the cache.
         public var difference: String = ""
 
         public init() {}
@@ -126,15 +148,17 @@ public struct ScatterJobCommand: TaggedRecord, Sendable {
     public struct Reclaim: TaggedRecord, Sendable {
         public var node: NodeID
         public var bytes: Int
-        /// Only this owner's jobs, because it is over its share.
+        /// If set, only this owner's jobs are considered, because the owner has exceeded its share of the disk.
         public var owner: String?
-        /// The keys of running jobs whose acknowledged results may go too, although a retry would need them.
+        /// The keys of running jobs whose acknowledged results may be deleted too, although a retry would need them.
         public var streams: [UInt64] = []
-        /// Room is not short yet, so the results of jobs with the cache stay.
+        /// Whether the results of jobs that use the cache are kept, because space is not short yet.
         public var sparesCache: Bool = false
 
         public init(node: NodeID, bytes: Int, owner: String?) {
-            (self.node, self.bytes, self.owner) = (node, bytes, owner)
+            self.node = node
+            self.bytes = bytes
+            self.owner = owner
         }
         public static var absent: Reclaim { Reclaim(node: .absent, bytes: 0, owner: nil) }
 
@@ -164,6 +188,9 @@ public struct ScatterJobCommand: TaggedRecord, Sendable {
     /// The lowest feature level at which the log may contain this command.
     public var neededLevel: Int {
         switch action {
+        case .feed(let feed) where feed.notes != .absent: JobProvenance.featureLevel
+        case .create(let job) where job.chain != job.chain.withoutReferenceFields: JobChain.referenceLevel
+        case .feed(let feed) where feed.needsReferenceLevel: JobChain.referenceLevel
         case .create(let job) where job.chain != .absent || job.spec.neededLevel >= JobChain.featureLevel:
             max(job.spec.neededLevel, JobChain.featureLevel)
         case .feed(let feed)
@@ -182,10 +209,11 @@ public struct ScatterJobCommand: TaggedRecord, Sendable {
         }
     }
 
-    /// A retry chooses the code that the job's pods run, so its sender also needs all that those may do.
+    /// Whether the command is a retry. A retry chooses the code that the job's pods run, so its sender also needs all
+    /// the permissions of those pods.
     public var isRetry: Bool { if case .retry = action { true } else { false } }
 
-    /// What a client must be allowed in order to send this.
+    /// The permissions that a client needs to send this command.
     public var neededClaims: [Claim] {
         switch action {
         case .create(let job) where job.rootPod != nil || job.leafPod != nil:

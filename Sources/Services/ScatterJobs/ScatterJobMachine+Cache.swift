@@ -1,16 +1,18 @@
-// Which jobs share the result cache, and how a job with `refresh` takes older results out of it.
+// Decides which jobs share cached results, and removes older results from the cache when a job with the option
+// `refresh` computes them again.
 //
-// Those results are marked in their own jobs, in the same command that lets the refreshing job's shards run. So they stay out
-// whatever becomes of that job. Where it is unknown which results are meant, more are marked, which only costs their reuse.
+// The older results are marked as superseded in their own jobs' records, by the same command that lets the refreshing
+// job's shards run. So they stay out of the cache even if the refreshing job fails or is deleted. If it is unknown
+// which results have the refreshed keys, all candidates are marked, which only prevents their reuse.
 import Model
 import Wire
 
-/// The results of one job under the keys that are refreshed.
+/// The results of one job whose cache keys another job refreshes.
 public struct SupersededResults: TaggedRecord, Sendable {
     public var job: UInt64 = 0
     public var run: Int = 0
     public var shards: ShardSet = ShardSet()
-    /// The keys of the shards from here on have not been compared.
+    /// The end of the range of shards whose cache keys were compared. Shards from this number on were not.
     public var endShard: Int = 0
 
     public init() {}
@@ -30,8 +32,10 @@ extension ScatterJobMachine {
         jobs { $0.spec.cache && $0.key != job.key && $0.owner == job.owner && $0.spec.leaf == job.spec.leaf }
     }
 
-    /// The jobs whose shards get the same as this job's if their keys are equal, oldest first.
-    /// - Parameter context: nil if it is not known. A job that has no keys yet may have any.
+    /// The jobs that can share results with this job, because they have the same recipe (options and leaf pod) and
+    /// context, oldest first.
+    /// - Parameter context: the hash of the shipped files and the header; nil if it is not known. A job that has no
+    ///   keys yet matches any context.
     public func cachePeers(of job: ScatterJob, context: ContentDigest?) -> [ScatterJob] {
         guard let recipe = CacheRecipe(of: job) else { return [] }
         return relatives(of: job).filter { other in
@@ -39,7 +43,8 @@ extension ScatterJobMachine {
         }
     }
 
-    /// The last job with this leaf that has looked up shards, and the options in which it differs.
+    /// The owner's latest earlier job that has the same leaf command and has looked up shards in the cache, and the
+    /// options in which that job differs from this one.
     public func cachePredecessor(of job: ScatterJob) -> (job: ScatterJob, differences: [String])? {
         guard let other = relatives(of: job).last(where: { $0.uid < job.uid && !$0.cacheKeys.isEmpty }),
             let recipe = CacheRecipe(of: job), let earlier = CacheRecipe(of: other)
@@ -47,14 +52,15 @@ extension ScatterJobMachine {
         return (other, recipe.differences(from: earlier))
     }
 
-    /// Call it when the job has committed keys.
+    /// Marks the older results that a job with `refresh` replaces. Call this when the job has committed cache keys.
     mutating func supersede(_ found: [SupersededResults], by id: String) {
         guard let job = table[id], job.spec.refresh else { return }
         let compared: [UInt64: SupersededResults] = Dictionary(found.map { ($0.job, $0) }) { $1 }
         for other in cachePeers(of: job, context: job.cacheKeys.last?.context) where other.epoch > 0 {
             let known: SupersededResults = compared[other.key].flatMap { $0.run == other.run ? $0 : nil } ?? .absent
             var shards: ShardSet = known.shards
-            // Its root may be about to commit what it has found before.
+            // If the other job is still looking up shards, its root may be about to commit old results that it found in
+            // the cache. So also mark the shards that it has not looked up yet.
             let isLookingUp: Bool = !other.state.isTerminal && !other.hasAllRunnable && !other.awaitsSources
             let end: Int = isLookingUp ? ScatterGatherSpec.shardLimit : other.runnableCount
             shards.insert(min(known.endShard, end)..<end)
@@ -66,9 +72,19 @@ extension ScatterJobMachine {
         }
     }
 
-    /// Call it when the job has ended. Any older result may belong to a shard whose key it has not committed.
+    /// Call this when a job has ended. If a job with `refresh` ended before it committed all its keys, any older result
+    /// may have one of the missing keys, so all older results are marked as superseded.
     mutating func supersedeAllIfKeysAreMissing(of id: String) {
-        guard let job = table[id], job.spec.refresh, !job.awaitsSources, !job.hasAllRunnable, job.shardCount > 0 else {
+        guard let job = table[id], job.spec.refresh, !job.hasAllRunnable else { return }
+        // Below the feature level of provenances, a job that has not got any input replaces nothing.
+        guard job.provenance != nil || !job.awaitsSources && job.shardCount > 0 else { return }
+        supersede([], by: id)
+    }
+
+    /// Call this when a job has been created. A job with `refresh` that waits for a source has no keys for a long time, so
+    /// all older results are marked as superseded at once.
+    mutating func supersedeAllIfWaiting(_ id: String) {
+        guard let job = table[id], job.spec.refresh, job.provenance != nil, !waitsForSources(of: job).isEmpty else {
             return
         }
         supersede([], by: id)

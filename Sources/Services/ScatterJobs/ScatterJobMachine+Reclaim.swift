@@ -1,13 +1,15 @@
-// Which data goes when a node needs room. A result that no client has acknowledged never does. From feature level 3, the
-// results that a retry would need go only if the job's own stream cannot continue otherwise: see ``RoomPlan``.
+// Decides which job data is released (deleted) when a node needs disk space. The data consists of files called blobs. A
+// result that no client has acknowledged is never released. From feature level 3 on, results that a retry would need
+// are released only if the running job cannot continue otherwise: see ``RoomPlan``.
 import Model
 import Scheduling
 
 extension ScatterJobMachine {
-    /// Releases collected jobs, oldest first, and then what other jobs have used up, until the node has the room.
+    /// Releases data until the requested number of bytes is freed. Jobs whose whole result was acknowledged go first,
+    /// oldest first. Then the remaining jobs lose the data that they no longer need.
     mutating func reclaim(_ request: ScatterJobCommand.Reclaim, level: Int) -> SchedulingResult {
         var request: ScatterJobCommand.Reclaim = request
-        // The result cache goes only when nothing else is left.
+        // Release cached results only if nothing else can be released.
         if !request.sparesCache {
             request.sparesCache = true
             request.sparesCache = canReclaim(request, level: level)
@@ -32,7 +34,8 @@ extension ScatterJobMachine {
         return freed > 0 ? .done : .unchanged
     }
 
-    /// Whether the request would release anything, so that a node does not fill the log with useless ones.
+    /// Whether the request would release anything, so that a node does not fill the replicated log with useless
+    /// requests.
     public func canReclaim(_ request: ScatterJobCommand.Reclaim, level: Int) -> Bool {
         table.contains { canReclaim(request, from: $0, level: level) }
     }
@@ -44,14 +47,16 @@ extension ScatterJobMachine {
 
     private func releasableBlobs(of job: ScatterJob, for request: ScatterJobCommand.Reclaim, level: Int) -> [Blob] {
         let spent: [Blob] = job.releasableBlobs(for: request, level: level)
-        guard !spent.isEmpty, isNeeded(job) else { return spent }
-        let needed: Set<ContentDigest> = Set(job.outputBlobs.map(\.digest))
+        guard !spent.isEmpty, case let readers = readers(of: job), !readers.isEmpty else { return spent }
+        let rows: [Blob] = readers.contains { $0.chain.isEach && job.inputEnded } ? job.rowBlobs : []
+        let needed: Set<ContentDigest> = Set((job.outputBlobs + rows).map(\.digest))
         return spent.filter { !needed.contains($0.digest) }
     }
 }
 
 extension ScatterJob {
-    /// A part of the result is gone, so no retry can give all of it. A follower needs a whole refresh to see this.
+    /// Whether a part of the result was released, so that no retry can give the whole result. A client's copy of the
+    /// record shows this only after it is fetched again in full.
     public var hasReleasedResults: Bool { results.contains { $0.blobs.contains(where: \.isReleased) } }
 
     /// The job has ended without all its input, so it can never run again.
@@ -62,23 +67,26 @@ extension ScatterJob {
         state != .succeeded && rootPod != nil && (isSubmitted || !state.isTerminal) && !hasReleasedResults
     }
 
-    /// The blobs that may go: all of a collected job; otherwise the input of shards that are done, and acknowledged
-    /// results that no retry needs.
+    /// The blobs that may be released. If the client has acknowledged the job's whole result, those are all its blobs.
+    /// Otherwise they are the input of finished shards, and acknowledged results that no retry needs.
     fileprivate func spentBlobs(for request: ScatterJobCommand.Reclaim, level: Int) -> [Blob] {
         if isCollected { return blobs.filter { !$0.isReleased } }
         if level >= 3, isAbandoned {
             return (fileArchives.joined() + input.map(\.blob)).filter { !$0.isReleased } + acknowledgedResults
         }
-        // A job that has ended meanwhile may have told its client that its results are kept.
+        // `request.streams` allows releasing results that a retry would need, but only while the job runs. Once the job
+        // has ended, its client may have been told that the results are kept.
         let isStreaming: Bool = !state.isTerminal && request.streams.contains(key)
         return spentInput + (level >= 3 && mayBeRetried && !isStreaming ? [] : acknowledgedResults)
     }
 
     fileprivate func releasableBlobs(for request: ScatterJobCommand.Reclaim, level: Int) -> [Blob] {
-        let spent: [Blob] = spentBlobs(for: request, level: level)
+        let keptRows: [Blob] = level >= JobChain.referenceLevel ? self.keptRows : []
+        var spent: [Blob] = spentBlobs(for: request, level: level)
+        if !isCollected { spent = accountingForBorrowed(spent, sparing: keptRows) }
         guard spec.cache, request.sparesCache, !request.streams.contains(key) else { return spent }
         let cached: Set<ContentDigest> = Set(
-            (results.flatMap(\.blobs) + referred + cacheKeys.map(\.blob)).map(\.digest))
+            (results.flatMap(\.blobs) + referred + cacheKeys.map(\.blob) + keptRows).map(\.digest))
         return spent.filter { !cached.contains($0.digest) }
     }
 
@@ -91,10 +99,12 @@ extension ScatterJob {
     private var spentInput: [Blob] {
         var spent: [Blob] = []
         var closing = 0
-        // The later combinations of a grid read the input of the first.
+        // With a parameter grid, `step` consecutive shards read the same input, so the input is needed until all of
+        // them are done.
         let step: Int = spec.shardsPerInput
         for (i, segment) in input.enumerated() where !segment.blob.isReleased {
-            // The bytes of a segment belong to its own shards, and to later ones up to the first cut behind it.
+            // An input segment can be released when all shards that use its bytes are done, and the last of those
+            // shards may end in a later segment. `closing` is the index of the segment in which that shard ends.
             closing = max(closing, i)
             while closing < input.count - 1, input[closing].cutByte < segment.endByte { closing += 1 }
             guard inputEnded || input[closing].cutByte >= segment.endByte else { break }
@@ -115,7 +125,8 @@ extension ScatterJob {
                 if batch.resolvedBytes > 0 { unread -= 1 }
             }
         }
-        // Any batch may refer to any of these, also one that is still to come.
+        // Blobs of cached results are shared: any batch with references, including a future one, may refer to any of
+        // them. So release them only when all such batches have been read and no more can come.
         if unread == 0, hasAllRunnable || state.isTerminal { spent += referred.filter { !$0.isReleased } }
         return spent
     }

@@ -1,5 +1,5 @@
-// The scatter jobs of a cluster, as a deterministic state machine. It records which shards are finished and where
-// their data is; which leaf runs which shard is the root's business.
+// The scatter jobs of a cluster, as a deterministic state machine. It records which shards are finished and where their
+// data is; which leaf runs which shard is known only to the job's root.
 //
 //              feed, claim, commit
 //                  ┌───┐      finish, cancel, or its client is gone
@@ -11,18 +11,19 @@ import Wire
 
 public struct ScatterJobMachine: Sendable {
     public static let jobLimit = 10_000
-    /// Jobs whose result was collected are forgotten beyond this number, oldest first.
+    /// When more than this number of jobs have had their whole result acknowledged, the oldest of them is removed.
     static let collectedLimit = 1_000
     /// A job whose input is incomplete is cancelled when its client has been silent for this long.
-    public static let clientPatience = TimeSpan.seconds(60)
+    public static let clientTimeout = TimeSpan.seconds(60)
     static let rootFailureLimit = 5
 
     var table: JobTable = JobTable()
     /// The ids of the jobs that have not ended.
     public private(set) var running: Set<String> = []
-    /// No job expires or is cancelled before this log time. It may be earlier than needed, which changes no state.
+    /// A lower bound for the time, on the replicated log's clock, at which the next job expires or is cancelled. A
+    /// value that is too early is harmless, because nothing is due then.
     public private(set) var nextDeadline: UInt64?
-    /// Rises with every change. Not part of the replicated state.
+    /// A counter that increases with every change. Not part of the replicated state.
     public private(set) var revision = 0
     private var changed: [String: Bool] = [:]
 
@@ -31,17 +32,18 @@ public struct ScatterJobMachine: Sendable {
     public subscript(id: String) -> ScatterJob? { table[id] }
     public var isEmpty: Bool { table.count == 0 }
     public func job(withKey key: UInt64) -> ScatterJob? { table.id(ofKey: key).flatMap { table[$0] } }
-    /// Oldest first, with the deleted ones whose data is kept.
+    /// All jobs, oldest first, including deleted jobs whose data is kept for other jobs.
     public var jobs: [ScatterJob] { jobs { _ in true } }
 
-    /// Oldest first.
+    /// The matching jobs, oldest first.
     public func jobs(where isWanted: (borrowing ScatterJob) -> Bool) -> [ScatterJob] {
         table.compactMap { isWanted($0) ? (uid: $0.uid, id: $0.id) : nil }.sorted { $0 < $1 }.compactMap {
             table[$0.id]
         }
     }
 
-    /// The keys of the jobs that may differ from those of an earlier copy, or that only one of both has.
+    /// The keys (unique numbers) of the jobs that may have changed since `earlier` was copied, including added and
+    /// removed jobs.
     public func changedKeys(since earlier: ScatterJobMachine) -> Set<UInt64> { table.changedKeys(since: earlier.table) }
 
     /// The jobs that changed since the last call, and whether each was created, ended, retried or removed.
@@ -53,12 +55,17 @@ public struct ScatterJobMachine: Sendable {
 
     /// - Parameters:
     ///   - level: the feature level of the cluster, which selects the rules.
-    ///   - isNameTaken: a job of an older client has the command's id.
+    ///   - isNameTaken: whether a job of an older client, which the scheduling machine keeps, already has the command's
+    ///     id. If so, creating the job is refused.
+    ///   - wallTime: the leader's clock in milliseconds since 1970, as the log has it.
     public mutating func apply(
-        _ command: ScatterJobCommand, index: UInt64, now: UInt64, level: Int = .max, isNameTaken: Bool = false
+        _ command: ScatterJobCommand, index: UInt64, now: UInt64, level: Int = .max, isNameTaken: Bool = false,
+        wallTime: UInt64 = 0
     ) -> SchedulingResult {
         switch command.action {
-        case .create(let seed): return create(command.id, seed, index: index, now: now, isNameTaken: isNameTaken)
+        case .create(var definition):
+            definition.provenance = level >= JobProvenance.featureLevel ? JobProvenance(submittedAt: wallTime) : nil
+            return create(command.id, definition, index: index, now: now, level: level, isNameTaken: isNameTaken)
         case .reclaim(let request): return reclaim(request, level: level)
         case .relocate: break
         default: if table[command.id]?.isDeleted == true { return .notFound("gather \(command.id)") }
@@ -74,19 +81,24 @@ public struct ScatterJobMachine: Sendable {
         guard result == .done else { return result }
         switch command.action {
         case .commit(let commit) where commit.cacheKeys != .absent: supersede(commit.superseded, by: command.id)
-        // A client that only shows that it is there has been sending for a while.
-        case .feed(let feed): reviewChain(from: command.id, now: now, isPatient: feed != .absent)
-        case .retry: reviewChain(from: command.id, now: now)
+        // A job whose source (a job that it reads from) is unusable normally fails only after its client has sent
+        // everything. An empty feed is a keep-alive, which shows that sending takes long, so then the job fails at
+        // once.
+        case .feed(let feed): reviewChain(from: command.id, now: now, awaitsSubmission: feed != .absent)
+        case .retry:
+            noteReplacedSources(of: command.id)
+            reviewChain(from: command.id, now: now)
         default: if wasRunning, !running.contains(command.id) { noteEnd(of: command.id, now: now) }
         }
         return result
     }
 
-    /// Clients cancel and delete all jobs with the commands of the scheduling machine. Nil if the command is not about a
-    /// job of this machine.
+    /// Applies a command of the scheduling machine to a job of this machine, because clients use those commands to
+    /// cancel and delete every kind of scatter job. Returns nil if the command is not about a job of this machine.
     public mutating func apply(onBehalfOf command: SchedulingCommand, now: UInt64) -> SchedulingResult? {
         switch command {
-        case .createGather(let seed, _) where table[seed.id] != nil: return ScatterJobMachine.exists(seed.id)
+        case .createGather(let definition, _) where table[definition.id] != nil:
+            return ScatterJobMachine.exists(definition.id)
         case .cancelGather(let id) where table[id] != nil: return finish(id, JobEnd(.cancelled), now: now)
         case .forgetGather(let id) where table[id]?.isDeleted == false:
             guard !running.contains(id) else {
@@ -104,7 +116,7 @@ public struct ScatterJobMachine: Sendable {
         for id in table.compactMap({ $0.deadline ?? .max <= now ? $0.id : nil }).sorted() {
             if running.contains(id) {
                 let reason =
-                    "the job's client was gone for \(ScatterJobMachine.clientPatience) before it had sent all input"
+                    "the job's client was gone for \(ScatterJobMachine.clientTimeout) before it had sent all input"
                 let end = JobEnd(.cancelled, because: reason, cause: level >= Cause.featureLevel ? .clientGone : nil)
                 _ = finish(id, end, now: now)
             } else {
@@ -130,33 +142,41 @@ public struct ScatterJobMachine: Sendable {
             .conflict, "gather \(id) exists", hint: "choose another name, or remove it: coterie gather delete \(id)")
     }
 
-    private mutating func create(_ id: String, _ seed: ScatterJob, index: UInt64, now: UInt64, isNameTaken: Bool)
-        -> SchedulingResult
-    {
-        if let why = ScatterPods.violation(id: id) ?? seed.spec.violation { return .refused(.badInput, why, hint: nil) }
+    private mutating func create(
+        _ id: String, _ definition: ScatterJob, index: UInt64, now: UInt64, level: Int, isNameTaken: Bool
+    ) -> SchedulingResult {
+        if let why = ScatterPods.violation(id: id) ?? definition.spec.violation {
+            return .refused(.badInput, why, hint: nil)
+        }
         guard table[id] == nil, !isNameTaken else { return ScatterJobMachine.exists(id) }
-        guard seed.key != 0, table.id(ofKey: seed.key) == nil else {
+        guard definition.key != 0, table.id(ofKey: definition.key) == nil else {
             return .refused(.conflict, "gather \(id) has no key of its own", hint: "submit it again")
         }
-        guard seed.chain.matches(seed.spec), seed.chain.sources.isEmpty || seed.rootPod != nil else {
+        guard definition.chain.matches(definition.spec), definition.chain.sources.isEmpty || definition.rootPod != nil
+        else {
             return .refused(.badInput, "gather \(id): invalid sources", hint: nil)
         }
-        if let gone = seed.chain.sources.first(where: { table[$0.id]?.key != $0.key || table[$0.id]?.isDeleted == true }
+        if let gone = definition.chain.sources.first(where: {
+            table[$0.id]?.key != $0.key || table[$0.id]?.isDeleted == true
+        }
         ) {
             return .notFound("gather \(gone.id)")
         }
+        if let refusal = eachRefusal(of: definition) { return refusal }
         guard running.count < SchedulingLimits.runningGathers else {
             return .refused(
                 .busy, "\(SchedulingLimits.runningGathers) gathers are running", hint: "wait, or cancel some")
         }
-        // Jobs with the cache are counted apart, so that many others do not displace their results.
+        // Apply `collectedLimit` separately to jobs with and without the result cache, so that many uncached jobs do
+        // not displace cached results.
         let isFull: Bool = table.count >= ScatterJobMachine.jobLimit
         let collected = table.compactMap { job -> (endedAt: UInt64, id: String)? in
-            let isCounted: Bool = job.isCollected && (isFull || job.spec.cache == seed.spec.cache) && !job.isDeleted
+            let isCounted: Bool =
+                job.isCollected && (isFull || job.spec.cache == definition.spec.cache) && !job.isDeleted
             return isCounted ? (job.endedAt, job.id) : nil
         }
         if collected.count >= ScatterJobMachine.collectedLimit || isFull,
-            let oldest = collected.lazy.filter({ !seed.chain.sources.map(\.id).contains($0.id) }).min(by: <)
+            let oldest = collected.lazy.filter({ !definition.chain.sources.map(\.id).contains($0.id) }).min(by: <)
         {
             remove(oldest.id)
         }
@@ -165,19 +185,26 @@ public struct ScatterJobMachine: Sendable {
                 .busy, "\(ScatterJobMachine.jobLimit) scatter jobs are kept",
                 hint: "remove some: coterie gather delete ID")
         }
-        var job = ScatterJob(id: id, spec: seed.spec)
-        (job.key, job.owner, job.client) = (seed.key, seed.owner, seed.client.clipped(Limits.nameBytes))
-        (job.rootPod, job.leafPod, job.skipped) = (seed.rootPod, seed.leafPod, seed.skipped)
+        var job = ScatterJob(id: id, spec: definition.spec)
+        (job.key, job.owner, job.client) = (
+            definition.key, definition.owner, definition.client.clipped(Limits.nameBytes)
+        )
+        job.rootPod = definition.rootPod
+        job.leafPod = definition.leafPod
+        job.skipped = definition.skipped
+        job.provenance = definition.provenance
         (job.uid, job.startedAt, job.fedAt) = (index, now, now)
-        job.chain = seed.chain.submitted
+        job.chain = newChain(of: definition, level: level)
         job.derive()
         table.insert(job)
+        defer { supersedeAllIfWaiting(id) }
         defer { reviewChain(from: id, now: now) }
-        return change(id) { _ in .created([seed.key]) }
+        return change(id) { _ in .created([definition.key]) }
     }
 
     /// All changes of a record go through here.
-    /// - Parameter isNewState: the job's pods must change, although it has neither begun nor ended.
+    /// - Parameter isNewState: reports the edit in ``takeChanged()`` as a change of state even if the job has neither
+    ///   begun nor ended, so that the job's pods are planned again.
     mutating func change(_ id: String, isNewState: Bool = false, _ edit: (inout ScatterJob) -> SchedulingResult)
         -> SchedulingResult
     {

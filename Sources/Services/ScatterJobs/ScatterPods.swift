@@ -1,5 +1,5 @@
-// The leader's plan for the pods of scatter jobs: a running job has a root and the leaves that ``LeafAllotment`` gives it, and an
-// ended one has no pods.
+// The leader's plan for the pods of scatter jobs: a running job has a root and the leaves that ``LeafAllotment``
+// and ``LeafGrowth`` give it, and an ended one has no pods.
 import Model
 import Scheduling
 
@@ -10,18 +10,20 @@ public struct ScatterNode: Sendable {
     public var isPresent: Bool
     /// The node's agent is known to have ended, and is not merely silent.
     public var hasEnded = false
-    /// Equal for nodes that share a machine, and so its cores.
+    /// Identifies the machine. Nodes with the same value share that machine's cores.
     public var machine: String
 
     public init(_ view: NodeView, isPresent: Bool, machine: String) {
-        (self.view, self.isPresent, self.machine) = (view, isPresent, machine)
+        self.view = view
+        self.isPresent = isPresent
+        self.machine = machine
     }
 
     /// Whether the node takes new pods.
     public var isUsable: Bool { view.isAlive && !view.isCordoned && view.ailment == nil }
 
-    /// How many shards this node runs at a time: its part of its machine's cores, and at least one.
-    /// It has one for each of its GPUs too, as far as the machine has cores.
+    /// The node's number of slots, which is how many shards it runs at a time: its share of its machine's cores, and at
+    /// least one. A node with GPUs has at least one slot for each GPU, up to the machine's number of cores.
     public func slots(among nodes: [ScatterNode]) -> Int {
         let sharing = nodes.filter { $0.machine == machine && $0.isPresent }.map(\.view.id).sorted()
         guard let rank = sharing.firstIndex(of: view.id) else { return 1 }
@@ -45,23 +47,31 @@ public struct ScatterPods: Sendable {
     /// Steps that have changed nothing are proposed again after this time.
     static let repetition = TimeSpan.seconds(1)
 
-    /// For each job: its pods when steps were last proposed, and the time.
+    /// For each job: a summary of its pods at the time when steps were last proposed, and that time.
     private var proposed: [String: (pods: [UInt64], at: MonotonicTime)] = [:]
-    /// The names of unbound leaves that the scheduler must not place, because it is another job's turn.
+    /// The names of unbound leaves (leaves without a node) that the scheduler must not place, because it is another
+    /// job's turn.
     public private(set) var heldBack: Set<String> = []
-    /// The number of leaves of each job that has all it can use, and may get more.
+    /// Maps a job's id to its number of leaves, if these are enough for its current work and the job may get more when
+    /// the work grows.
     private var served: [String: Int] = [:]
-    /// By the uid of the pod.
+    /// When each temporarily rejected leaf was first seen, by the uid of its pod.
     private var rejectedSince: [UInt64: MonotonicTime] = [:]
 
     private var directories: AbsentDirectories = AbsentDirectories()
+    /// By the key of the job.
+    private var growth: [UInt64: LeafGrowth] = [:]
 
     public init() {}
+
+    /// When a job that has started with few leaves may get more, so that the next plan is due.
+    public var nextDeadline: MonotonicTime? { growth.values.compactMap(\.deadline).min() }
 
     public static func rootName(_ id: String) -> String { "gather-\(id)-root" }
     public static func leafName(_ id: String, _ number: Int) -> String { "gather-\(id)-leaf-\(number)" }
 
-    /// False for a leaf of a pool, and for one that was applied by hand under another name.
+    /// Whether the pod is named like a leaf that the leader creates for this job. False for a leaf that was applied by
+    /// hand under another name, and for a leaf of a pool (a root and leaves that stay up on Kubernetes).
     public static func isLeaf(_ pod: String, of id: String) -> Bool { pod.hasPrefix("gather-\(id)-leaf-") }
 
     public static func job(ofRoot pod: String) -> String? {
@@ -84,25 +94,31 @@ public struct ScatterPods: Sendable {
             if case .gather(let id) = pod.owner, scheduling.gather(id) == nil { owned[id, default: []].append(pod) }
         }
         proposed = proposed.filter { owned[$0.key] != nil && now - $0.value.at < ScatterPods.repetition }
-        (heldBack, served) = ([], [:])
+        heldBack = []
+        served = [:]
         directories.forget(allBut: jobs.running)
+        let earlierGrowth: [UInt64: LeafGrowth] = growth
+        growth = [:]
         guard !owned.isEmpty else { return [] }
-        let allotment: LeafAllotment = LeafAllotment(LeafCensus(jobs, scheduling, nodes: nodes()))
+        let allotment = LeafAllotment(LeafCensus(jobs, scheduling, nodes: nodes()))
         let expired: Set<UInt64> = expiredRejections(owned.values.joined(), now: now)
         var steps: [Step] = []
         for (id, pods) in owned.sorted(by: { $0.key < $1.key }) {
             let isRunning = jobs.running.contains(id) && jobs[id]?.awaitsSources == false
             var planned: [Step] = isRunning ? [] : ScatterPods.delete(pods)
             if let position = allotment.census.positions[id], allotment.shares[position].isAdmitted {
-                let (job, new): (LeafCensus.Job, [String?]) = (
-                    allotment.census.jobs[position], allotment.shares[position].new
-                )
+                let job: LeafCensus.Job = allotment.census.jobs[position]
+                var start: LeafGrowth = earlierGrowth[job.record.key] ?? LeafGrowth(job.record, now: now)
+                start.review(job, now: now)
+                growth[job.record.key] = start
+                let new: [String?] = start.admitting(allotment.shares[position].new, to: job)
                 let absent: (isAwaited: Bool, due: [UInt64]) = directories.review(job, allotment.census.nodes, now: now)
                 let unwanted: Set<UInt64> = expired.union(
                     review(job, adding: new, allotment.census) + allotment.census.unfitLeaves(of: job) + absent.due)
                 planned = ScatterPods.keep(
                     job.record, pods, allotment.census.nodes, adding: new, deleting: unwanted,
                     awaitsNode: !allotment.census.awaitedNodes(for: job).isEmpty, awaitsDirectory: absent.isAwaited)
+                if job.sharesSlots, new == [nil] { holdBackPlaceholder(in: planned, of: id) }
             }
             let state: [UInt64] = [isRunning ? 1 : 0] + pods.flatMap { [$0.uid, $0.deleting ? 0 : $0.generation] }
             guard proposed[id]?.pods != state else { continue }
@@ -113,7 +129,16 @@ public struct ScatterPods: Sendable {
     }
 
     /// Whether the job has got more work than its leaves were planned for, so that the next plan is due at once.
-    public func isOutgrown(by job: ScatterJob) -> Bool { served[job.id].map { job.backlog > $0 } ?? false }
+    public func isOutgrown(by job: ScatterJob) -> Bool {
+        (growth[job.key]?.limit ?? served[job.id]).map { job.backlog > $0 } ?? false
+    }
+
+    /// Keeps a new placeholder from being bound as it is created. The next plan decides whether it may be placed.
+    private mutating func holdBackPlaceholder(in steps: [Step], of id: String) {
+        for case .pods(.createPods(let pods, _)) in steps {
+            heldBack.formUnion(pods.map(\.name).filter { ScatterPods.isLeaf($0, of: id) })
+        }
+    }
 
     /// Updates ``heldBack`` and ``served``. Returns the uids of the job's unbound leaves that are not needed.
     private mutating func review(_ job: LeafCensus.Job, adding new: [String?], _ census: LeafCensus) -> [UInt64] {
@@ -121,12 +146,13 @@ public struct ScatterPods: Sendable {
         if count >= job.demand, job.sharesSlots || count < job.record.spec.parallel { served[job.record.id] = count }
         let unwanted: [PodRecord] = job.displaced + (count > 0 ? job.placeholder.map { [$0] } ?? [] : [])
         heldBack.formUnion(unwanted.map(\.name))
-        // If no node could take the leaf, the scheduler says why.
+        // The placeholder is an unbound leaf that keeps the job's place in the queue. Hold it back only if some node
+        // could take it. Otherwise let the scheduler try, so that it reports why the leaf cannot be placed.
         if let placeholder = job.placeholder, !census.candidates(for: job).isEmpty { heldBack.insert(placeholder.name) }
         return unwanted.map(\.uid)
     }
 
-    /// The uids of rejected leaves whose nodes may be tried again.
+    /// The uids of the temporarily rejected leaves whose delay is over, so that their nodes may be tried again.
     private mutating func expiredRejections(_ pods: some Sequence<PodRecord>, now: MonotonicTime) -> Set<UInt64> {
         let rejected: [UInt64] = pods.filter { $0.status.reason == UnenforcedLimits.passing.reason }.map(\.uid)
         rejectedSince = Dictionary(rejected.map { ($0, rejectedSince[$0] ?? now) }) { $1 }
@@ -155,7 +181,8 @@ public struct ScatterPods: Sendable {
                     $0.view.name == name && $0.isPresent && !$0.view.isCordoned && $0.view.ailment == nil
                 }
         }
-        // After a retry with other limits or tags, leaves of the last run may be left.
+        // After a retry with other resource limits or another node selector, leaves with the old settings may still
+        // exist.
         let outdated: [PodRecord] = pods.filter {
             $0.name != root.name
                 && ($0.spec.containers.first?.resources != leaf.containers.first?.resources
@@ -165,8 +192,9 @@ public struct ScatterPods: Sendable {
         if outdated.isEmpty, !awaitsNode, !awaitsDirectory, let end = UnenforcedLimits(pods, leaf: leaf, nodes).end {
             return [.job(ScatterJobCommand(job.id, key: job.key, .finish(epoch: job.epoch, end)))]
         }
-        // A pod that ended belongs to an earlier run, or has failed. One that is tied to a lost node cannot start again.
-        // A refused leaf stays, so that it is not created again and again, and the job can show the reason.
+        // Delete the pods that need a replacement: those that have ended, which failed or belong to an earlier run, and
+        // those that wait for a specific node that is no longer usable. A leaf that its node has refused stays, so that
+        // it is not recreated endlessly and the job can show the reason.
         let replaceable = pods.filter {
             !$0.isTurnedAway || $0.name == root.name && $0.uid != waitingRoot || unwanted.contains($0.uid)
         }
@@ -180,12 +208,15 @@ public struct ScatterPods: Sendable {
             if pod.status.phase == .failed, !pod.deleting, pod.uid != waitingRoot {
                 steps.append(.job(ScatterJobCommand(job.id, key: job.key, .rootFailed(reason(pod.status)))))
             }
-            // The epoch fences a root, so it need not wait for its node as other pods do.
+            // A root on a lost node is replaced at once, unlike other pods, because the old root can no longer commit
+            // once the new root has taken over.
             if let node = pod.node, !nodes.contains(where: { $0.view.id == node && $0.isPresent }) {
                 let gone = PodReport(
                     name: pod.name, uid: pod.uid, generation: pod.generation, node: node, status: pod.status, gone: true
                 )
-                // With `here`, the next root must learn which attempts were running, to report that they were stopped.
+                // If the node's agent has ended, drop its shards from the list of running shards, so that the next root
+                // does not wait for them. A job with `here` (a shared directory) keeps the list, so that the next root
+                // can report that those shards were stopped.
                 if job.spec.here == nil, let ended = nodes.first(where: { $0.view.id == node && $0.hasEnded }) {
                     steps.append(.job(ScatterJobCommand(job.id, key: job.key, .nodeEnded(ended.view.name))))
                 }

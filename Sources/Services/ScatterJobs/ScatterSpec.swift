@@ -2,7 +2,8 @@
 import Model
 import Wire
 
-/// The name is the job's id, and input and files are in the content store, so none of them is a field.
+/// The stored form omits the name, the input and the files. The name is the job's id, and input and files are stored as
+/// job data on the nodes.
 extension ScatterGatherSpec: TaggedRecord {
     public static var absent: ScatterGatherSpec { ScatterGatherSpec(name: "", leaf: "", sharder: .absent) }
 
@@ -36,7 +37,7 @@ extension ScatterGatherSpec.Sharder: TaggedValue {
         }
     }
 
-    /// As documents show it: `lines 1000`, `args`.
+    /// The sharder as JSON documents show it, such as `lines 1000` or `args`.
     public var text: String {
         switch self {
         case .lines(let count): "lines \(count)"

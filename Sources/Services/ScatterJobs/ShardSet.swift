@@ -3,7 +3,7 @@ import Model
 import Wire
 
 public struct ShardSet: Hashable, Sendable {
-    /// Ascending, with a gap between any two.
+    /// The members as ascending ranges, with a gap between any two ranges.
     public private(set) var ranges: [Range<Int>] = []
     public private(set) var count = 0
 

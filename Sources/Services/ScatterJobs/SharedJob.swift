@@ -1,9 +1,9 @@
-// Jobs that run in their submitter's directory.
+// Jobs with the option `here`, which run in their submitter's directory on a file system that the nodes share.
 import Model
 import Scheduling
 
 extension ScatterJob {
-    /// Nil without `here`.
+    /// The directory in which the job runs; nil unless the job has the option `here`.
     public var sharedDirectory: SharedDirectory? { leafPod?.here }
 
     /// Why a job with `here` cannot be created like this; nil if it can.
@@ -12,7 +12,8 @@ extension ScatterJob {
             leafPod.here?.path == path, rootPod.here?.path == path
         else { return ("a job with here must be submitted, with an absolute path", "use coterie scatter or apply") }
         if spec.cache || spec.cacheSetup { return ("a job with here cannot use a cache", nil) }
-        // Whoever may name images could put other programs into such a pod.
+        // Refuse images and volume claims: anyone who may change what an image name refers to could otherwise run
+        // programs in the submitter's directory.
         guard (rootPod.allContainers + leafPod.allContainers).allSatisfy({ ImageReference.isHost($0.image) }),
             leafPod.volumeClaims.isEmpty
         else {
@@ -23,7 +24,7 @@ extension ScatterJob {
         return nil
     }
 
-    /// Gives the pods of a job with `here` to an account.
+    /// Sets the account under which the pods of a job with `here` run.
     public mutating func bind(to account: String) {
         let owner: String = owner
         func bind(_ pod: inout PodSpec?) {
@@ -34,8 +35,10 @@ extension ScatterJob {
         bind(&leafPod)
     }
 
-    /// The node for a root that needs the directory: one on which a leaf runs, or after a failure each in turn. A root also
-    /// avoids the nodes that lack the merge's program. Nil leaves the choice to the scheduler.
+    /// Chooses the node for the job's root. A root that needs the shared directory goes to a node on which one of the
+    /// job's pods already runs, because that node has the directory. If no pod runs, each failure of the root moves it
+    /// to the next node. A root also avoids the nodes that lack the merge's program. Nil leaves the choice to the
+    /// scheduler.
     func nodeForRoot(_ pods: [PodRecord], _ nodes: [ScatterNode]) -> String? {
         let avoided: [String] = status.nodesWithoutMerge
         guard let rootPod, rootPod.here != nil || !avoided.isEmpty else { return rootPod?.nodeName }
@@ -51,7 +54,8 @@ extension ScatterJob {
         return (proven ?? (isFree ? nil : usable[rootFailures % usable.count]))?.name ?? rootPod.nodeName
     }
 
-    /// The uid of a root that was refused the directory. It is not replaced while leaves still look for a node that has it.
+    /// The uid of the job's root, if its node refused it for lack of the shared directory and no leaf runs yet. Such a
+    /// root is not replaced until a leaf has found a node that has the directory.
     func rootAwaitingNode(_ pods: [PodRecord]) -> UInt64? {
         guard backlog > 0 || !inputEnded, pods.count > 1, !pods.contains(where: { $0.status.phase == .running }) else {
             return nil

@@ -1,6 +1,7 @@
-// Which leaf of a node runs its shard next. The credential that holds the fewest slots goes first, and among equals the one whose
-// turn is longest ago. Then comes its job with the fewest slots, and the leaf that has waited longest. So a new job gets its
-// share within one shard's time, and no job starves.
+// Decides which leaf of a node runs its shard next. A slot is the capacity for one running shard. The credential (the
+// submitter of jobs) that holds the fewest slots goes first, and in a tie the one whose last turn is longest ago.
+// Within a credential, the job with the fewest slots goes first, and then the leaf that has waited longest. So a new
+// job gets its share within one shard's time, and no job starves.
 import Model
 
 public struct SlotShares: Sendable {
@@ -9,24 +10,28 @@ public struct SlotShares: Sendable {
         var job: UInt64
         var slots: Int
         var joinedAt: MonotonicTime
-        /// Nil while it prepares, and for a leaf of an earlier release, which cannot be dismissed.
+        /// When the leaf became ready. Nil while the leaf runs the job's setup command, and for a leaf of an earlier
+        /// release, which cannot be dismissed.
         var readyAt: MonotonicTime?
         var firstGrant: MonotonicTime?
-        /// The number of its latest grant, and of the node's latest when its present request first did not fit.
+        /// The node numbers its grants of slots in order. `grant` is the number of this leaf's latest grant.
+        /// `blockedSince` is the number of the node's latest grant at the moment when this leaf's current request first
+        /// failed to fit.
         var grant: UInt64 = 0
         var blockedSince: UInt64?
     }
 
-    /// A job keeps its last leaves for this long, and for twice as long as they took to get ready.
+    /// Before a job loses its last leaves, they run for at least this long, and at least twice as long as their setup
+    /// took.
     static let shortestTurn = TimeSpan.seconds(1)
 
     public var slots = 1
-    /// By the key of the job.
+    /// How many leaves each job may keep on this node, by the job's key.
     public var limits: [UInt64: LeafLimit] = [:]
     private var leaves: [UInt64: Leaf] = [:]
     private var waiting: [UInt64] = []
     private var holding: [UInt64] = []
-    /// The credentials that have had a turn, the latest last.
+    /// The credentials that have had a turn, with the most recent one at the end.
     private var turns: [String] = []
     private var grants: UInt64 = 0
 
@@ -38,7 +43,7 @@ public struct SlotShares: Sendable {
 
     public mutating func isReady(_ leaf: UInt64, now: MonotonicTime) { leaves[leaf]?.readyAt = now }
 
-    /// Also gives up the slot that the leaf holds.
+    /// Queues the leaf's request for a slot, and releases any slot that the leaf holds.
     public mutating func want(_ leaf: UInt64) {
         release(leaf)
         if leaves[leaf] != nil { waiting.append(leaf) }
@@ -57,7 +62,8 @@ public struct SlotShares: Sendable {
         if !leaves.values.contains(where: { $0.owner == owner }) { turns.removeAll { $0 == owner } }
     }
 
-    /// The next leaf that may run; nil if all must wait. A request that is larger than the node runs alone.
+    /// The next leaf that may run; nil if all must wait. A leaf that needs more slots than the node has runs when no
+    /// other leaf holds a slot.
     public mutating func grant(now: MonotonicTime) -> UInt64? {
         guard !waiting.isEmpty else { return nil }
         var (byOwner, byJob, held): ([String: Int], [UInt64: Int], Int) = ([:], [:], 0)
@@ -84,8 +90,9 @@ public struct SlotShares: Sendable {
         return id
     }
 
-    /// Backfills: a request that does not fit is overtaken only while the shards that first kept it waiting still do. So it waits
-    /// for those, and for at most one more shard in each slot.
+    /// Chooses the next leaf, with backfilling. If a request for many slots does not fit, smaller requests may overtake
+    /// it. They may do so only while the shards that were running when it first had to wait would still block it on
+    /// their own. So the large request waits for those shards, and for at most one more shard in each slot.
     private mutating func firstToRun(of queue: [UInt64], held: Int) -> UInt64? {
         let holders: [Leaf] = holding.compactMap { leaves[$0] }
         for id in queue {
@@ -99,7 +106,8 @@ public struct SlotShares: Sendable {
         return nil
     }
 
-    /// Removes and returns the leaves beyond ``limits`` that hold no slot, idle ones first.
+    /// Removes and returns leaves of the jobs that have more than ``limits`` allows. Only leaves that hold no slot are
+    /// chosen, and those that do not wait for one go first.
     public mutating func dismiss(now: MonotonicTime) -> [UInt64] {
         var dismissed: [UInt64] = []
         for (job, limit) in limits.sorted(by: { $0.key < $1.key }) {

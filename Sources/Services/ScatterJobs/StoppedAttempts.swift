@@ -1,10 +1,11 @@
-// The attempts of a job with `here` that ended with their leaf. They may have left files half written, so every client reports them.
+// The attempts of a job with `here` (a shared directory) that were lost with their leaf. They may have left
+// half-written files, so every client reports them.
 import Model
 import Wire
 
 public struct StoppedAttempts: TaggedRecord, Hashable, Sendable {
     public private(set) var count: Int = 0
-    /// The first of them.
+    /// The shard and node of the first stopped attempt.
     private var shard: Int = 0
     private var node: String = ""
 
@@ -23,7 +24,7 @@ public struct StoppedAttempts: TaggedRecord, Hashable, Sendable {
 
     var isValid: Bool { node.utf8.count <= Limits.nameBytes }
 
-    /// Nil if there are none.
+    /// The warning for the user; nil if no attempt was stopped.
     public var warning: String? {
         guard count > 0 else { return nil }
         let others: String = count > 1 ? " (and so were \(count - 1) more)" : ""

@@ -1,40 +1,45 @@
-// The rules for room on a node's disk: how its budget for job data is shared among owners, so that none can lock out another, how
-// much of it each kind of write may fill, and when data is released.
+// The rules for disk space on a node. The node has a budget for job data, which is shared among owners (the credentials
+// that submit jobs) so that none can lock out another. The rules also say how much of the budget each kind of write may
+// fill, and when data is released (deleted). The *file cache* is a node's cache of unpacked archives and of the results
+// of setup commands.
 import Model
 
 public struct StorageShares: Sendable {
-    /// Percentages of a limit.
+    /// Thresholds, in percent of the budget or of an owner's limit.
     public enum Percent {
         /// Above this, data that nobody needs any more is released.
         public static let releaseSpent: Int = 30
         /// Above this, the results of jobs with the cache are released too.
         public static let releaseCached: Int = 50
-        /// Input stops here, so that there is always room for its results.
+        /// Input may fill only this much, so that there is always room for its results.
         public static let input: Int = 60
         public static let result: Int = 85
-        /// For the result that all later ones wait for.
+        /// The limit for the next result in output order, which all later results wait for.
         public static let nextResult: Int = 100
     }
 
-    /// The default budget is this fraction of the file system: one in so many bytes.
+    /// The default budget is the file system's size divided by this number.
     private static let fileSystemParts: Int = 4
-    /// One owner may have three of four parts of the budget.
+    /// One owner may use at most this fraction of the budget.
     private static let ownerShare: (parts: Int, of: Int) = (3, 4)
-    /// One in so many bytes of the budget is only for owners who have little.
+    /// The budget divided by this number is reserved for owners who use little space.
     private static let reserveParts: Int = 16
-    /// For each percent of the limit that a kind of write may not fill, it leaves so much of a nearly full disk.
+    /// When the disk is nearly full, a write must leave this much space free for each percentage point by which its
+    /// threshold in ``Percent`` is below 100. For example, input (60 %) must leave 40 times this much.
     private static let diskBytesPerPercent: Int = 256 << 10
-    /// An owner leaves one byte of a nearly full disk for so many that it has, up to ``ownerMarginLimit``.
+    /// When the disk is nearly full, a write must leave an additional margin free: its owner's usage divided by this
+    /// number, but at most ``ownerMarginLimit``.
     private static let ownerMarginParts: Int = 8
     private static let ownerMarginLimit: Int = 16 << 20
-    /// Spent data is released while the disk has less headroom than this.
+    /// Data that is no longer needed is released while the disk has less headroom than this.
     private static let wantedHeadroom: Int = 64 << 20
-    /// Unused entries of the file cache leave this much of the disk to stored data and to the output of shards.
+    /// Unused entries of the file cache are evicted to keep this much disk space free for stored data and the output of
+    /// shards.
     public static let fileCacheSpareBytes: Int = 256 << 20
 
     /// A limit that a write would exceed.
     public struct Shortage: Equatable, Sendable {
-        /// What must leave the node before the write fits.
+        /// The number of bytes that must be freed on the node before the write fits.
         public var bytes: Int
         public var reason: String
         /// ``Cause/diskFull`` if the limit is the file system, rather than the budget.
@@ -49,10 +54,11 @@ public struct StorageShares: Sendable {
 
     public static func defaultBudget(ofFileSystem bytes: Int) -> Int { bytes / fileSystemParts }
 
-    /// The rest of the budget is only for owners who have little.
+    /// The part of the budget that is open to all owners. The rest is reserved for owners who use little space.
     private var common: Int { budget - budget / StorageShares.reserveParts }
 
-    /// The part of the budget that any one credential may have, of stored data and again of the file cache.
+    /// The part of the budget that one credential may use. The limit applies separately to stored data and to the file
+    /// cache.
     public var ownerLimit: Int { budget / StorageShares.ownerShare.of * StorageShares.ownerShare.parts }
 
     /// The most that the owner can have on a node that holds nothing else.
@@ -61,11 +67,13 @@ public struct StorageShares: Sendable {
     /// The most input that the owner can have on a node that holds nothing else.
     public var inputLimit: Int { limit / 100 * Percent.input }
 
-    /// Unused entries of the file cache get only what the stored data leaves of this, so they never displace input.
+    /// The limit for stored data and unused file cache entries together. Cache entries may use only the part of this
+    /// limit that stored data does not use, so they never displace input.
     public var fileCacheLimit: Int { budget / 100 * Percent.input }
 
-    /// A write fits if all jobs stay within the common part and the owner within its limit. It also fits if the owner stays
-    /// within half of what the others have left, so some room always remains for the next one.
+    /// The limits that a write of `size` bytes would exceed; empty if the write fits. A write fits if all jobs together
+    /// stay within ``common`` and the owner stays within ``limit``. It also fits if the owner then uses at most half of
+    /// the budget that the other owners leave unused. This second rule always leaves some room for a new owner.
     /// - Parameters:
     ///   - percent: how much of each limit this kind of write may fill.
     ///   - own: the bytes of the owner's jobs, which `all` includes.
@@ -82,7 +90,8 @@ public struct StorageShares: Sendable {
         return found.filter { $0.bytes > 0 }
     }
 
-    /// On a disk that is fuller than the budget allows for, too, input stops first, and a large owner leaves room for a small one.
+    /// Checks a write against the free space of the disk, which may run out before the budget does. As with the budget,
+    /// input is refused before results, and an owner with much data leaves room for an owner with little.
     /// - Parameter headroom: what may still be written to the file system.
     public static func diskShortage(of size: Int, percent: Int, own: Int, headroom: Int) -> Shortage? {
         let margin: Int = (100 - percent) * diskBytesPerPercent + min(own / ownerMarginParts, ownerMarginLimit)
@@ -106,21 +115,24 @@ public struct StorageShares: Sendable {
 }
 
 extension ScatterJob {
-    /// The job waits for input that would complete a shard, so none of the input that it has can be used up.
+    /// Whether the job cannot run any shard until more data arrives. None of its stored input can then be processed and
+    /// released.
     public var isStarved: Bool {
         guard !state.isTerminal, !awaitsSources else { return false }
         return awaitsSourceFiles || !inputEnded && settledCount >= shardCount
     }
 
-    /// The digests of the stored blobs that could leave before the job gets more input.
+    /// The digests of the job's blobs (stored files) that could be released even if the job gets no more input.
     public var passingDigests: Set<ContentDigest> {
-        Set(blobs.map(\.digest)).subtracting((fileArchives.joined() + header + neededInput).map(\.digest))
+        let lasting: [Blob] = fileArchives.joined() + header + neededInput + keptRows
+        return Set(blobs.map(\.digest)).subtracting(lasting.map(\.digest))
     }
 }
 
 extension ScatterJobMachine {
-    /// The bytes on a node that must stay until this job has read them.
+    /// The size on this node of the results that this job has yet to read from other jobs. They cannot be released
+    /// until then.
     public func sourceBytes(of job: ScatterJob, on node: NodeID) -> Int {
-        Set(job.neededSources.map(\.key)).reduce(0) { $0 + (self.job(withKey: $1)?.outputBlobs.bytes(on: node) ?? 0) }
+        Set(job.unreadSources.map(\.key)).reduce(0) { $0 + (self.job(withKey: $1)?.outputBlobs.bytes(on: node) ?? 0) }
     }
 }

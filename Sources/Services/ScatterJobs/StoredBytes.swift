@@ -1,11 +1,13 @@
-// How many bytes of job data a node holds according to the records. An update looks only at the jobs that have changed.
+// How many bytes of job data a node holds, according to the replicated records of the jobs. An update examines only the
+// jobs that have changed.
 import Model
 
 public struct StoredBytes: Sendable {
     public private(set) var total: Int = 0
     private let node: NodeID
     private var jobs: ScatterJobMachine = ScatterJobMachine()
-    /// How often the records name each blob. Jobs share its file.
+    /// For each blob (a stored file), how often the job records name it, and its size. Jobs share the file, so its size
+    /// counts only once.
     private var uses: [ContentDigest: (count: Int, size: Int)] = [:]
 
     public init(on node: NodeID) { self.node = node }

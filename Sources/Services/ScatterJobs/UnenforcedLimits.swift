@@ -1,21 +1,21 @@
-// The leaves of a job that their nodes have rejected, as for limits that they cannot enforce. The job avoids these nodes, and fails if
-// no other node is suitable.
+// The leaves of a job that their nodes have rejected, for example because a node cannot enforce the job's limits. The
+// job avoids these nodes, and fails if no other node is suitable.
 import Model
 import Scheduling
 
 struct UnenforcedLimits {
-    /// By the reason in a pod's status: why the job fails if all nodes give it.
+    /// Maps the reason in a rejected pod's status to the message with which the job fails if all nodes reject it.
     private static let failures: [String: String] = [
         PodStatus.limitNotEnforceable: "no node can enforce the job's limits",
         "NoRoomForFiles": "no node has room for the job's files",
         "DirectoryNotShared": "no node can run the job in its directory",
     ]
-    /// The reason of a rejection that passes, and the time after which the node is tried again.
+    /// The status reason of a temporary rejection, and the delay after which the node is tried again.
     static let passing: (reason: String, delay: TimeSpan) = ("FileCacheFull", .seconds(10))
 
     /// The rejected leaves. They are kept, so that their nodes are not tried again.
     let leaves: [PodRecord]
-    /// The names of the suitable nodes that have rejected none.
+    /// The names of the suitable nodes that have not rejected a leaf.
     let otherNodes: [String]
     /// How the job ends, if all suitable nodes have rejected a leaf for good.
     let end: JobEnd?
@@ -38,6 +38,6 @@ struct UnenforcedLimits {
 }
 
 extension PodRecord {
-    /// Another leaf of the same job would fare alike on this node.
+    /// Whether the node has refused or rejected this pod, and would do the same with another leaf of the job.
     var isTurnedAway: Bool { isRefused || UnenforcedLimits.rejected(self) }
 }

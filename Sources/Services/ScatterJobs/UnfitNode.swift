@@ -1,17 +1,18 @@
-// A node on which a job's program is missing or its setup fails. The job has no leaves there.
+// A node on which a job's program is missing or its setup command fails. The job gets no leaves there.
 import Model
 import Scheduling
 import Wire
 
 public struct UnfitNode: TaggedRecord, Hashable, Sendable {
-    /// The most in a job's record.
+    /// The maximum number of unfit nodes in a job's record.
     public static let limit: Int = 64
 
     public var node: String
     public var reason: String
-    /// The job works on another node. Until that is known, the fault may be the job's own.
+    /// Whether the job is known to work on another node. Until then, the fault may be the job's and not the node's.
     public var isProven: Bool
-    /// Only the merge's program is missing, so the node keeps its leaves and gets no root.
+    /// Whether only the program of the job's merge command is missing. The node then keeps its leaves, but does not get
+    /// the root, which runs the merge.
     public var isForMerge: Bool = false
 
     public init(node: String, reason: String, isProven: Bool) {
@@ -41,20 +42,22 @@ public struct UnfitNode: TaggedRecord, Hashable, Sendable {
 }
 
 extension RootStatus {
-    /// A merge that is missing on so many nodes is taken to be missing everywhere.
+    /// If the merge's program is missing on this many nodes, it is assumed to be missing everywhere.
     private static let mergeTries: Int = 3
 
     /// The nodes on which the merge's program was not found.
     public var nodesWithoutMerge: [String] { unfitNodes.filter(\.isForMerge).map(\.node) }
 
-    /// Whether a merge whose program is not on `node` is to be tried on another of the job's `places`.
+    /// Whether the merge should be tried on another node after its program was not found on `node`. `places` names the
+    /// nodes that can run the job.
     public func mayMoveMerge(from node: String, places: [String]) -> Bool {
         let tried: [String] = nodesWithoutMerge
         return !tried.contains(node) && tried.count + 1 < RootStatus.mergeTries
             && places.contains { $0 != node && !tried.contains($0) }
     }
 
-    /// A root reports only what it has found itself about the merge.
+    /// Keeps the nodes on which earlier roots did not find the merge's program, because each root reports only its own
+    /// findings.
     mutating func keepMergeFindings(of earlier: RootStatus) {
         let known: [String] = nodesWithoutMerge
         unfitNodes = earlier.unfitNodes.filter { $0.isForMerge && !known.contains($0.node) } + unfitNodes
@@ -73,6 +76,6 @@ extension RootStatus {
             + "elsewhere but not there (\(first.node): \(first.reason))"
     }
 
-    /// What every client reports at the job's end.
+    /// The warnings that every client reports at the job's end.
     public var warnings: [String] { [stoppedAttempts.warning, leftOut].compactMap { $0 } }
 }

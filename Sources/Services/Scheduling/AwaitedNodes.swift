@@ -1,21 +1,23 @@
-// After a restore or a recovery, the other nodes may have volumes of which the state knows nothing. Until they have reported,
-// no claim is bound to a node, where it would start empty. A reset gives a node a new id, so the nodes are counted.
+// After a restore from a backup or a recovery from lost quorum, other nodes may have volumes that the replicated state
+// does not know. Until those nodes have reported their volumes, no PersistentVolumeClaim is bound to a node, because
+// the claim might start empty there while its data is elsewhere. The nodes are reset before they rejoin, which gives
+// them new ids, so they can only be counted and not identified.
 import Model
 import Wire
 
 public struct AwaitedNodes: Hashable, Sendable {
     static let limit = 100_000
 
-    /// The node on which the new history began. It has to report too.
+    /// The node on which the cluster was restored or recovered. It has to report too.
     let founder: NodeID
-    /// The number of voters and learners before.
+    /// The number of voters and learners before the restore or recovery.
     let expected: Int
     var returned: [NodeID] = []
 
     /// The number of nodes that have not reported yet.
     public var count: Int { expected - returned.count }
 
-    /// For users.
+    /// The explanation for users of why claims wait.
     public var reason: String {
         "after the restore or recovery, \(count) of \(expected) nodes \(count == 1 ? "has" : "have") not reported "
             + "\(count == 1 ? "its" : "their") volumes yet (reset and start the missing nodes, or give them up: "
@@ -24,10 +26,12 @@ public struct AwaitedNodes: Hashable, Sendable {
 }
 
 extension SchedulingMachine {
-    /// Call it for the state with which a new history begins. Needs feature level 3.
-    /// - Parameter members: the number of voters and learners of the earlier history.
+    /// Starts waiting for the nodes' reports. Call it on the state that a restore or recovery starts from. Needs
+    /// feature level 3.
+    /// - Parameter members: the number of voters and learners before the restore or recovery.
     public mutating func awaitNodes(_ members: Int, founder: NodeID) {
-        // Nodes that an earlier restore still waits for are no members.
+        // If an earlier restore is still waiting for nodes, keep its count, because `members` does not include the
+        // nodes that are still missing.
         let expected: Int = max(1, members, volumeClaims.awaited?.expected ?? 0)
         volumeClaims.awaited = AwaitedNodes(founder: founder, expected: min(expected, AwaitedNodes.limit))
     }

@@ -1,11 +1,11 @@
-// ConfigMaps and Secrets as objects of the cluster. Pods and templates have copies of the values that they use. When an object
-// changes, so do the templates that use it, and pods follow as after any change of their template. Pods without a workload keep
-// their values, because a pod can not be changed.
+// ConfigMaps and Secrets as objects of the cluster. Pods and templates have copies of the values that they use. When an
+// object changes, the workload templates that use it are updated, and their pods are then rolled out as after any other
+// change of the template. Pods without a workload keep their values, because a pod cannot be changed.
 import Model
 import Wire
 
 extension SchedulingLimits {
-    /// The maximum number of ConfigMaps and Secrets together, and of the bytes of all their values.
+    /// The maximum number of ConfigMaps and Secrets together, and the maximum total size of their values.
     public static let configObjects = 10_000
     public static let configBytes = 64 << 20
 }
@@ -34,7 +34,8 @@ extension SchedulingMachine {
             return .refused(.tooLarge, "\(reference) has more than \(ConfigObject.keyLimit) keys", hint: nil)
         }
         let present = configTable[reference]
-        // A rollback below level 2 may have left old values in a template, which applying the object again repairs.
+        // From feature level 2 on, continue even if the object is unchanged. A rollback at a lower level may have left
+        // old values in a template, and applying the object again corrects them.
         guard present?.object != object || level >= 2 else { return .unchanged }
         guard present != nil || configTable.count < SchedulingLimits.configObjects else {
             return .refused(
@@ -50,7 +51,7 @@ extension SchedulingMachine {
                 .busy, "all ConfigMaps and Secrets together may have \(SchedulingLimits.configBytes) bytes",
                 hint: "delete unused ones")
         }
-        // A workload may refuse its new template. Then nothing changes.
+        // Work on a copy of the state, so that nothing changes if a workload refuses its new template.
         var changed = self
         var isChanged = present?.object != object
         for workload in workloads {
@@ -70,7 +71,7 @@ extension SchedulingMachine {
         return present == nil ? .created([record.uid]) : .done
     }
 
-    /// The values of a Secret are sealed.
+    /// The stored ConfigMap or Secret. The values of a Secret are encrypted.
     public func config(_ reference: ConfigReference) -> ConfigObject? { configTable[reference]?.object }
 
     /// Deletes a ConfigMap or Secret. Pods and templates keep the values that they have.
@@ -80,7 +81,8 @@ extension SchedulingMachine {
 
     // MARK: - Documents
 
-    /// The object in the form of Kubernetes; nil if there is none of this name. A Secret has its keys only.
+    /// The object in the form of Kubernetes; nil if there is none of this name. For a Secret, the document has the keys
+    /// but not the values.
     public func configDocument(_ reference: ConfigReference) -> JSONValue? {
         configTable[reference].map { configDocument($0, users: configUsers[reference] ?? []) }
     }
@@ -95,7 +97,7 @@ extension SchedulingMachine {
         ]
     }
 
-    /// The values in base64, those of a Secret sealed: `{"data":{KEY:VALUE}}`. Clients copy them into pods.
+    /// The values in base64, still encrypted for a Secret: `{"data":{KEY:VALUE}}`. Clients copy them into pods.
     public func configDataDocument(_ reference: ConfigReference) -> JSONValue? {
         configTable[reference].map { ["data": JSONValue($0.object.data.mapValues { Base64.encode($0) })] }
     }
@@ -103,15 +105,15 @@ extension SchedulingMachine {
     private func configDocument(_ record: ConfigRecord, users: Set<String>) -> JSONValue {
         let created = LogTime.seconds(milliseconds: min(record.seconds, UInt64(UInt32.max)) * 1_000)
         return record.object.document(
-            metadata: [.init("uid", .string(String(record.uid))), .init("creationTimestamp", .string(created))],
-            with: [.init("status", ["usedBy": .array(users.sorted().map { .string($0) })])])
+            metadata: .pairs(["uid": .string(String(record.uid)), "creationTimestamp": .string(created)]),
+            with: .pairs(["status": ["usedBy": .array(users.sorted().map { .string($0) })]]))
     }
 
-    /// The workloads that use each object, and the pods without a workload.
+    /// For each ConfigMap and Secret, the workloads and the standalone pods that use it.
     private var configUsers: [ConfigReference: Set<String>] {
         var users: [ConfigReference: Set<String>] = [:]
         for workload in workloads {
-            for object in workload.seed.template.configReferences {
+            for object in workload.definition.template.configReferences {
                 users[object, default: []].insert("\(workload.id.kind)/\(workload.name)")
             }
         }
@@ -164,7 +166,8 @@ extension PodSpec {
         return references
     }
 
-    /// The same pod with the values that the object has now. A variable whose key is gone, or whose value is no text, stays as it is.
+    /// The same pod with the values that the object has now. A variable keeps its old value if its key was removed, or
+    /// if the new value is not text.
     func updated(from object: ConfigObject) -> PodSpec {
         guard configReferences.contains(object.reference) else { return self }
         func update(_ container: inout ContainerSpec) {

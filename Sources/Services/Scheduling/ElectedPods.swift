@@ -1,4 +1,5 @@
-// Pods with an elector: which of them leads, and which followers count as available although they are not ready.
+// Pods with an elector (the sidecar that takes part in a leader election): which of them leads, and which followers
+// count as available although they are not ready.
 import Model
 
 /// Gives the name of the pod that holds an election; nil if no pod does.
@@ -11,7 +12,9 @@ extension PodSpec {
         }
     }
 
-    /// The containers that are ready only while their pod leads. Without the annotation, those whose readiness probe asks the elector.
+    /// The containers that are ready only while their pod is the leader. The annotation `ready-only-as-leader` says
+    /// whether that holds for all containers with a readiness probe. Without the annotation, it holds for those whose
+    /// readiness probe connects to the elector's port.
     var containersReadyOnlyAsLeader: Set<String> {
         let declared = annotations[PodSpec.readyOnlyAsLeaderAnnotation]
         let probed = containers.filter { $0.readinessProbe != nil }
@@ -38,8 +41,8 @@ extension Probe.Action {
 }
 
 extension PodRecord {
-    /// Whether the pod runs, and lacks only the leadership to be ready.
-    public var isStandingBy: Bool {
+    /// Whether the pod runs, and is not ready only because it is not the leader.
+    public var isStandby: Bool {
         guard !shouldStop, status.phase == .running, !status.isReady else { return false }
         let waiting = spec.containersReadyOnlyAsLeader
         return !waiting.isEmpty

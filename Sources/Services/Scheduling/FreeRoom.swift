@@ -1,4 +1,4 @@
-// Placement's accounting of memory, CPU and devices, for plans that must agree with it.
+// Exposes the scheduler's accounting of memory, CPU and GPUs to other planning code that must agree with it.
 import Model
 
 /// What is still free on each node. Nodes are addressed by their position in the list.

@@ -1,5 +1,5 @@
-// Which name stands for which image, for the whole cluster. The content of images is not here: nodes have it on their disks and
-// give it to each other.
+// The cluster-wide mapping from image names to images. The content of images is not here: nodes have it on their disks
+// and give it to each other.
 import Model
 import Wire
 
@@ -58,7 +58,7 @@ extension SchedulingMachine {
         }
         if imageTable[image.name]?.manifest == image.manifest { return .unchanged }
         imageTable[image.name] = image
-        // Pods may wait for it.
+        // Make the scheduler run again, because pods may be waiting for this image.
         haveWorkloadsChanged = true
         return .done
     }
@@ -67,11 +67,11 @@ extension SchedulingMachine {
         imageTable.removeValue(forKey: name) == nil ? .notFound("image \(name)") : .done
     }
 
-    /// Ordered by name.
+    /// All images, ordered by name.
     public var images: [ImageRecord] { imageTable.values.sorted { $0.name < $1.name } }
     public func image(named name: String) -> ImageRecord? { imageTable[name] }
 
-    /// `architectures` are those of the nodes.
+    /// The JSON list of images. `architectures` are the CPU architectures of the cluster's nodes.
     public func imageListDocument(architectures: Set<String>) -> JSONValue {
         ["images": .array(images.map(\.document)), "architectures": .array(architectures.sorted().map { .string($0) })]
     }

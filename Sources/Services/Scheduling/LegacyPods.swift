@@ -1,20 +1,22 @@
-// Pods that were stored at feature level 0. The client of that release expanded workloads into pods and copied the values of
-// Secrets into plain variables, so the cluster knows neither the workloads nor which variables are secret.
+// Legacy pods are pods that were stored at feature level 0, that is, by the earliest release. The client of that
+// release expanded workloads into pods and copied the values of Secrets into plain variables, so the cluster knows
+// neither the workloads nor which variables are secret.
 import Model
 
 extension SchedulingMachine {
     private static let legacyKinds: Set = ["Deployment", "Job", "LeaderElection", "WorkQueue"]
 
-    /// Called when the cluster leaves level 0. An agent of that release recorded its pods as ended when it was stopped, as it
-    /// is for an upgrade: these pods are scheduled again. Returns the highest uid of a legacy pod, or 0.
+    /// Called when the cluster leaves level 0. When an agent of that release was stopped, for example for an upgrade,
+    /// it recorded its pods as ended. Such pods are scheduled again. Returns the highest uid of a legacy pod, or 0.
     public mutating func migrateLegacyPods() -> UInt64 {
         let legacy = pods.filter { !$0.belongsToGather }
         for pod in legacy where !pod.deleting && pod.wasStoppedWithAgent { unbind(pod.name) }
         return legacy.map(\.uid).max() ?? 0
     }
 
-    /// The specification of a pod as documents show it. The owner identifies a legacy pod in a cluster that left level 0
-    /// without recording `lastLegacyUID`.
+    /// The specification of a pod as documents show it, with the values of a legacy pod's variables hidden.
+    /// `lastLegacyUID` is the highest uid of a legacy pod. Some clusters left level 0 without recording that uid, so a
+    /// pod also counts as legacy if its owner is a workload that is not stored.
     func printableSpec(of pod: PodRecord, lastLegacyUID: UInt64) -> PodSpec {
         let isLegacy = pod.uid <= lastLegacyUID || legacyOwner(of: pod) != nil
         return isLegacy && !pod.belongsToGather ? pod.spec.withoutLiteralValues : pod.spec
@@ -29,7 +31,7 @@ extension SchedulingMachine {
                 return nil
             }
             template.name = ""
-            var record = WorkloadRecord(WorkloadSeed(id: id, replicas: pods.count, template: template))
+            var record = WorkloadRecord(WorkloadDefinition(id: id, replicas: pods.count, template: template))
             if kind == "Job" { record.reconstructJob(from: pods) }
             return record
         }.sorted { $0.name < $1.name }
@@ -54,8 +56,8 @@ extension WorkloadRecord {
 
     /// A legacy Job ran all its pods at once and replaced none.
     fileprivate mutating func reconstructJob(from pods: [PodRecord]) {
-        let isIndexed = seed.template.containers.contains { $0.environment.last?.name == JobRules.indexVariable }
-        seed.rules = .job(JobRules(parallelism: pods.count, backoffLimit: 0, isIndexed: isIndexed))
+        let isIndexed = definition.template.containers.contains { $0.environment.last?.name == JobRules.indexVariable }
+        definition.rules = .job(JobRules(parallelism: pods.count, backoffLimit: 0, isIndexed: isIndexed))
         var progress = JobProgress(started: 0)
         progress.succeeded = Set(pods.filter { $0.status.phase == .succeeded }.compactMap { number(of: $0.name) })
         progress.failures = pods.count { $0.status.phase == .failed }
@@ -67,7 +69,8 @@ extension WorkloadRecord {
 extension PodRecord {
     fileprivate var belongsToGather: Bool { if case .gather = owner { true } else { false } }
 
-    /// A pod that always restarts can succeed only by exiting with 0 when it is asked to stop.
+    /// Whether the pod ended only because its agent was stopped. That includes a succeeded pod with
+    /// `restartPolicy: Always`, which can only succeed by exiting with 0 when it is asked to stop.
     fileprivate var wasStoppedWithAgent: Bool {
         switch status.phase {
         case .failed: status.reason == "Stopped" && spec.restartPolicy != .never
@@ -78,10 +81,11 @@ extension PodRecord {
 }
 
 extension PodSpec {
-    /// Whether documents would hide something of this pod if it were stored at level 0.
+    /// Whether the pod has variables with literal values, which documents hide in a legacy pod.
     public var hasLiteralValues: Bool { allContainers.contains { $0.environment.contains(where: \.isLiteral) } }
 
-    /// Each value becomes a reference to a Secret that does not exist. Unlike a placeholder text, that cannot be applied by mistake.
+    /// The specification with each literal value replaced by a reference to a Secret that does not exist. Unlike a
+    /// placeholder text, such a reference makes `apply` fail, so nobody can apply the printed pod by mistake.
     fileprivate var withoutLiteralValues: PodSpec {
         func hide(_ container: ContainerSpec) -> ContainerSpec {
             var container = container

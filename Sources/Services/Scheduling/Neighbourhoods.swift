@@ -1,15 +1,16 @@
-// Which pods must run at the same place as others, and which must not: Kubernetes' affinity, replicas of shards, and ports of
-// nodes, each of which only one pod can have.
+// Checks where a pod may run relative to other pods. There are three kinds of rule: Kubernetes' affinity and
+// anti-affinity; leaves that serve the same shards need different nodes; and only one pod on a node can have a given
+// host port.
 import Model
 
 extension Affinity {
-    /// Whether the tags of a node are as the pod wants them.
+    /// Whether the node's labels satisfy the pod's node affinity.
     func accepts(_ node: NodeView) -> Bool {
         nodes.isEmpty || nodes.contains { term in term.allSatisfy { $0.isMet(by: node.label($0.key)) } }
     }
 }
 
-/// The pods on each node, as far as their neighbours matter.
+/// The pods and host ports on each node, for checking affinity.
 struct Neighbourhoods {
     enum Reason: Hashable, Comparable {
         case tags
@@ -32,7 +33,7 @@ struct Neighbourhoods {
     private let nodes: [NodeView]
     private var pods: [[PodSpec]]
     private var ports: [Set<UInt16>]
-    /// The pods that want to be apart from others. There are few, and each new pod is compared with all of them.
+    /// The pods with anti-affinity rules. There are few, and each new pod is compared with all of them.
     private var loners: [(pod: PodSpec, node: Int)] = []
 
     init(_ nodes: [NodeView]) {
@@ -51,11 +52,12 @@ struct Neighbourhoods {
     func reasons(against pod: PodSpec, at i: Int) -> [Reason] {
         var reasons: [Reason] = []
         if !pod.affinity.accepts(nodes[i]) { reasons.append(.tags) }
-        // As in Kubernetes, a pod that is there may exclude the newcomer too.
+        // As in Kubernetes, the anti-affinity of an existing pod can also exclude the new pod.
         if pod.affinity.apart.contains(where: { isAny($0, at: i) }) || isExcluded(pod, at: i) { reasons.append(.apart) }
         if pod.labels[StandingLabels.ranges] != nil, pods[i].contains(where: pod.isReplica) { reasons.append(.replica) }
         for neighbours in pod.affinity.together where !isAny(neighbours, at: i) {
-            // The first pod of a group that wants to be together has nobody to join yet.
+            // If the pod's affinity selects pods like itself and none exists yet, it could never be placed. So the
+            // first such pod only needs a node that has the topology label.
             let isFirst = neighbours.include(pod) && !pods.joined().contains { neighbours.include($0) }
             if !isFirst || nodes[i].label(neighbours.place) == nil { reasons.append(.together) }
         }
@@ -63,7 +65,7 @@ struct Neighbourhoods {
         return reasons
     }
 
-    /// The nodes at the same place. A node without the label is at no place.
+    /// The nodes that have the same value for this topology label as node `i`. Empty if that node lacks the label.
     private func place(_ label: String, around i: Int) -> [Int] {
         guard let value = nodes[i].label(label) else { return [] }
         return nodes.indices.filter { nodes[$0].label(label) == value }

@@ -1,28 +1,30 @@
-// What the log says about a node beside its cordon: its role, whether it gives up its data, and whether it can be reached.
+// Replicated flags about a node, in addition to its cordon: its role, whether it is being drained, and whether it can
+// be reached.
 import Model
 import Wire
 
-/// The raw values are stored.
+/// A flag about a node. The raw values are stored.
 public enum NodeMark: UInt8, CaseIterable, Sendable {
-    /// It has no vote, and has handed over its copies.
+    /// The node is a worker node: it has no vote, and has handed over its copies of data.
     case worker = 1
-    /// Other nodes take over its data. It is cordoned.
+    /// Other nodes are taking over the node's data. The node is cordoned.
     case emptying = 2
-    /// Its pods get no further queue jobs. It is cordoned.
+    /// The node's pods get no further queue jobs. The node is cordoned.
     case finishing = 4
-    /// It answers gossip, but the leader's log does not get there.
+    /// The node answers gossip, but the leader cannot replicate its Raft log to it.
     case unreached = 8
 
     public static let featureLevel: Int = 4
 
-    /// An operator sets these, and they end with the cordon. The leader sets the others.
+    /// Whether an operator sets this mark. Such a mark is cleared when the node is uncordoned. The leader sets the
+    /// other marks.
     public var isOrdered: Bool { self == .emptying || self == .finishing }
 }
 
 extension SchedulingMachine {
     public func has(_ mark: NodeMark, _ node: NodeID) -> Bool { marks[node]?.contains(mark) ?? false }
 
-    /// Sorted.
+    /// The nodes that have this mark, sorted.
     public func nodes(with mark: NodeMark) -> [NodeID] { marks.filter { $0.value.contains(mark) }.keys.sorted() }
 
     public func holdsClaims(_ node: NodeID) -> Bool { volumeClaims.table.values.contains { $0.node == node } }

@@ -48,7 +48,7 @@ struct NodeRoom {
         taken[i].gpus += amounts.gpus
     }
 
-    /// Nil if the node does not say how much memory or CPU it has.
+    /// How much of a resource is free on a node. Nil if the node has not reported its memory or CPU capacity.
     private func free(_ resource: CountedResource, at i: Int) -> UInt64? {
         let capacity = resource.amount(nodes[i].capacity)
         return capacity == 0 && resource != .gpu ? nil : capacity - min(capacity, resource.amount(taken[i]))

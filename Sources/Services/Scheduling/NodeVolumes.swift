@@ -1,5 +1,6 @@
-// Compares the volumes on a node's disk with the claims of the cluster. After a recovery, a restore or a reset, the disk may know
-// more than the cluster. So a volume is removed only on the record that its claim was deleted, never because it is unknown.
+// Compares the volumes on a node's disk with the cluster's PersistentVolumeClaims. After a recovery, a restore or a
+// reset, the disk may have volumes that the replicated state does not know. So a volume is removed only if the state
+// records that its claim was deleted, and never just because it is unknown.
 import Model
 
 /// What one node has to do about its volumes.
@@ -8,7 +9,7 @@ public struct NodeVolumes: Hashable, Sendable {
     public var claims: [String: UInt64]
     /// Volumes to remove.
     public var deleted: [VolumeID] = []
-    /// Volumes that stay unused, because their claims have other data.
+    /// Volumes that are kept but not used, because the claim of that name has another volume.
     public var unattached: [VolumeID] = []
     public var report: VolumeReport
 }
@@ -17,7 +18,8 @@ extension SchedulingMachine {
     /// - Parameters:
     ///   - stored: the volumes on the node's disk.
     ///   - wasReset: the node's data directory has belonged to an earlier node.
-    ///   - hasLeft: whether another node is gone for good. If it may return, a volume here is only a copy of its data.
+    ///   - hasLeft: whether a given node is gone for good. A volume here can take over a claim that is bound to another
+    ///     node only if that node is gone.
     public func volumes(
         on node: NodeID, stored: [VolumeID] = [], wasReset: Bool = false, hasLeft: (NodeID) -> Bool = { _ in false }
     ) -> NodeVolumes {
@@ -34,8 +36,9 @@ extension SchedulingMachine {
             guard let claim, let home = claim.node else { return true }
             guard home == node || hasLeft(home) else { return false }
             if volume.uid == claim.uid { return true }
-            // After a restore, a claim may have been made again with any id. One that has no data here yet gets this volume. But
-            // an older copy never replaces the data of a node that has left.
+            // The ids differ, which happens if the claim was created again after a restore. If the claim is bound here
+            // and has no data yet, it adopts this volume. If it is bound to a node that has left, it adopts the volume
+            // only if the volume's id is higher, so that an older copy never replaces newer data.
             return !present.contains(claim.volume) && (home == node || volume.uid > claim.uid)
         }
         var chosen: Set<String> = []
@@ -50,7 +53,9 @@ extension SchedulingMachine {
                 result.report.found.append(VolumeReport.Found(volume: volume, boundTo: claim?.node))
             }
         }
-        // A new host does not stand for a node that is missing.
+        // After a restore, the cluster waits until its former nodes have reported their volumes. Only the node that ran
+        // the restore, a reset node or a node with volumes counts as one of them. A new, empty host must not be
+        // mistaken for a missing node.
         if let awaited = volumeClaims.awaited, !awaited.returned.contains(node), result.report.found.isEmpty {
             result.report.hasReturned = node == awaited.founder || wasReset || !stored.isEmpty
         }

@@ -1,6 +1,7 @@
 // Decides on which node each pod runs. As in Kubernetes, there are two steps. The filter keeps the nodes that can take
-// the pod (by name, selector and affinity; with the data of the pod's claims; alive, not cordoned, with room). The score then
-// prefers nodes with few pods of the same owner, then nodes with few pods, and chooses at random between equals.
+// the pod: they match its node name, selector and affinity, have the data of its PersistentVolumeClaims, are alive and
+// not cordoned, and have enough free resources. The score then prefers nodes with few pods of the same owner, then
+// nodes with few pods, and chooses at random between equals. In a rollout, the owner's pods that will stay count first.
 import Model
 
 /// The facts about a node that placement uses.
@@ -20,7 +21,8 @@ public struct NodeView: Hashable, Sendable {
     public var capacity = ResourceAmounts()
     /// Why the node gets no pods although it is alive, such as "the disk is full".
     public var ailment: String?
-    /// It may be gone at any time, so it gets a claim only by name, and a scatter job's root only if no other node can.
+    /// Whether this is a worker node, which may disappear at any time. A pod with a new PersistentVolumeClaim goes
+    /// there only if the pod names the node. A scatter job's root goes there only if no other node can take it.
     public var isWorker: Bool = false
 
     public init(
@@ -43,7 +45,7 @@ public struct NodeView: Hashable, Sendable {
         spec.requests.gpus <= capacity.gpus && spec.gpuVendor ?? capacity.gpuVendor == capacity.gpuVendor
     }
 
-    /// Whether the pod asks for this very node, and not just for its kind.
+    /// Whether the pod asks for this specific node, rather than for any node with certain labels.
     func isNamed(by spec: PodSpec) -> Bool {
         let key: String = "kubernetes.io/hostname"
         var other: NodeView = self
@@ -70,7 +72,7 @@ public enum Placement {
         public var bindings: [PodBinding]
         /// For each pod that fits on no node: the reasons, each with the nodes that it excludes.
         public var reasons: [String: [String]]
-        /// The cause of each of those reasons.
+        /// The machine-readable cause of each entry in `reasons`.
         var causes: [String: [Cause]] = [:]
 
         /// The reasons that differ from those in the pods' records, for ``SchedulingCommand/explain(_:)``.
@@ -85,12 +87,13 @@ public enum Placement {
 
     /// Places the pending pods in the given order. `existing` holds all pods; the bound ones among them count for
     /// spreading. Skips pods in `pending` that are bound already. `generator` chooses between equally good nodes.
+    /// `transient` has the uids of the pods that a rollout will delete.
     public static func place(
         pending: [PodRecord], nodes: [NodeView], existing: [PodRecord], claims: VolumeClaims = VolumeClaims(),
-        generator: inout SeededGenerator
+        transient: Set<UInt64> = [], generator: inout SeededGenerator
     ) -> Outcome {
         var outcome = Outcome(bindings: [], reasons: [:])
-        var round = PlacementRound(nodes.sorted { $0.id < $1.id }, existing, claims)
+        var round = PlacementRound(nodes.sorted { $0.id < $1.id }, existing, claims, transient)
         for record in pending where record.isUnbound {
             switch round.choose(for: record, &generator) {
             case .node(let chosen):
@@ -107,7 +110,8 @@ public enum Placement {
         return outcome
     }
 
-    /// Whether the pod asks for such a node, whatever the node does at the moment.
+    /// Whether the node satisfies the pod's node name, selector, affinity and GPU requirements, whatever its current
+    /// state and load.
     static func selects(_ spec: PodSpec, _ node: NodeView) -> Bool {
         (spec.nodeName ?? node.name) == node.name && spec.nodeSelector.allSatisfy { node.label($0) == $1 }
             && spec.affinity.accepts(node) && node.hasGPUs(for: spec)
@@ -127,14 +131,18 @@ private struct PlacementRound {
     /// The number of pods on each node.
     private var load: [Int]
     private var ofOwner: [PodOwner: [Int]] = [:]
+    /// The part of ``ofOwner`` that is not `transient`.
+    private var stayingOfOwner: [PodOwner: [Int]] = [:]
+    private let transient: Set<UInt64>
     private var room: NodeRoom
     private var neighbours: Neighbourhoods
     private var claims: VolumeClaims
-    /// A pod with a node for each claim in use.
+    /// For each claim in use, the name of one bound pod that uses it.
     private var claimUsers: [String: String] = [:]
 
-    init(_ nodes: [NodeView], _ existing: [PodRecord], _ claims: VolumeClaims) {
+    init(_ nodes: [NodeView], _ existing: [PodRecord], _ claims: VolumeClaims, _ transient: Set<UInt64>) {
         self.nodes = nodes
+        self.transient = transient
         self.claims = claims
         position = Dictionary(nodes.enumerated().map { ($1.id, $0) }, uniquingKeysWith: { first, _ in first })
         load = [Int](repeating: 0, count: nodes.count)
@@ -152,14 +160,15 @@ private struct PlacementRound {
         load[i] += 1
         room.take(record.spec.requests, at: i)
         neighbours.add(record.spec, at: i)
-        if let owner = record.owner {
-            ofOwner[owner, default: [Int](repeating: 0, count: nodes.count)][i] += 1
-        }
+        guard let owner = record.owner else { return }
+        ofOwner[owner, default: [Int](repeating: 0, count: nodes.count)][i] += 1
+        guard !transient.contains(record.uid) else { return }
+        stayingOfOwner[owner, default: [Int](repeating: 0, count: nodes.count)][i] += 1
     }
 
     mutating func bind(_ record: PodRecord, to i: Int) {
         count(record, at: i)
-        // The ids of new claims matter only in the replicated state.
+        // This is only a local copy of the claims, so the ids that new claims get here do not matter.
         var uid: UInt64 = 0
         claims.bind(record.spec, to: nodes[i].id, lastUID: &uid)
     }
@@ -179,26 +188,27 @@ private struct PlacementRound {
         case .nowhere(let reason): return .none([WaitReason(reason)])
         }
         let siblings = record.owner.flatMap { ofOwner[$0] }
+        let staying: [Int]? = transient.contains(record.uid) ? nil : record.owner.flatMap { stayingOfOwner[$0] }
         let requests = record.spec.requests
         var best: [Int] = []
-        var bestScore = (Int.max, Int.max, Int.max)
+        var bestScore = (Int.max, Int.max, Int.max, Int.max)
         let makesClaim: Bool = home == nil && !record.spec.volumeClaims.isEmpty
-        // The whole job waits for a lost root.
+        // Keep a scatter job's root off worker nodes if possible, because the whole job stalls when its root is lost.
         let isRoot: Bool = if case .gather = record.owner { record.name.hasSuffix("-root") } else { false }
-        var obstacles: [Obstacle: [String]] = [:]
+        var blockers: [Blocker: [String]] = [:]
         for (i, node) in nodes.enumerated() where home == nil || home?.node == i {
-            var found: [Obstacle] =
-                self.obstacles(record.spec, node, load: load[i])
+            var found: [Blocker] =
+                self.blockers(record.spec, node, load: load[i])
                 + neighbours.reasons(against: record.spec, at: i).map { .affinity($0) }
                 + room.shortages(requests, at: i).filter { $0 != .gpu || node.hasGPUs(for: record.spec) }.map {
                     .lacks($0)
                 }
             if makesClaim, node.isWorker, !node.isNamed(by: record.spec) { found.append(.worker) }
             guard found.isEmpty else {
-                for obstacle in found { obstacles[obstacle, default: []].append(node.name) }
+                for blocker in found { blockers[blocker, default: []].append(node.name) }
                 continue
             }
-            let score = (isRoot && node.isWorker ? 1 : 0, siblings?[i] ?? 0, load[i])
+            let score = (isRoot && node.isWorker ? 1 : 0, staying?[i] ?? 0, siblings?[i] ?? 0, load[i])
             if score < bestScore {
                 bestScore = score
                 best = [i]
@@ -211,11 +221,11 @@ private struct PlacementRound {
             home.map {
                 "the data of the PersistentVolumeClaim \($0.claim) are on node \(nodes[$0.node].name), and the pod waits for it"
             } ?? "0 of \(nodes.count) nodes can take it"
-        return .none(reasons(record.spec, WaitReason(head, cause: home == nil ? .noNodeFits : .tiedToNode), obstacles))
+        return .none(reasons(record.spec, WaitReason(head, cause: home == nil ? .noNodeFits : .tiedToNode), blockers))
     }
 
     /// Why a node cannot take a pod. The order of the cases is the order in messages.
-    private enum Obstacle: Hashable, Comparable {
+    private enum Blocker: Hashable, Comparable {
         case name
         case selector(String, String)
         case gpus
@@ -236,8 +246,8 @@ private struct PlacementRound {
         }
     }
 
-    private func obstacles(_ spec: PodSpec, _ node: NodeView, load: Int) -> [Obstacle] {
-        var found: [Obstacle] = []
+    private func blockers(_ spec: PodSpec, _ node: NodeView, load: Int) -> [Blocker] {
+        var found: [Blocker] = []
         if let name = spec.nodeName, name != node.name { found.append(.name) }
         for (key, value) in spec.nodeSelector {
             if node.label(key) != value { found.append(.selector(key, value)) }
@@ -250,15 +260,15 @@ private struct PlacementRound {
         return found
     }
 
-    private func reasons(_ spec: PodSpec, _ head: WaitReason, _ obstacles: [Obstacle: [String]]) -> [WaitReason] {
+    private func reasons(_ spec: PodSpec, _ head: WaitReason, _ blockers: [Blocker: [String]]) -> [WaitReason] {
         guard !nodes.isEmpty else { return [WaitReason("the cluster has no nodes")] }
         var reasons = [head]
-        for (obstacle, names) in obstacles.sorted(by: { $0.key < $1.key }) {
-            func add(_ text: String) { reasons.append(WaitReason(text, cause: obstacle.cause)) }
+        for (blocker, names) in blockers.sorted(by: { $0.key < $1.key }) {
+            func add(_ text: String) { reasons.append(WaitReason(text, cause: blocker.cause)) }
             let shown = names.sorted().prefix(5).joined(separator: ", ") + (names.count > 5 ? ", …" : "")
             let who = names.count == 1 ? "node \(shown)" : "\(names.count) nodes (\(shown))"
             let isOne = names.count == 1
-            switch obstacle {
+            switch blocker {
             case .name:
                 let name = spec.nodeName ?? ""
                 add(
@@ -289,6 +299,6 @@ private struct PlacementRound {
 }
 
 extension NodeView {
-    /// Whether the pod asks for such a node.
+    /// Whether this node satisfies the pod's node name, selector, affinity and GPU requirements.
     public func selects(_ spec: PodSpec) -> Bool { Placement.selects(spec, self) }
 }

@@ -1,5 +1,5 @@
-// Gives each pod an address of the cluster's range. A pod that was placed before the cluster had a range has none, and a placed pod
-// keeps its address when the range changes.
+// Gives each pod an IP address from the cluster's pod network. A pod that was placed before the cluster had a pod
+// network has no address. A pod that has been placed keeps its address when the network's range changes.
 import Model
 import Wire
 
@@ -15,14 +15,16 @@ extension SchedulingMachine {
         return .done
     }
 
-    /// The address follows from the name, so that the next pod of that name usually has it too. Only for pods that run nowhere.
+    /// Gives a pod an address, derived from its name, so that a replacement with the same name usually gets the same
+    /// address. Call it only for pods that are not running.
     mutating func assignAddress(to name: String) {
         guard let range = podNetwork, let pod = pod(named: name), !pod.spec.hostNetwork, pod.address?.range != range
         else { return }
         if let old = pod.address { podAddresses.remove(old.address) }
         var place = UInt64(CRC32C.checksum(name.utf8))
         var address = range
-        // Ends, because the range has more addresses than there may be pods. Some programs reject those that end in 0 or 255.
+        // The loop ends, because the range has more addresses than there may be pods. Addresses that end in 0 or 255
+        // are skipped, because some programs reject them.
         repeat {
             address.address = range.address + UInt32(place % range.count)
             place += 1
@@ -32,7 +34,7 @@ extension SchedulingMachine {
 
     // MARK: - Codec
 
-    /// The range, and then the address of each pod in the order of their names.
+    /// Writes the range, and then each pod's address, with the pods sorted by name.
     func encodeAddresses(into writer: inout ByteWriter) {
         writer.optional(podNetwork) { $1.encode(into: &$0) }
         for pod in pods { writer.optional(pod.address) { $1.encode(into: &$0) } }

@@ -27,7 +27,7 @@ extension PodOwner {
     }
 }
 
-extension GatherSeed {
+extension GatherDefinition {
     public func encode(into writer: inout ByteWriter) {
         writer.string(id)
         writer.string(client)
@@ -130,9 +130,9 @@ extension SchedulingCommand {
         case .nodeGone(let node):
             writer.u8(8)
             writer.nodeID(node)
-        case .createGather(let seed, let pods):
+        case .createGather(let definition, let pods):
             writer.u8(9)
-            seed.encode(into: &writer)
+            definition.encode(into: &writer)
             writer.specs(pods)
         case .updateGather(let id, let progress):
             writer.u8(10)
@@ -243,7 +243,7 @@ extension SchedulingCommand {
             }
             self = .report(reports)
         case 8: self = .nodeGone(try reader.nodeID())
-        case 9: self = .createGather(try GatherSeed(decoding: &reader), pods: try reader.specs())
+        case 9: self = .createGather(try GatherDefinition(decoding: &reader), pods: try reader.specs())
         case 10:
             self = .updateGather(
                 id: try reader.string(max: Limits.nameBytes), progress: try GatherProgress(decoding: &reader))
@@ -361,7 +361,7 @@ extension ByteReader {
 // MARK: - Snapshot
 
 extension PodRecord {
-    /// Added to the byte that says whether the pod moves, if the record ends with causes.
+    /// A flag in the byte that encodes `moving` and `leaving`. If it is set, the record ends with `pendingCauses`.
     private static let causesBit: UInt8 = 0x80
 
     func encode(into writer: inout ByteWriter) {
@@ -373,7 +373,8 @@ extension PodRecord {
         writer.optional(statusNode) { $0.nodeID($1) }
         writer.optional(owner) { $1.encode(into: &$0) }
         writer.bool(deleting)
-        // Pods of workloads alone are leaving, and builds that know workloads know this too.
+        // The value 2 (`leaving`) needs no new format version: only pods of workloads can be leaving, and every build
+        // that knows workloads can read it.
         let movement: UInt8 = moving ? 1 : leaving ? 2 : 0
         writer.u8(pendingCauses.isEmpty ? movement : movement | PodRecord.causesBit)
         writer.varint(createdMilliseconds)
@@ -404,7 +405,7 @@ extension PodRecord {
 
 extension GatherRecord {
     func encode(into writer: inout ByteWriter) {
-        seed.encode(into: &writer)
+        definition.encode(into: &writer)
         writer.string(state.rawValue)
         progress.encode(into: &writer)
         writer.strings(pods)
@@ -415,7 +416,7 @@ extension GatherRecord {
 
     init(decoding reader: inout ByteReader) throws(WireError) {
         self.init(
-            seed: try GatherSeed(decoding: &reader), state: try reader.named("gather state"),
+            definition: try GatherDefinition(decoding: &reader), state: try reader.named("gather state"),
             progress: try GatherProgress(decoding: &reader),
             pods: try reader.strings(maxCount: SchedulingLimits.batch, bytes: Limits.nameBytes),
             uid: try reader.varint(),
@@ -427,23 +428,26 @@ extension GatherRecord {
 extension SchedulingMachine {
     /// Version 2 added the removed nodes, and version 3 the workloads. Versions 1 and 2 can still be read.
     public static let version: UInt8 = 3
-    /// Written only if there are volume claims, which follow the workloads.
+    /// This version is written only if there are volume claims. In the snapshot, they come after the workloads.
     private static let versionWithClaims: UInt8 = 4
-    /// Written only if there are ConfigMaps or Secrets, which follow the volume claims.
+    /// This version is written only if there are ConfigMaps or Secrets. They come after the volume claims.
     private static let versionWithConfigs: UInt8 = 5
-    /// Written only if there are images or Services, which follow the ConfigMaps.
+    /// This version is written only if there are images or Services. They come after the ConfigMaps and Secrets.
     private static let versionWithServices: UInt8 = 6
-    /// Written only if nodes still have data of deleted claims, which follow the Services.
+    /// This version is written only if nodes still have data of deleted claims. Those claims come after the Services.
     private static let versionWithDeletions: UInt8 = 7
-    /// Written only if there is a pod network. The addresses follow the deleted claims.
+    /// This version is written only if there is a pod network. The pods' addresses come after the deleted claims.
     private static let versionWithAddresses: UInt8 = 8
-    /// Written only while nodes are awaited after a restore. They follow the addresses, which are optional here.
+    /// This version is written only while the cluster waits for nodes after a restore. The awaited nodes come after the
+    /// addresses, which are optional from this version on.
     private static let versionWithAwaitedNodes: UInt8 = 9
-    /// Written only if a workload has unsent logs or a node has marks. They follow the awaited nodes, which are optional here.
+    /// This version is written only if a workload has unsent logs or a node has marks (``NodeMark``). Both come after
+    /// the awaited nodes, which are optional from this version on.
     private static let versionWithUnsentLogs: UInt8 = 10
 
     public func encode(into writer: inout ByteWriter) {
-        // Earlier builds can read the snapshot too, as long as nothing is in it that they do not know.
+        // Write the lowest version that can hold the state, so that earlier builds can read the snapshot whenever
+        // possible.
         var version =
             !imageTable.isEmpty || !serviceTable.isEmpty
             ? SchedulingMachine.versionWithServices

@@ -1,5 +1,5 @@
-// The JSON documents that `get`, `describe` and `gather` print. Pods have the form of Kubernetes, gathers the form in
-// docs/reference/cli.md.
+// The JSON documents that `get`, `describe` and `gather` print. Pods have the form of Kubernetes, and gathers (scatter
+// jobs) have the form that is described in docs/reference/cli.md.
 import Model
 import Wire
 
@@ -9,20 +9,19 @@ extension SchedulingMachine {
 
     /// `{"apiVersion":"v1","kind":"Pod","metadata":…,"spec":…,"status":…}`.
     public func podDocument(_ record: PodRecord, lastLegacyUID: UInt64 = 0, node: NodeNames) -> JSONValue {
-        var metadata: [JSONValue.Member] = [
-            .init("name", .string(record.name)), .init("uid", .string(String(record.uid))),
-            .init("labels", JSONValue(record.spec.labels)), .init("annotations", JSONValue(record.spec.annotations)),
-            .init("generation", JSONValue(record.generation)),
-        ]
+        var metadata: JSONMembers = .pairs([
+            "name": .string(record.name), "uid": .string(String(record.uid)), "labels": JSONValue(record.spec.labels),
+            "annotations": JSONValue(record.spec.annotations), "generation": JSONValue(record.generation),
+        ])
         if let owner = record.owner {
             let (kind, name) =
                 switch owner {
                 case .gather(let id): ("Gather", id)
                 case .pattern(let kind, let name): (kind, name)
                 }
-            metadata.append(.init("ownerReferences", [["kind": .string(kind), "name": .string(name)]]))
+            metadata.value("ownerReferences", [["kind": .string(kind), "name": .string(name)]])
         }
-        if record.deleting { metadata.append(.init("deletionRequested", true)) }
+        metadata.flag("deletionRequested", record.deleting)
         let place = record.node.flatMap(node)
         var spec = printableSpec(of: record, lastLegacyUID: lastLegacyUID)
         spec.nodeName = place?.name ?? spec.nodeName
@@ -43,27 +42,27 @@ extension SchedulingMachine {
     /// The gather's progress as documented in docs/reference/cli.md, with the description of the job added.
     public func gatherDocument(_ record: GatherRecord) -> JSONValue {
         var progress = record.progress
-        if record.state != .succeeded { progress = record.seed.counted(progress) }
+        if record.state != .succeeded { progress = record.definition.counted(progress) }
         if record.state.isTerminal { progress.cancelRest() }
         guard case .object(var members) = progress.document(id: record.id, state: record.state) else {
             return .null
         }
-        members += [
-            .init("client", .string(record.seed.client)), .init("leaf", .string(record.seed.leaf)),
-            .init("merge", JSONValue(record.seed.merge)), .init("sharder", .string(record.seed.sharder)),
-            .init("parallel", JSONValue(record.seed.parallel)), .init("minSuccess", .double(record.seed.minSuccess)),
-            .init("options", JSONValue(record.seed.options)), .init("pods", .array(record.pods.map { .string($0) })),
-        ]
+        members.add([
+            "client": .string(record.definition.client), "leaf": .string(record.definition.leaf),
+            "merge": JSONValue(record.definition.merge), "sharder": .string(record.definition.sharder),
+            "parallel": JSONValue(record.definition.parallel), "minSuccess": .double(record.definition.minSuccess),
+            "options": JSONValue(record.definition.options), "pods": .strings(record.pods),
+        ])
         if !record.state.isTerminal { members += waits(ofPods: record.pods).gatherMembers }
         return .object(members)
     }
 
     /// The reasons why these pods have no node yet, or cannot start, without duplicates.
-    public func obstacles(ofPods names: [String]) -> [String] { waits(ofPods: names).map(\.text) }
+    public func blockers(ofPods names: [String]) -> [String] { waits(ofPods: names).map(\.text) }
 
-    /// The same, with their causes.
+    /// Like `blockers(ofPods:)`, but with the cause of each reason.
     public func waits(ofPods names: [String]) -> [WaitReason] {
-        var obstacles: [WaitReason] = []
+        var blockers: [WaitReason] = []
         for name in names {
             guard let pod = pod(named: name) else { continue }
             var reasons: [WaitReason] = pod.isUnbound ? pod.placementWaits : []
@@ -72,14 +71,15 @@ extension SchedulingMachine {
             }
             for container in pod.status.containers where !container.ready && !container.isDoneInit {
                 guard let exit = container.lastExit else { continue }
+                let end = exit.reason == "OOMKilled" ? "was killed at its memory limit" : "ended"
                 reasons.append(
-                    WaitReason("the container \(container.name) ended with exit code \(exit.code), and is restarted"))
+                    WaitReason("the container \(container.name) \(end) with exit code \(exit.code), and is restarted"))
             }
-            for reason in reasons where !obstacles.contains(where: { $0.text == reason.text }) {
-                obstacles.append(reason)
+            for reason in reasons where !blockers.contains(where: { $0.text == reason.text }) {
+                blockers.append(reason)
             }
         }
-        return obstacles
+        return blockers
     }
 
     // MARK: - Status
@@ -93,42 +93,42 @@ extension SchedulingMachine {
                 + "(if its disk is lost for good: coterie delete pvc \(claim))"
         }
         let status = record.status
-        var members: [JSONValue.Member] = [.init("phase", .string(status.phase.rawValue))]
+        var members: JSONMembers = .pairs(["phase": .string(status.phase.rawValue)])
         if let place {
-            members.append(.init("hostIP", .string(place.hostIP)))
+            members.text("hostIP", place.hostIP)
             let isAlone = !record.spec.hostNetwork && status.sandbox != "none"
             if status.phase == .running {
                 let own = record.address?.addressText ?? "127.0.0.1"
-                members.append(.init("podIP", .string(isAlone ? own : place.hostIP)))
+                members.text("podIP", isAlone ? own : place.hostIP)
             }
         }
-        if !status.reason.isEmpty { members.append(.init("reason", .string(status.reason))) }
+        members.text("reason", unlessEmpty: status.reason)
         let message =
             status.message.isEmpty && record.node == nil
             ? record.pendingReasons.joined(separator: "; ") : status.message
-        if !message.isEmpty { members.append(.init("message", .string(message))) }
+        members.text("message", unlessEmpty: message)
         if !status.isReady, !status.phase.isTerminal {
-            members.append(.init("waiting", .array(record.obstacles.map { .string($0) })))
+            members.value("waiting", .strings(record.blockers))
         }
-        if let time = status.startedAt { members.append(.init("startTime", timeDocument(time))) }
-        if !status.sandbox.isEmpty { members.append(.init("sandbox", .string(status.sandbox))) }
-        members.append(.init("conditions", .array(conditions(record))))
+        if let time = status.startedAt { members.value("startTime", timeDocument(time)) }
+        members.text("sandbox", unlessEmpty: status.sandbox)
+        members.value("conditions", .array(conditions(record)))
         let images = Dictionary(
             record.spec.allContainers.map { ($0.name, $0.image) },
             uniquingKeysWith: { first, _ in first })
         for (key, isInit) in [("initContainerStatuses", true), ("containerStatuses", false)] {
             let list = status.containers.filter { $0.isInit == isInit }
             if isInit && list.isEmpty { continue }
-            members.append(.init(key, .array(list.map { containerStatusDocument($0, image: images[$0.name] ?? "") })))
+            members.value(key, .array(list.map { containerStatusDocument($0, image: images[$0.name] ?? "") }))
         }
         return .object(members)
     }
 
     private static func conditions(_ record: PodRecord) -> [JSONValue] {
         func condition(_ type: String, _ holds: Bool, _ reason: String, _ message: String = "") -> JSONValue {
-            var members: [JSONValue.Member] = [.init("type", .string(type)), .init("status", holds ? "True" : "False")]
-            if !holds && !reason.isEmpty { members.append(.init("reason", .string(reason))) }
-            if !holds && !message.isEmpty { members.append(.init("message", .string(message))) }
+            var members: JSONMembers = .pairs(["type": .string(type), "status": holds ? "True" : "False"])
+            if !holds && !reason.isEmpty { members.text("reason", reason) }
+            if !holds && !message.isEmpty { members.text("message", message) }
             return .object(members)
         }
         let status = record.status
@@ -147,28 +147,29 @@ extension SchedulingMachine {
     }
 
     private static func containerStatusDocument(_ status: ContainerStatus, image: String) -> JSONValue {
-        var times: [JSONValue.Member] = []
-        if let time = status.startedAt { times.append(.init("startedAt", timeDocument(time))) }
-        if let time = status.finishedAt { times.append(.init("finishedAt", timeDocument(time))) }
+        var times: JSONMembers = []
+        if let time = status.startedAt { times.value("startedAt", timeDocument(time)) }
+        if let time = status.finishedAt { times.value("finishedAt", timeDocument(time)) }
         let state: JSONValue =
             switch status.state {
             case .waiting(let reason): ["waiting": ["reason": .string(reason)]]
             case .running: ["running": .object(times)]
             case .terminated(let code, let reason):
-                ["terminated": .object([.init("exitCode", JSONValue(code)), .init("reason", .string(reason))] + times)]
+                [
+                    "terminated": .object(
+                        JSONMembers.pairs(["exitCode": JSONValue(code), "reason": .string(reason)]) + times)
+                ]
             }
-        var members: [JSONValue.Member] = [
-            .init("name", .string(status.name)), .init("image", .string(image)), .init("state", state),
-        ]
+        var members: JSONMembers = .pairs(["name": .string(status.name), "image": .string(image), "state": state])
         if let exit = status.lastExit {
             let last: JSONValue = [
                 "exitCode": JSONValue(exit.code), "reason": .string(exit.reason),
                 "startedAt": timeDocument(exit.startedAt), "finishedAt": timeDocument(exit.finishedAt),
             ]
-            members.append(.init("lastState", ["terminated": last]))
+            members.value("lastState", ["terminated": last])
         }
-        members += [.init("ready", .bool(status.ready)), .init("restartCount", JSONValue(status.restartCount))]
-        if status.updateCount > 0 { members.append(.init("updateCount", JSONValue(status.updateCount))) }
+        members.add(["ready": .bool(status.ready), "restartCount": JSONValue(status.restartCount)])
+        if status.updateCount > 0 { members.value("updateCount", JSONValue(status.updateCount)) }
         return .object(members)
     }
 

@@ -1,28 +1,29 @@
-// Commands about scatter-gather jobs.
+// Commands about scatter-gather jobs, which are called gathers here.
 import Model
 
 extension SchedulingMachine {
-    mutating func createGather(_ seed: GatherSeed, _ specs: [PodSpec], index: UInt64, now: UInt64)
+    mutating func createGather(_ definition: GatherDefinition, _ specs: [PodSpec], index: UInt64, now: UInt64)
         -> SchedulingResult
     {
-        if let why = seed.violation { return .refused(.badInput, why, hint: nil) }
-        guard gatherTable[seed.id] == nil else {
-            return .refused(.conflict, "gather \(seed.id) exists", hint: "choose another id")
+        if let why = definition.violation { return .refused(.badInput, why, hint: nil) }
+        guard gatherTable[definition.id] == nil else {
+            return .refused(.conflict, "gather \(definition.id) exists", hint: "choose another id")
         }
         guard gatherTable.values.count(where: { !$0.state.isTerminal }) < SchedulingLimits.runningGathers else {
             return .refused(
                 .busy, "\(SchedulingLimits.runningGathers) gathers are running", hint: "wait, or cancel some")
         }
         let new: [(spec: PodSpec, bytes: Int)]
-        switch plan(specs, .gather(seed.id), isApply: false) {
+        switch plan(specs, .gather(definition.id), isApply: false) {
         case .failure(let refusal): return refusal.result
         case .success(let plan): new = plan
         }
-        gatherTable[seed.id] = GatherRecord(
-            seed: seed, state: .running, progress: GatherProgress(), pods: specs.map(\.name), uid: nextUID(index),
+        gatherTable[definition.id] = GatherRecord(
+            definition: definition, state: .running, progress: GatherProgress(), pods: specs.map(\.name),
+            uid: nextUID(index),
             createdMilliseconds: now)
-        insert(new, .gather(seed.id), index: index, now: now)
-        changedGathers.insert(seed.id)
+        insert(new, .gather(definition.id), index: index, now: now)
+        changedGathers.insert(definition.id)
         return .created(specs.map { podTable[$0.name]?.record.uid ?? 0 })
     }
 
@@ -37,7 +38,7 @@ extension SchedulingMachine {
             return .refused(.badInput, "gather \(id): the counts of shards do not add up", hint: nil)
         }
         if state.isTerminal { progress.cancelRest() }
-        // The first terminal state stands. A root that finishes after its job was cancelled changes nothing.
+        // The first terminal state is final. A root that finishes after its job was cancelled changes nothing.
         guard !gather.state.isTerminal else { return .unchanged }
         gather.progress = progress
         gather.state = state
@@ -45,8 +46,8 @@ extension SchedulingMachine {
         gatherTable[id] = gather
         changedGathers.insert(id)
         if state.isTerminal {
-            // Keep the root, which holds the result and delivers it. The root ends by itself, and the leader then
-            // removes it.
+            // Delete the job's pods. Unless the job was cancelled, keep the root, which holds the result and delivers
+            // it. The root ends by itself, and the leader then removes it.
             let root =
                 state == .cancelled ? nil : gather.pods.first.flatMap { podTable[$0]?.record.node == nil ? nil : $0 }
             _ = delete(pods(ownedBy: .gather(id)).map(\.name).filter { $0 != root })
@@ -68,7 +69,7 @@ extension SchedulingMachine {
     }
 }
 
-extension GatherSeed {
+extension GatherDefinition {
     /// The reason why the job is invalid; nil if it is valid.
     var violation: String? {
         if id.isEmpty || id.utf8.count > Limits.nameBytes { return "a gather's id has 1 to \(Limits.nameBytes) bytes" }

@@ -1,4 +1,4 @@
-// What holds for pods, workloads and gathers after each command.
+// The invariants that hold for pods, workloads and gathers (scatter jobs) after each command.
 import Model
 
 extension SchedulingMachine {
@@ -22,7 +22,7 @@ extension SchedulingMachine {
         for (name, workload) in workloadTable {
             precondition(workload.name == name && workload.earlier.count <= SchedulingLimits.earlierTemplates)
             precondition(
-                !workload.earlier.contains(workload.seed.template), "an earlier template differs from this one")
+                !workload.earlier.contains(workload.definition.template), "an earlier template differs from this one")
         }
         for record in records where record.node != nil && !record.status.phase.isTerminal {
             for (name, _) in record.spec.volumeClaims {

@@ -1,12 +1,13 @@
-// Jobs, which end, and CronJobs, which make Jobs. All decisions that depend on how pods have ended are made here, where the
-// reports are applied, so that every node counts the same.
+// Kubernetes Jobs, which run pods to completion, and CronJobs, which create Jobs. All decisions that depend on how pods
+// have ended are made here, in the state machine that applies the nodes' reports, so that every node counts the same
+// successes and failures.
 import Model
 
 extension SchedulingMachine {
     /// The Jobs that a CronJob has made, the oldest first.
     func jobs(of parent: String) -> [WorkloadRecord] {
         workloadTable.values.filter { $0.job?.parent == parent }
-            .sorted { ($0.seed.seconds, $0.name) < ($1.seed.seconds, $1.name) }
+            .sorted { ($0.definition.seconds, $0.name) < ($1.definition.seconds, $1.name) }
     }
 
     /// The name of the CronJob to which a pod belongs, if any.
@@ -17,7 +18,7 @@ extension SchedulingMachine {
 
     /// Notes how the status of a pod has changed, if the pod belongs to a Job.
     mutating func noteJob(of pod: PodRecord, after status: PodStatus, now: UInt64) {
-        // A pod that somebody has deleted counts neither way.
+        // A deleted pod counts neither as a success nor as a failure.
         guard !pod.deleting, case .pattern(_, let name)? = pod.owner, var record = workloadTable[name],
             record.id.owner == pod.owner,
             var job = record.job, job.state == .running
@@ -42,7 +43,7 @@ extension SchedulingMachine {
         guard let record = workloadTable[name], let job = record.job, job.state == .running else { return }
         if (0..<record.replicas).allSatisfy(job.succeeded.contains) {
             end(name, .complete, reason: "", now: now)
-        } else if case .job(let rules) = record.seed.rules, job.failures > rules.backoffLimit {
+        } else if case .job(let rules) = record.definition.rules, job.failures > rules.backoffLimit {
             end(name, .failed, reason: "BackoffLimitExceeded", now: now)
         }
     }
@@ -56,7 +57,7 @@ extension SchedulingMachine {
         record.job = job
         store(record)
         _ = delete(pods(ownedBy: record.id.owner).filter { !$0.status.phase.isTerminal }.map(\.name))
-        guard case .schedule(let rules)? = workloadTable[job.parent]?.seed.rules else { return }
+        guard case .schedule(let rules)? = workloadTable[job.parent]?.definition.rules else { return }
         for (state, count) in [(JobProgress.State.complete, rules.keptComplete), (.failed, rules.keptFailed)] {
             for old in jobs(of: job.parent).filter({ $0.job?.state == state }).dropLast(count) { discard(old) }
         }
@@ -70,10 +71,11 @@ extension SchedulingMachine {
 
     // MARK: - Time
 
-    /// Called after each change of the Jobs.
+    /// Recomputes `nextDeadline`. Called after each change of a Job.
     mutating func noteJobDeadline() { nextDeadline = workloadTable.values.compactMap(\.jobDeadline).min() }
 
-    /// Ends Jobs that have run for too long, and deletes those that were kept long enough. `now` is log time.
+    /// Ends Jobs that have run for too long, and deletes those that were kept long enough. `now` is log time, the
+    /// replicated clock that advances only while there is a leader.
     public mutating func expire(now: UInt64) {
         guard let due = nextDeadline, due <= now else { return }
         for record in workloads where record.jobDeadline.map({ $0 <= now }) ?? false {
@@ -88,7 +90,7 @@ extension SchedulingMachine {
     // MARK: - CronJobs
 
     mutating func start(_ id: WorkloadID, minute: UInt64, index: UInt64, now: UInt64) -> SchedulingResult {
-        guard var record = workload(id), case .schedule(let rules) = record.seed.rules, !rules.isSuspended,
+        guard var record = workload(id), case .schedule(let rules) = record.definition.rules, !rules.isSuspended,
             minute > record.lastStart
         else { return .unchanged }
         let running = jobs(of: id.name).filter { $0.job?.state == .running }
@@ -97,26 +99,27 @@ extension SchedulingMachine {
         case .forbid: if !running.isEmpty { return .unchanged }
         case .replace: for job in running { discard(job) }
         }
-        // The next attempt is for the next time of the schedule, also if this one fails.
+        // Record this start even if creating the Job fails, so that the next attempt is at the next scheduled time.
         record.lastStart = minute
         store(record)
         let job = WorkloadID(kind: "Job", name: "\(id.name)-\(minute)")
-        var seed = WorkloadSeed(
-            id: job, replicas: record.replicas, template: record.seed.template, seconds: minute * 60)
-        seed.rules = .job(rules.job)
+        var definition = WorkloadDefinition(
+            id: job, replicas: record.replicas, template: record.definition.template, seconds: minute * 60)
+        definition.rules = .job(rules.job)
         if workloadTable[job.name] != nil { return .unchanged }
-        return create(seed, parent: id.name, index: index, now: now)
+        return create(definition, parent: id.name, index: index, now: now)
     }
 
-    /// Continues a CronJob from this minute, after a clock that was ahead has been corrected. Starts no Job.
+    /// Resets a CronJob's last start to `minute`, after a clock that ran ahead has been corrected. Otherwise the
+    /// CronJob would start nothing until that future time. Starts no Job itself.
     mutating func rewind(_ cronJob: WorkloadRecord, to minute: UInt64) -> SchedulingResult {
         var record = cronJob
         record.lastStart = minute
-        record.seed.seconds = min(record.seed.seconds, minute * 60)
+        record.definition.seconds = min(record.definition.seconds, minute * 60)
         store(record)
-        // Jobs from the future would stay the newest of the history for ever.
-        for var job in jobs(of: record.name) where job.seed.seconds > minute * 60 {
-            job.seed.seconds = minute * 60
+        // Jobs with a creation time in the future would otherwise stay the newest in the CronJob's history forever.
+        for var job in jobs(of: record.name) where job.definition.seconds > minute * 60 {
+            job.definition.seconds = minute * 60
             store(job)
         }
         return .done
@@ -124,16 +127,17 @@ extension SchedulingMachine {
 }
 
 extension WorkloadRecord {
-    /// Whether this CronJob last started, or was applied, more than an hour after this minute. A smaller step back is waited
-    /// out, so that clocks that differ a little repeat no Job.
+    /// Whether this CronJob's last start, or the time at which it was applied, is more than an hour later than
+    /// `minute`. That means that a clock was wrong. After a smaller difference the CronJob just waits, so that slightly
+    /// different clocks do not start a Job twice.
     func isAhead(ofMinute minute: UInt64) -> Bool {
-        guard case .schedule = seed.rules else { return false }
+        guard case .schedule = definition.rules else { return false }
         return lastStart > minute && lastStart - minute > 60
     }
 
-    /// The log time at which something happens to a Job by itself.
+    /// The log time at which a running Job exceeds its deadline, or an ended Job is deleted.
     fileprivate var jobDeadline: UInt64? {
-        guard let job, case .job(let rules) = seed.rules else { return nil }
+        guard let job, case .job(let rules) = definition.rules else { return nil }
         let (since, seconds) =
             job.state == .running ? (job.started, rules.deadlineSeconds) : (job.ended, rules.keepSeconds)
         return seconds.map { since + min($0, UInt64(UInt32.max) * 1_000) * 1_000 }
@@ -141,6 +145,6 @@ extension WorkloadRecord {
 }
 
 extension PodStatus {
-    /// How often containers of the pod were started again.
+    /// The total number of restarts of the pod's containers.
     fileprivate var restarts: Int { containers.reduce(0) { $0 + $1.restartCount } }
 }

@@ -107,9 +107,11 @@ extension SchedulingMachine {
     /// The next unique id: the log index, or the last id plus one if that is higher, because one log entry can create
     /// several objects.
     mutating func nextUID(_ index: UInt64) -> UInt64 {
-        lastUID = max(index, lastUID == .max ? .max : lastUID + 1)
+        lastUID = SchedulingMachine.uid(after: lastUID, index: index)
         return lastUID
     }
+
+    static func uid(after last: UInt64, index: UInt64) -> UInt64 { max(index, last == .max ? .max : last + 1) }
 
     mutating func delete(_ names: [String]) -> SchedulingResult {
         if let missing = names.first(where: { podTable[$0] == nil }) { return .notFound("pod \(missing)") }
@@ -125,8 +127,9 @@ extension SchedulingMachine {
             record.generation == binding.generation,
             record.isUnbound
         else { return }
-        // The node was cordoned or retired after the scheduler chose it, or the pod's claims have changed. The new
-        // generation tells the scheduler that the binding failed.
+        // Refuse the binding if the node was cordoned or removed after the scheduler chose it, or if the pod's
+        // PersistentVolumeClaims no longer allow the node. Raising the pod's generation tells the scheduler that the
+        // binding failed.
         guard !cordoned.contains(binding.node), !isRetired(binding.node), bindClaims(of: record.spec, to: binding.node)
         else {
             return change(binding.name) { $0.generation += 1 }
@@ -145,8 +148,8 @@ extension SchedulingMachine {
             record.node == report.node
         else { return }
         if report.gone && record.deleting { return remove(report.name) }
-        // A terminal status is final. If a pod ended because it was being moved, it counts as ended only if it has
-        // completed its work.
+        // A terminal status is final. A pod that was stopped in order to move it must run again elsewhere, so its
+        // terminal status is recorded only if the pod has completed its work.
         let ends = report.status.phase.isTerminal
         let isDone = report.status.phase == .succeeded && record.spec.restartPolicy != .always
         if !record.status.phase.isTerminal && (!ends || !record.moving || isDone) {
@@ -158,7 +161,8 @@ extension SchedulingMachine {
             noteJob(of: record, after: podTable[report.name]?.record.status ?? record.status, now: now)
         }
         guard report.gone, let current = podTable[report.name]?.record, !current.status.phase.isTerminal else { return }
-        // The node has nothing left of a pod that has not ended: the pod was moved, or the node lost it.
+        // The pod has not ended, but its node no longer has it: the pod was stopped in order to move it, or the node
+        // lost it.
         if current.moving || current.owner != nil || current.spec.restartPolicy != .never {
             unbind(report.name)
         } else {
@@ -167,7 +171,7 @@ extension SchedulingMachine {
     }
 
     /// Handles a pod whose node is down or removed. `mayReturn` means that the node may come back and run its pods
-    /// again. With `isPinned`, a pod that has an owner waits for the node too.
+    /// again. A pod with an owner is normally placed elsewhere, but `isPinned` makes it wait for the node.
     mutating func lose(_ record: PodRecord, mayReturn: Bool, isPinned: Bool = false) {
         if record.mustBeSingle, !record.status.phase.isTerminal {
             return change(record.name) {
@@ -202,7 +206,8 @@ extension SchedulingMachine {
         }
     }
 
-    /// Takes the pods from a silent node, except those that are spared. If the node returns, it reports their real state.
+    /// Handles a node that does not answer. The running pods named in `spared` stay bound to it, but count as not ready
+    /// until the node reports their real state. All other pods are treated as if the node were down.
     mutating func silence(_ node: NodeID, sparing spared: Set<String>) {
         for record in pods(on: node) {
             guard spared.contains(record.name), record.canBeSpared else {
@@ -215,8 +220,9 @@ extension SchedulingMachine {
         }
     }
 
-    /// A new history keeps only one node. Standalone pods would wait for the others forever, so they are placed again. Those
-    /// with a claim follow their volume, and single pods their lease.
+    /// A restore or recovery keeps only one node. Pods without an owner would wait for the other nodes forever, so they
+    /// are placed again. Pods with a PersistentVolumeClaim stay with their volume. Singleton pods, which must never run
+    /// twice, wait for their lease to end.
     public mutating func moveStandalonePods(exceptFrom survivor: NodeID) {
         for record in pods where record.owner == nil && record.node != nil && record.node != survivor {
             guard record.spec.restartPolicy != .never, !record.status.phase.isTerminal, !record.deleting,
@@ -226,7 +232,7 @@ extension SchedulingMachine {
         }
     }
 
-    /// Takes a pod from a node that no longer has its claim.
+    /// Removes a pod from its node, because the pod's PersistentVolumeClaim was deleted or has moved to another node.
     mutating func detach(_ record: PodRecord) {
         if record.deleting {
             remove(record.name)
@@ -239,7 +245,7 @@ extension SchedulingMachine {
         }
     }
 
-    /// Makes the pod pending again, so that the scheduler places it anew.
+    /// Makes the pod pending again, so that the scheduler places it again.
     mutating func unbind(_ name: String) {
         change(name) {
             $0.node = nil
@@ -309,7 +315,8 @@ extension SchedulingMachine {
 }
 
 extension PodRecord {
-    /// Whether the pod may stay with a silent node. Single pods follow their lease instead.
+    /// Whether the pod may stay bound to a node that does not answer. Singleton pods may not, because they stop when
+    /// their lease ends.
     public var canBeSpared: Bool { status.phase == .running && !shouldStop && !mustBeSingle }
 }
 

@@ -36,7 +36,7 @@ extension SchedulingMachine {
     mutating func deleteClaim(_ name: String, level: Int) -> SchedulingResult {
         guard let claim = volumeClaims[name] else { return .notFound("PersistentVolumeClaim \(name)") }
         let users = claim.node.map { self.users(ofClaim: name, on: $0) } ?? []
-        // Pods wait for a node that is down until their claim is given up.
+        // A pod that only waits for a node that is down does not prevent the deletion, from feature level 2 on.
         if let pod = users.first(where: { level < 2 || !$0.isDoubted }) {
             let message = "the pod \(pod.name) uses the PersistentVolumeClaim \(name)"
             guard !pod.deleting else { return .refused(.busy, message, hint: "try again when the pod has ended") }
@@ -63,7 +63,8 @@ extension SchedulingMachine {
         let deleted = Set(volumeClaims.deleted.map(\.volume))
         for found in report.found
         where found.volume.isValid && !deleted.contains(found.volume) && !isRetired(report.node) {
-            let (name, present) = (found.volume.claim, volumeClaims[found.volume.claim])
+            let name = found.volume.claim
+            let present = volumeClaims[found.volume.claim]
             guard present?.node == found.boundTo,
                 present != nil || volumeClaims.table.count < SchedulingLimits.volumeClaims
             else { continue }
@@ -80,8 +81,8 @@ extension SchedulingMachine {
         return .done
     }
 
-    /// Binds the claims of a pod to the node that the pod gets. Returns false, and changes nothing, if the claims have changed so
-    /// that the pod can not run there.
+    /// Binds the claims of a pod to the node that the pod gets. Returns false, and changes nothing, if the claims have
+    /// changed so that the pod cannot run there.
     mutating func bindClaims(of pod: PodSpec, to node: NodeID) -> Bool {
         if pod.volumeClaims.isEmpty { return true }
         switch volumeClaims.place(of: pod, user: { users(ofClaim: $0, on: node).first?.name }) {
@@ -103,7 +104,7 @@ extension SchedulingMachine {
 
     // MARK: - Documents
 
-    /// The claim in the form of Kubernetes; nil if there is none of this name. The node stands in `status`.
+    /// The claim in the form of Kubernetes; nil if there is none of this name. `status` names the claim's node.
     public func volumeClaimDocument(_ name: String, node: NodeNames) -> JSONValue? {
         volumeClaims[name].map { volumeClaimDocument($0, node: node) }
     }
@@ -117,10 +118,10 @@ extension SchedulingMachine {
     }
 
     private func volumeClaimDocument(_ claim: VolumeClaimRecord, node: NodeNames) -> JSONValue {
-        var metadata: [JSONValue.Member] = [.init("uid", .string(String(claim.uid)))]
+        var metadata: JSONMembers = .pairs(["uid": .string(String(claim.uid))])
         if claim.seconds > 0 {
             let time = LogTime.seconds(milliseconds: min(claim.seconds, UInt64(UInt32.max)) * 1_000)
-            metadata.append(.init("creationTimestamp", .string(time)))
+            metadata.text("creationTimestamp", time)
         }
         let isLost = claim.node.map(isRetired) ?? false
         let running = claim.node.map { users(ofClaim: claim.name, on: $0) } ?? []
@@ -131,13 +132,14 @@ extension SchedulingMachine {
             "usedBy": .array(running.map { .string($0.name) }),
         ]
         if claim.node == nil, let awaited = volumeClaims.awaited {
-            status = .object((status.objectValue ?? []) + [.init("message", .string(awaited.reason))])
+            status = status.adding("message", .string(awaited.reason))
         }
-        return claim.spec.document(metadata: metadata, with: [.init("status", status)])
+        return claim.spec.document(metadata: metadata, with: .pairs(["status": status]))
     }
 }
 
 extension VolumeClaimTerms {
-    /// The terms of a claim that was recreated for data on a node's disk, until the claim is applied again.
+    /// Placeholder terms (size and access mode) for a claim that was recreated from a volume found on a node's disk.
+    /// The real terms are unknown until the claim is applied again.
     fileprivate static let unknown = VolumeClaimTerms(bytes: 0)
 }

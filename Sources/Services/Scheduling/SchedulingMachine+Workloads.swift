@@ -1,4 +1,5 @@
-// Commands about workloads. A client changes what is wanted; the pods follow in the steps that the leader proposes.
+// Commands about workloads. A client changes a workload's desired state, and the leader then proposes steps that create
+// and delete pods to match it.
 import Model
 import Wire
 
@@ -16,7 +17,7 @@ extension SchedulingMachine {
         return haveWorkloadsChanged
     }
 
-    /// The workload that names its pods like this one.
+    /// The workload whose numbered pods (NAME-0, NAME-1, …) could have this name.
     func workload(withPod name: String) -> WorkloadRecord? {
         guard !workloadTable.isEmpty, let dash = name.lastIndex(of: "-") else { return nil }
         return workloadTable[String(name[..<dash])].flatMap { $0.number(of: name) == nil ? nil : $0 }
@@ -28,32 +29,33 @@ extension SchedulingMachine {
             _ edit: (inout WorkloadRecord) -> SchedulingResult?
         ) -> SchedulingResult {
             guard var record = workload(id) else { return .notFound(id.owner.text) }
-            guard isPossible(record.seed.rules) else {
+            guard isPossible(record.definition.rules) else {
                 return .refused(.badInput, "the pods of \(id.owner.text) cannot be changed", hint: "apply it again")
             }
             if let result = edit(&record) { return result }
             return keep(record, index: index, now: now)
         }
         switch command {
-        case .apply(var seed):
-            // The template of a Job cannot be changed, but its values follow their objects.
-            if level >= 2, let present = workload(seed.id), present.job != nil,
-                refreshed(seed.template).withoutVariableSources
-                    == refreshed(present.seed.template).withoutVariableSources
+        case .apply(var definition):
+            // The template of a Job cannot be changed, but its values from ConfigMaps and Secrets can. Treat a template
+            // that differs only in those values as unchanged.
+            if level >= 2, let present = workload(definition.id), present.job != nil,
+                refreshed(definition.template).withoutVariableSources
+                    == refreshed(present.definition.template).withoutVariableSources
             {
-                seed.template = present.seed.template
+                definition.template = present.definition.template
             }
-            return apply(seed, index: index, now: now)
+            return apply(definition, index: index, now: now)
         case .scale(let id, let replicas):
             return change(id, if: \.isScalable) { record in
-                if let scaling = record.seed.scaling {
+                if let scaling = record.definition.scaling {
                     return .refused(
                         .conflict, "the number of workers of \(id.owner.text) follows the queue \(scaling.tube)",
                         hint: "change minWorkers and maxWorkers in its manifest")
                 }
                 guard record.replicas != replicas else { return .unchanged }
-                record.seed.replicas = replicas
-                return record.seed.violation.map { .refused(.badInput, $0, hint: nil) }
+                record.definition.replicas = replicas
+                return record.definition.violation.map { .refused(.badInput, $0, hint: nil) }
             }
         case .undo(let id):
             return change(id, if: \.isRollable) { record in
@@ -77,12 +79,12 @@ extension SchedulingMachine {
         case .restart(let id):
             return change(id, if: \.isRollable) { record in
                 record.restart = record.generation + 1
-                return level >= 2 ? setTemplate(refreshed(record.seed.template), of: &record) : nil
+                return level >= 2 ? setTemplate(refreshed(record.definition.template), of: &record) : nil
             }
         case .take(let step): return take(step, index: index, now: now, level: level)
         case .adjust(let id, let replicas, let step):
             guard var record = workload(id), record.step == step, record.replicas != replicas else { return .unchanged }
-            record.seed.replicas = replicas
+            record.definition.replicas = replicas
             return keep(record, isByClient: false, index: index, now: now)
         case .start(let id, let minute):
             if level >= 2, let record = workload(id), record.isAhead(ofMinute: minute) {
@@ -92,64 +94,72 @@ extension SchedulingMachine {
         }
     }
 
-    private mutating func apply(_ seed: WorkloadSeed, index: UInt64, now: UInt64) -> SchedulingResult {
-        if let why = seed.violation { return .refused(.badInput, why, hint: nil) }
-        guard let present = workloadTable[seed.id.name] else { return create(seed, index: index, now: now) }
-        guard present.id == seed.id else {
+    private mutating func apply(_ definition: WorkloadDefinition, index: UInt64, now: UInt64) -> SchedulingResult {
+        if let why = definition.violation { return .refused(.badInput, why, hint: nil) }
+        guard let present = workloadTable[definition.id.name] else { return create(definition, index: index, now: now) }
+        guard present.id == definition.id else {
             return .refused(
                 .conflict, "\(present.id.owner.text) exists, and its pods would have the same names",
                 hint: "choose another name, or delete it first")
         }
         var record = present
-        if seed.template.withoutVariableSources != present.seed.template.withoutVariableSources {
-            record.change(template: seed.template)
+        if definition.template.withoutVariableSources != present.definition.template.withoutVariableSources {
+            record.change(template: definition.template)
         }
-        record.earlier.removeAll { $0 == seed.template }
-        record.seed = seed
-        record.seed.seconds = present.seed.seconds
-        record.seed.setsReplicas = present.seed.setsReplicas
-        // Times that have passed while the schedule was another, or suspended, are not made up for.
-        if seed.rules != present.seed.rules { record.lastStart = max(present.lastStart, seed.seconds / 60) }
-        if !seed.setsReplicas { record.seed.replicas = present.replicas }
+        record.earlier.removeAll { $0 == definition.template }
+        record.definition = definition
+        record.definition.seconds = present.definition.seconds
+        record.definition.setsReplicas = present.definition.setsReplicas
+        // When a CronJob's rules change, skip the scheduled times up to now, so that it does not catch up on times that
+        // passed under the old rules or during a suspension.
+        if definition.rules != present.definition.rules {
+            record.lastStart = max(present.lastStart, definition.seconds / 60)
+        }
+        if !definition.setsReplicas { record.definition.replicas = present.replicas }
         if record == present { return .unchanged }
-        if present.job != nil, !present.allows(record.seed) {
+        if present.job != nil, !present.allows(record.definition) {
             return .refused(
-                .conflict, "\(seed.id.owner.text) exists with other pods, and those of a Job cannot be changed",
-                hint: "delete it first: coterie delete job \(seed.id.name)")
+                .conflict, "\(definition.id.owner.text) exists with other pods, and those of a Job cannot be changed",
+                hint: "delete it first: coterie delete job \(definition.id.name)")
         }
         return keep(record, index: index, now: now)
     }
 
     /// `parent` is the CronJob that makes this Job.
-    mutating func create(_ seed: WorkloadSeed, parent: String = "", index: UInt64, now: UInt64) -> SchedulingResult {
+    mutating func create(_ definition: WorkloadDefinition, parent: String = "", index: UInt64, now: UInt64)
+        -> SchedulingResult
+    {
         guard workloadTable.count < SchedulingLimits.workloads else {
             return .refused(.busy, "\(SchedulingLimits.workloads) workloads are the most there may be", hint: nil)
         }
-        var record = WorkloadRecord(seed)
-        if case .schedule = seed.rules { record.lastStart = seed.seconds / 60 }
-        guard case .job = seed.rules else { return keep(record, index: index, now: now) }
+        var record = WorkloadRecord(definition)
+        if case .schedule = definition.rules { record.lastStart = definition.seconds / 60 }
+        guard case .job = definition.rules else { return keep(record, index: index, now: now) }
         var job = JobProgress(started: now, parent: parent)
-        // Builds without workloads unfolded Jobs in the client. Their pods count.
-        let done = pods(ownedBy: seed.id.owner).filter { $0.status.phase == .succeeded }
+        // Older builds stored no workloads: their clients created a Job's pods directly. If such pods exist, count
+        // those that have succeeded.
+        let done = pods(ownedBy: definition.id.owner).filter { $0.status.phase == .succeeded }
         job.succeeded = Set(done.compactMap { record.number(of: $0.name) })
         record.job = job
         defer { judgeJob(record.name, now: now) }
         return keep(record, index: index, now: now)
     }
 
-    /// Below feature level 2: makes a revision with the values of an object that has changed.
+    /// Updates the workload's template with the values of a changed ConfigMap or Secret, as a new revision. Used only
+    /// below feature level 2.
     mutating func revise(_ workload: WorkloadRecord, for object: ConfigObject, index: UInt64, now: UInt64)
         -> SchedulingResult
     {
-        let template = workload.seed.template.updated(from: object)
-        guard workload.job == nil, template != workload.seed.template else { return .unchanged }
+        let template = workload.definition.template.updated(from: object)
+        guard workload.job == nil, template != workload.definition.template else { return .unchanged }
         var record = workload
         record.change(template: template)
-        if let why = record.seed.violation { return .refused(.tooLarge, why, hint: nil) }
+        if let why = record.definition.violation { return .refused(.tooLarge, why, hint: nil) }
         return keep(record, index: index, now: now)
     }
 
-    /// Stores a new or changed workload, and creates the pods that it needs at once. Refuses the change if they would not fit.
+    /// Stores a new or changed workload, and creates the pods that it needs at once. Refuses the change if the template
+    /// or the pods would exceed the cluster's limits.
     mutating func keep(
         _ record: WorkloadRecord, isByClient: Bool = true, index: UInt64, now: UInt64
     ) -> SchedulingResult {
@@ -185,12 +195,12 @@ extension SchedulingMachine {
         if record.job != nil { noteJobDeadline() }
     }
 
-    /// Takes a step of the leader. The leader may have planned the step before a pod failed, so no ready pod is deleted
-    /// if too few others are ready now.
+    /// Applies a step (pods to create and delete) that the leader has planned. A pod may have failed since the step was
+    /// planned. So a ready pod is deleted only if enough other pods are still ready.
     private mutating func take(_ step: WorkloadStep, index: UInt64, now: UInt64, level: Int) -> SchedulingResult {
         guard var record = workload(step.id), record.step == step.number else { return .unchanged }
         let owner = record.id.owner
-        func isAvailable(_ pod: PodRecord) -> Bool { pod.isReady || level >= 3 && pod.isStandingBy }
+        func isAvailable(_ pod: PodRecord) -> Bool { pod.isReady || level >= 3 && pod.isStandby }
         var ready = podTable.values.count { $0.record.owner == owner && isAvailable($0.record) }
         var isTaken = false
         for name in step.deletes {
@@ -222,7 +232,7 @@ extension SchedulingMachine {
     private mutating func replaceContainers(of pod: PodRecord, _ spec: PodSpec) {
         let changed = pod.spec.containersReplaced(by: spec)
         change(pod.name, spec: spec) { record in
-            // The pod counts as ready again when its node says so.
+            // Mark the replaced containers as not ready, until the node reports that they are.
             for i in record.status.containers.indices where changed.contains(record.status.containers[i].name) {
                 record.status.containers[i].ready = false
             }
@@ -244,9 +254,10 @@ extension SchedulingMachine {
 }
 
 extension WorkloadRecord {
-    /// The numbers of the pods that a change creates by itself, without a step of the leader.
+    /// The numbers of the pods that are created at once when the workload is stored, without waiting for a step of the
+    /// leader.
     fileprivate func firstPods(isNew: Bool) -> Range<Int> {
-        switch seed.rules {
+        switch definition.rules {
         case .rolling: return 0..<replicas
         case .recreate: return 0..<(isNew ? replicas : 0)
         case .ordered(let rules): return 0..<(isNew ? min(replicas, rules.isParallel ? replicas : 1) : 0)
@@ -255,14 +266,14 @@ extension WorkloadRecord {
         }
     }
 
-    /// Whether this Job may go on as `new` says.
-    fileprivate func allows(_ new: WorkloadSeed) -> Bool {
-        guard case .job(let old) = seed.rules, case .job(let rules) = new.rules else { return false }
-        return new.template == seed.template && new.replicas == replicas && rules.isIndexed == old.isIndexed
+    /// Whether this Job may be changed to the new definition.
+    fileprivate func allows(_ new: WorkloadDefinition) -> Bool {
+        guard case .job(let old) = definition.rules, case .job(let rules) = new.rules else { return false }
+        return new.template == definition.template && new.replicas == replicas && rules.isIndexed == old.isIndexed
     }
 }
 
-extension WorkloadSeed {
+extension WorkloadDefinition {
     /// The reason why the workload is invalid; nil if it is valid.
     var violation: String? {
         if id.name.isEmpty || id.kind.isEmpty { return "a workload has a kind and a name" }
@@ -273,7 +284,7 @@ extension WorkloadSeed {
             return "\(id.owner.text): maxSurge or maxUnavailable is out of range"
         }
         if let scaling, !scaling.isInRange { return "\(id.owner.text): the limits of its workers are out of range" }
-        // Pods may get an annotation and a variable more than their template.
+        // Leave room for one more annotation and one more variable, which pods may get in addition to their template's.
         if template.annotations.count >= PodLimits.labels {
             return "\(id.owner.text): its pods can have \(PodLimits.labels - 1) annotations"
         }

@@ -1,5 +1,5 @@
-// The replicated record of desired pods, their nodes, workloads and scatter-gather jobs, as a deterministic state
-// machine. The states of a pod:
+// The replicated record of desired pods, their nodes, workloads and scatter-gather jobs (gathers), as a deterministic
+// state machine. The states of a pod:
 //
 //              bind                    report                      report
 //   pending ─────────▶ bound, Pending ─────────▶ bound, Running ─────────▶ Succeeded · Failed
@@ -10,7 +10,8 @@
 // If the node of a pod without an owner is down, the pod stays bound to it, as Pending with the reason NodeDown, and
 // runs there again when the node returns.
 //
-// A pod of which there may be one only stays bound until its lease on the node that is down has ended: see SinglePods.swift.
+// A singleton pod, which must never run twice, stays bound until its lease on the node that is down has ended: see
+// SingletonPods.swift.
 //
 // A pod's generation rises each time the pod is taken from a node. Reports about an earlier generation are ignored, and
 // a node stops every pod that is no longer bound to it. A pod is therefore bound to one node at a time, and a node that
@@ -33,15 +34,15 @@ public struct SchedulingMachine: Sendable {
     var workloadTable: [String: WorkloadRecord] = [:]
     public internal(set) var volumeClaims = VolumeClaims()
     var configTable: [ConfigReference: ConfigRecord] = [:]
-    /// By name.
+    /// All images, by name.
     var imageTable: [String: ImageRecord] = [:]
-    /// By name.
+    /// All Services, by name.
     var serviceTable: [String: ServiceRecord] = [:]
-    /// Nil below feature level 2.
+    /// The range of the pods' addresses. Nil below feature level 2.
     public internal(set) var podNetwork: CIDR?
     var podAddresses: Set<UInt32> = []
     public internal(set) var cordoned: Set<NodeID> = []
-    /// Empty below feature level 4.
+    /// The flags of each node. Empty below feature level 4.
     var marks: [NodeID: Set<NodeMark>] = [:]
     /// Nodes that an operator removed from the cluster, oldest first.
     public internal(set) var retired: [NodeID] = []
@@ -50,7 +51,8 @@ public struct SchedulingMachine: Sendable {
     var changed: Set<String> = []
     var changedGathers: Set<String> = []
     var haveWorkloadsChanged = false
-    /// The next log time at which a Job ends or is deleted by itself.
+    /// The next time at which a Job exceeds its deadline or is deleted automatically. This is log time, the replicated
+    /// clock that advances only while there is a leader.
     public internal(set) var nextDeadline: UInt64?
     private var forgotten: [NodeID] = []
 
@@ -84,7 +86,7 @@ public struct SchedulingMachine: Sendable {
         return counts
     }
 
-    /// By the kind of object to which the pods belong; `Pod` for those that belong to none.
+    /// The numbers of pods by the kind of object to which the pods belong; `Pod` for those that belong to none.
     public var countsByPattern: [String: PodCounts] {
         var counts = ["Pod": PodCounts()]
         for stored in podTable.values {
@@ -157,7 +159,8 @@ public struct SchedulingMachine: Sendable {
                     record.pendingReasons = reasons
                     record.pendingCauses = Array(explanation.causes.prefix(SchedulingLimits.reasons))
                 }
-                // Clients that watch the job see the reason why it waits.
+                // If the pod belongs to a scatter job, mark the job as changed, so that clients that watch it see why
+                // it waits.
                 if case .gather(let id) = podTable[explanation.name]?.record.owner { changedGathers.insert(id) }
             }
             return .done
@@ -176,7 +179,7 @@ public struct SchedulingMachine: Sendable {
         case .nodeSilent(let node, let spared):
             silence(node, sparing: Set(spared))
             return .done
-        case .createGather(let seed, let pods): return createGather(seed, pods, index: index, now: now)
+        case .createGather(let definition, let pods): return createGather(definition, pods, index: index, now: now)
         case .updateGather(let id, let progress): return updateGather(id, .running, progress, now: now)
         case .finishGather(let id, let state, let progress):
             guard state.isTerminal else {

@@ -8,7 +8,7 @@ public enum SchedulingLimits {
     /// Total encoded size of all specifications.
     public static let specBytes = 64 << 20
     public static let runningGathers = 1_000
-    /// The number of ended gathers that are kept for inspection. The oldest are deleted first.
+    /// The number of ended gathers (scatter jobs) that are kept for inspection. The oldest are deleted first.
     public static let endedGathers = 1_000
     public static let cordons = 10_000
     /// The number of removed nodes that are remembered.
@@ -18,7 +18,7 @@ public enum SchedulingLimits {
     /// The maximum number of reasons that are kept for a waiting pod.
     public static let reasons = 16
     public static let reasonBytes = 1_024
-    /// The maximum length of each text in a ``GatherSeed``.
+    /// The maximum length of each text in a ``GatherDefinition``.
     public static let gatherTextBytes = 16 << 10
     public static let gatherOptions = 64
 }
@@ -49,15 +49,17 @@ public struct PodRecord: Hashable, Sendable {
     public var deleting: Bool
     /// The pod is to be stopped on this node and placed again when nothing of it is left there.
     public var moving: Bool
-    /// The pod's node is drained, and the pod goes on until its workload can do without it. Then the workload replaces it.
+    /// The pod's node is drained, and the pod keeps running until its workload can do without it. Then the workload
+    /// replaces it.
     var leaving = false
-    /// The log time of the creation.
+    /// When the pod was created, in log time: the replicated clock that advances only while there is a leader.
     public var createdMilliseconds: UInt64
     /// The reasons why the last attempt to place the pod failed.
     public var pendingReasons: [String]
-    /// One for each reason, or none below feature level 4. Rules use ``placementWaits``.
+    /// The machine-readable cause of each of `pendingReasons`; empty below feature level 4. To make decisions, use
+    /// ``placementWaits``, which derives missing causes from the reasons' text.
     var pendingCauses: [Cause] = []
-    /// Nil with `hostNetwork`, and for a pod that was placed below feature level 2.
+    /// The pod's IP address. Nil with `hostNetwork`, and for a pod that was placed below feature level 2.
     public var address: CIDR?
 
     public init(
@@ -92,7 +94,7 @@ public struct PodRecord: Hashable, Sendable {
 }
 
 /// The description of a scatter-gather job that the client sends to create it.
-public struct GatherSeed: Hashable, Sendable {
+public struct GatherDefinition: Hashable, Sendable {
     public var id: String
     /// The client's name, for people.
     public var client: String
@@ -123,7 +125,7 @@ public struct GatherSeed: Hashable, Sendable {
     }
 }
 
-extension GatherSeed {
+extension GatherDefinition {
     /// The number of shards, if the sharder fixes it (`index 4`, `shards 12`).
     public var shardCount: Int? {
         let words = sharder.split(separator: " ")
@@ -131,7 +133,7 @@ extension GatherSeed {
         return Int(words[1]).flatMap { (1...ScatterGatherSpec.shardLimit).contains($0) ? $0 : nil }
     }
 
-    /// Adds the expected shards to the progress of a job whose root has not started and therefore not counted them.
+    /// If the job's root has not counted any shards yet, returns the progress with ``shardCount`` pending shards.
     public func counted(_ progress: GatherProgress) -> GatherProgress {
         guard progress.total == 0, let shardCount else { return progress }
         var progress = progress
@@ -143,7 +145,7 @@ extension GatherSeed {
 
 /// The replicated record of one scatter-gather job.
 public struct GatherRecord: Hashable, Sendable {
-    public var seed: GatherSeed
+    public var definition: GatherDefinition
     public var state: GatherState
     public var progress: GatherProgress
     /// The names of the job's pods, the root first.
@@ -155,7 +157,7 @@ public struct GatherRecord: Hashable, Sendable {
     /// The log time of the end; nil while the job runs.
     public var endedMilliseconds: UInt64?
 
-    public var id: String { seed.id }
+    public var id: String { definition.id }
 }
 
 /// The leader's decision on which node a pod runs.
@@ -198,7 +200,7 @@ public struct PodExplanation: Hashable, Sendable {
     public var name: String
     public var uid: UInt64
     public var reasons: [String]
-    /// One for each reason, or none below feature level 4.
+    /// The cause of each reason; empty below feature level 4.
     public var causes: [Cause]
 
     public init(name: String, uid: UInt64, reasons: [String], causes: [Cause] = []) {
@@ -229,7 +231,7 @@ public enum SchedulingCommand: Hashable, Sendable {
     /// Like ``nodeDown(_:)``, but pods without an owner fail. No longer proposed, but journals of earlier builds
     /// contain it.
     case nodeGone(NodeID)
-    case createGather(GatherSeed, pods: [PodSpec])
+    case createGather(GatherDefinition, pods: [PodSpec])
     case updateGather(id: String, progress: GatherProgress)
     /// Ends a gather and deletes its pods, except a root that still delivers the result. `state` must be terminal.
     /// Unfinished shards count as cancelled.
@@ -241,17 +243,19 @@ public enum SchedulingCommand: Hashable, Sendable {
     case cordon(NodeID, Bool)
     /// Cordons the node and moves its pods to other nodes.
     case drain(NodeID)
-    /// Sets or clears a mark.
+    /// Sets or clears a flag of a node: see ``NodeMark``.
     case mark(NodeID, NodeMark, Bool)
-    /// Records that an operator removed the node from the cluster. The node gets no new pods, loses those it has, and
-    /// can never join again under this id. With `forget`, the gossip layer also forgets the member.
+    /// Records that an operator removed the node from the cluster. The node gets no new pods, loses the pods that it
+    /// has, and can never join again under this id. With `forget`, the gossip layer also forgets the member.
     case retire(NodeID, forget: Bool)
     /// Sent by the leader when a node is dead or was stopped. Pods with an owner are placed elsewhere. Pods without one
     /// wait for the node, except pods that may run only once and were running: they have failed.
     case nodeDown(NodeID)
-    /// Like ``nodeDown(_:)`` for a node that may only be cut off. The named pods stay with it, but count as not ready.
+    /// Like ``nodeDown(_:)`` for a node that may only be partitioned from the cluster. The named pods stay bound to the
+    /// node, but count as not ready.
     indirect case nodeSilent(NodeID, sparing: [String])
-    /// Indirect, so that a template does not enlarge every command, also those of queues.
+    /// A command about a workload. Indirect, so that its template does not enlarge every command value in memory,
+    /// including queue commands.
     indirect case workload(WorkloadCommand)
     /// Creates a PersistentVolumeClaim, or changes its size. The time is that of the client's clock, in seconds since 1970.
     case applyClaim(VolumeClaimSpec, seconds: UInt64)
@@ -259,12 +263,13 @@ public enum SchedulingCommand: Hashable, Sendable {
     case deleteClaim(String)
     /// Sent by a node about the volumes on its disk. Outdated parts are ignored.
     indirect case reportVolumes(VolumeReport)
-    /// Sent by an operator: the ``AwaitedNodes`` will not return.
+    /// Sent by an operator after a restore: stop waiting for the missing nodes (``AwaitedNodes``) to report their
+    /// volumes.
     case giveUpAwaitedNodes
     /// Creates or changes a ConfigMap or Secret. The time is that of the client's clock, in seconds since 1970.
     indirect case applyConfig(ConfigObject, seconds: UInt64)
     case deleteConfig(ConfigReference)
-    /// Lets a name stand for an image, whose content at least one node has.
+    /// Maps a name to an image whose content is on at least one node.
     indirect case nameImage(ImageRecord)
     case removeImage(String)
     /// Creates or changes a Service. The time is that of the client's clock, in seconds since 1970.
@@ -279,7 +284,7 @@ extension SchedulingCommand {
     public var newPods: [PodSpec] {
         switch self {
         case .createPods(let pods, _), .applyPods(let pods, _), .createGather(_, let pods): pods
-        case .workload(.apply(let seed)): [seed.template]
+        case .workload(.apply(let definition)): [definition.template]
         default: []
         }
     }

@@ -1,13 +1,15 @@
-// The names and addresses under which pods find Services, and the single pods of headless Services. All of this follows from the records
-// of Services and pods, so every node computes the same, and nothing of it is in the log.
+// The names and addresses under which pods find Services, and the individual pods of headless Services. Every node
+// derives the same names and addresses from the records of Services and pods, so they need not be replicated.
 import Model
 import Wire
 
-/// A pod that other pods can connect to by its address: one of a headless Service, or one with an address of its own that any Service selects.
+/// A pod that other pods can connect to directly, by its address. That is a pod of a headless Service, or a pod that
+/// has an address in the pod network and is selected by any Service.
 struct AddressedPod {
     var record: PodRecord
     var address: String
-    /// The target ports of its Services, and with a headless Service those that the pod names. All other ports of the pod's localhost stay its own.
+    /// The pod's ports that other pods can reach: the target ports of its Services, and with a headless Service also
+    /// the ports that its containers declare. All other ports of the pod's localhost stay private.
     var ports: [UInt16]
 }
 
@@ -23,8 +25,9 @@ public struct ServiceNames: Sendable {
 }
 
 extension SchedulingMachine {
-    /// The oldest pod comes first. A pod without an address of its own gets one among those of Services. That follows from its name, so
-    /// that the next pod of that name has it too. If two names give the same address, the younger pod takes the next free one.
+    /// All pods that are reachable by address, oldest first. A pod without an address of its own gets one from the
+    /// range of the Services. That address is derived from the pod's name, so that the next pod of that name has it
+    /// too. If two names give the same address, the younger pod takes the next free one.
     var addressedPods: [AddressedPod] {
         let all = serviceTable.values.map(\.spec).filter { $0.isHeadless || podNetwork != nil }
         guard !all.isEmpty else { return [] }
@@ -85,7 +88,7 @@ extension SchedulingMachine {
 }
 
 extension PodSpec {
-    /// Nil if the pod has no port of that name.
+    /// The number of a Service's target port in this pod. Nil if the pod has no port of that name.
     func port(_ target: ServiceSpec.Port.Target) -> UInt16? {
         switch target {
         case .number(let number): number

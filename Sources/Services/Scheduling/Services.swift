@@ -1,5 +1,6 @@
-// Services as objects of the cluster. Each has an address on the loopback interface of every pod, and a node hands connections to that
-// address to a ready pod: see `docs/guides/networking.md`.
+// Services as objects of the cluster. Each Service has an address on the loopback interface of every pod. When a pod
+// connects to that address, its node forwards the connection to one of the Service's ready pods: see
+// `docs/guides/networking.md`.
 import Model
 import Wire
 
@@ -13,7 +14,7 @@ extension SchedulingLimits {
 public struct ServiceRecord: Hashable, Sendable {
     public var spec: ServiceSpec
     public var uid: UInt64
-    /// Decides on the address: see ``ServiceAddress``.
+    /// The offset that determines the Service's address: see ``ServiceAddress``.
     public var number: Int
     /// When a client created the Service, by the client's clock, in seconds since 1970.
     public var seconds: UInt64
@@ -22,7 +23,7 @@ public struct ServiceRecord: Hashable, Sendable {
 }
 
 extension SchedulingMachine {
-    /// Ordered by name.
+    /// All Services, ordered by name.
     public var services: [ServiceRecord] { serviceTable.values.sorted { $0.spec.name < $1.spec.name } }
 
     mutating func applyService(_ spec: ServiceSpec, seconds: UInt64, index: UInt64) -> SchedulingResult {
@@ -51,7 +52,7 @@ extension SchedulingMachine {
         return .created([record.uid])
     }
 
-    /// Chooses the ports on the nodes that the manifest leaves open. A Service keeps those that it has.
+    /// Assigns the node ports that the manifest leaves open. An existing Service keeps its node ports.
     private func choosePorts(_ spec: inout ServiceSpec, like present: ServiceSpec?) -> SchedulingResult? {
         var taken: [UInt16: String] = [:]
         for other in serviceTable.values where other.spec.name != spec.name {
@@ -87,7 +88,7 @@ extension SchedulingMachine {
 
     // MARK: - Documents
 
-    /// `address` is that of a node, at which other nodes reach it.
+    /// The JSON document of a Service. `address` returns the address at which other nodes reach a node.
     public func serviceDocument(
         _ name: String, address: (NodeID) -> SocketAddress? = { _ in nil }, holders: ElectionHolders = { _ in nil }
     ) -> JSONValue? {
@@ -95,14 +96,15 @@ extension SchedulingMachine {
     }
 
     public func serviceListDocument(address: (NodeID) -> SocketAddress?, holders: ElectionHolders) -> JSONValue {
-        let (pods, addressed) = (readyPods, addressedPods)
+        let pods = readyPods
+        let addressed = addressedPods
         return [
             "apiVersion": "v1", "kind": "ServiceList", "podNetwork": JSONValue(podNetwork?.description),
             "items": .array(services.map { document($0, among: pods, addressed, address, holders) }),
         ]
     }
 
-    /// Ordered by name.
+    /// All ready pods, ordered by name. Empty if there are no Services.
     private var readyPods: [PodRecord] {
         serviceTable.isEmpty ? [] : podTable.values.map(\.record).filter(\.isReady).sorted { $0.name < $1.name }
     }
@@ -113,17 +115,18 @@ extension SchedulingMachine {
     ) -> JSONValue {
         let pods =
             record.spec.isForLeader ? pods.filter { record.spec.selects($0.spec) && $0.spec.leads(holders) } : pods
-        var status = [JSONValue.Member("endpoints", .array(endpoints(of: record.spec, among: pods, address)))]
+        var status: JSONMembers = .pairs(["endpoints": .array(endpoints(of: record.spec, among: pods, address))])
         if record.spec.isHeadless || podNetwork != nil {
             let own = addressed.filter { record.spec.selects($0.record.spec) }.map { pod in
                 JSONValue.object(
-                    endpoint(pod.record, pod.ports.map { JSONValue($0) }, address) + [
-                        .init("address", .string(pod.address)), .init("hostname", .string(pod.record.spec.ownHostname)),
-                        .init("ended", .bool(pod.record.status.phase.isTerminal)),
-                        .init("running", .bool(pod.record.status.containers.contains { $0.state == .running })),
-                    ])
+                    endpoint(pod.record, pod.ports.map { JSONValue($0) }, address)
+                        + JSONMembers.pairs([
+                            "address": .string(pod.address), "hostname": .string(pod.record.spec.ownHostname),
+                            "ended": .bool(pod.record.status.phase.isTerminal),
+                            "running": .bool(pod.record.status.containers.contains { $0.state == .running }),
+                        ]))
             }
-            status.append(.init("addresses", .array(own)))
+            status.value("addresses", .array(own))
         }
         let created = LogTime.seconds(milliseconds: min(record.seconds, UInt64(UInt32.max)) * 1_000)
         return [
@@ -136,8 +139,9 @@ extension SchedulingMachine {
         ]
     }
 
-    /// The ready pods of a Service, each with the numbers of its ports in the order of the Service's. A pod without a port of that name
-    /// has null there.
+    /// The ready pods of a Service. Each entry has a list `ports` with the pod's target port for each port of the
+    /// Service, in the same order. An item of that list is null if the Service names a target port that the pod does
+    /// not have.
     private func endpoints(
         of service: ServiceSpec, among pods: [PodRecord], _ address: (NodeID) -> SocketAddress?
     ) -> [JSONValue] {
@@ -151,12 +155,11 @@ extension SchedulingMachine {
         }
     }
 
-    private func endpoint(_ pod: PodRecord, _ ports: [JSONValue], _ address: (NodeID) -> SocketAddress?) -> [JSONValue
-        .Member]
+    private func endpoint(_ pod: PodRecord, _ ports: [JSONValue], _ address: (NodeID) -> SocketAddress?) -> JSONMembers
     {
-        var members: [JSONValue.Member] = [.init("pod", .string(pod.name)), .init("ports", .array(ports))]
-        if let node = pod.node.flatMap(address) { members.append(.init("node", .string(node.description))) }
-        if pod.spec.hostNetwork { members.append(.init("hostNetwork", true)) }
+        var members: JSONMembers = .pairs(["pod": .string(pod.name), "ports": .array(ports)])
+        if let node = pod.node.flatMap(address) { members.text("node", node.description) }
+        members.flag("hostNetwork", pod.spec.hostNetwork)
         return members
     }
 
@@ -197,7 +200,8 @@ extension ServiceSpec {
     func encode(into writer: inout ByteWriter) {
         writer.string(name)
         writer.stringMap(selector)
-        // At first all Services were balanced, and had ports. So a count of 0 is free to announce a kind.
+        // The first format had no kind, because all Services were balanced and had at least one port. So a port count
+        // of 0 is free to mean that the kind and the real port count follow.
         if kind != .balanced || ports.isEmpty {
             writer.count(0)
             kind.encode(into: &writer)

@@ -1,10 +1,10 @@
-// From feature level 2 on, the values of ConfigMaps and Secrets are not part of a workload's history: changing one makes no revision,
-// and an earlier template gets the present values when it comes back.
+// From feature level 2 on, the values of ConfigMaps and Secrets are not part of a workload's history: changing a value
+// creates no revision, and a rollback to an earlier template uses the current values.
 import Model
 import Wire
 
 extension SchedulingMachine {
-    /// The template with the keys and values of one object.
+    /// The template, updated with the keys and values of one ConfigMap or Secret.
     private func refreshed(_ template: PodSpec, from object: ConfigObject) -> PodSpec {
         var pod = template.updated(from: object)
         let sources = template.sourcesByContainer
@@ -17,31 +17,35 @@ extension SchedulingMachine {
         return pod
     }
 
-    /// The template with the present values of all objects that exist.
+    /// The template, updated with the current values of the ConfigMaps and Secrets that it uses, as far as they still
+    /// exist.
     func refreshed(_ template: PodSpec) -> PodSpec {
         template.configReferences.sorted { $0.description < $1.description }.compactMap { configTable[$0]?.object }
             .reduce(template) { refreshed($0, from: $1) }
     }
 
-    /// Gives a workload the values of an object that is being applied.
+    /// Updates a workload's template with the values of a ConfigMap or Secret that is being applied.
     mutating func follow(_ object: ConfigObject, in workload: WorkloadRecord, index: UInt64, now: UInt64)
         -> SchedulingResult
     {
-        guard workload.seed.template.configReferences.contains(object.reference) else { return .unchanged }
+        guard workload.definition.template.configReferences.contains(object.reference) else { return .unchanged }
         var record = workload
-        if let refusal = setTemplate(refreshed(workload.seed.template, from: object), of: &record, pending: object) {
+        if let refusal = setTemplate(
+            refreshed(workload.definition.template, from: object), of: &record, pending: object)
+        {
             return refusal
         }
         guard record != workload else { return .unchanged }
-        return keep(record, isByClient: record.seed != workload.seed, index: index, now: now)
+        return keep(record, isByClient: record.definition != workload.definition, index: index, now: now)
     }
 
-    /// Replaces the template without making a revision. `pending` is an object that is not stored yet. Returns a refusal, or nil.
+    /// Replaces the template without making a revision. `pending` is a ConfigMap or Secret that is being applied and is
+    /// not stored yet. Returns a refusal, or nil.
     func setTemplate(_ template: PodSpec, of record: inout WorkloadRecord, pending: ConfigObject? = nil)
         -> SchedulingResult?
     {
-        record.seed.template = template
-        if let why = record.seed.violation { return .refused(.tooLarge, why, hint: nil) }
+        record.definition.template = template
+        if let why = record.definition.violation { return .refused(.tooLarge, why, hint: nil) }
         var reader = ByteReader(template.encoded)
         guard (try? PodSpec(decoding: &reader)) != nil else {
             return .refused(.tooLarge, "a value is too long for a variable", hint: "mount it as a file")
@@ -50,20 +54,20 @@ extension SchedulingMachine {
         return nil
     }
 
-    /// Drops the revisions that differ from the current template in values only.
+    /// Drops the revisions that differ from the current template only in values from ConfigMaps and Secrets.
     func dropEqualRevisions(of record: inout WorkloadRecord, pending: ConfigObject? = nil) {
         func comparable(_ template: PodSpec) -> PodSpec {
             let pod = refreshed(template)
             return (pending.map { refreshed(pod, from: $0) } ?? pod).withoutVariableSources
         }
-        let current = comparable(record.seed.template)
+        let current = comparable(record.definition.template)
         record.earlier.removeAll { comparable($0) == current }
     }
 
     /// Returns to an earlier template, with the present values. Returns a refusal, or nil.
     func rollBack(_ record: inout WorkloadRecord, to earlier: PodSpec) -> SchedulingResult? {
         let template = refreshed(earlier)
-        let inUse = Set(record.seed.template.secretValues)
+        let inUse = Set(record.definition.template.secretValues)
         for value in template.secretValues
         where !inUse.contains(value) && configTable[value.secret]?.object.data[value.key] == nil {
             return .refused(

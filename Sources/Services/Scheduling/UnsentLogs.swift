@@ -1,5 +1,5 @@
-// A workload remembers the last of its pods that stopped before its log sidecar had sent everything, because the pod's own status
-// goes with the pod.
+// Records in a workload that one of its pods stopped before the pod's log sidecar had sent all lines. Only the latest
+// such pod is recorded. The workload keeps this fact because the pod's own status is deleted with the pod.
 import Model
 import Wire
 
@@ -8,12 +8,12 @@ public struct UnsentLogs: Hashable, Sendable {
 
     public var pod: String
     public var container: String
-    /// In log time.
+    /// When the loss was reported, on the replicated log's clock.
     public var milliseconds: UInt64
 }
 
 extension SchedulingMachine {
-    /// To be called before the report is taken, which may remove its pod.
+    /// Records unsent logs in the pod's workload. Call it before the report is applied, which may remove the pod.
     mutating func noteUnsentLogs(_ report: PodReport, now: UInt64) {
         guard let notice = report.status.recordedFindings.notices.first(where: { $0.kind == .unsentLogs }),
             let pod = podTable[report.name]?.record, pod.uid == report.uid, !pod.status.phase.isTerminal,

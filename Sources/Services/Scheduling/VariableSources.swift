@@ -1,5 +1,6 @@
-// A template holds its variables resolved. For `envFrom` and optional keys it also records where they come from, so that they can
-// follow keys that are added or removed. The record is an annotation, which goes with each revision but not into pods:
+// A workload's template stores its environment variables with their values filled in. For `envFrom` and optional keys,
+// the template also records the ConfigMap or Secret that they come from. So variables can be added and removed when
+// that object gains or loses keys. The record is an annotation, which each revision keeps but pods do not get:
 //
 //   {CONTAINER: {"envFrom": [{"secret"|"configMap": NAME, "prefix"}], "env": [{"name", ("secret"|"configMap": NAME, "key")?}]}}
 //
@@ -10,7 +11,7 @@ import Wire
 extension PodSpec {
     private static let sourcesAnnotation = "coterie.internal/variable-sources"
 
-    /// The record of a template. Needs feature level 2.
+    /// The JSON record of where a template's variables come from. Needs feature level 2.
     public var variableSources: String? {
         get { annotations[PodSpec.sourcesAnnotation] }
         set { annotations[PodSpec.sourcesAnnotation] = newValue }
@@ -48,8 +49,10 @@ struct VariableSources {
 
     var objects: [ConfigReference] { imports.map(\.object) + declared.compactMap(\.object) }
 
-    /// The variables for the keys that `changed` has, in the order that applying the manifest again would give. Values of other
-    /// objects stay, because the template may be ahead of them. `stored` supplies those that a removed key had overridden.
+    /// Recomputes a container's variables after the ConfigMap or Secret `changed` has changed, in the order that
+    /// applying the manifest again would give. Values from other objects are kept, because the template may have newer
+    /// ones than the stored objects. If a removed key had overridden a variable from another object, `stored` looks up
+    /// that object to restore its value.
     func variables(
         _ present: [EnvironmentVariable], following changed: ConfigObject, stored: (ConfigReference) -> ConfigObject?
     ) -> [EnvironmentVariable] {
@@ -80,14 +83,15 @@ struct VariableSources {
             guard let value = object == changed.reference ? changed.variable(key) : values[name] else { continue }
             result.append(EnvironmentVariable(name: name, value: value))
         }
-        // A pattern may have added variables of its own.
+        // Keep the variables that Coterie itself added when it turned a pattern, such as a WorkQueue, into a pod
+        // template.
         let added = present.filter { if case .key = $0.value { false } else { !names.contains($0.name) } }
         return result.filter { variable in !added.contains { $0.name == variable.name } } + added
     }
 }
 
 extension ConfigObject {
-    /// Nil if the key is missing or its value is not text.
+    /// The value of a key as a variable. Nil if the key is missing or its value is not text.
     func variable(_ key: String) -> EnvironmentVariable.Source? {
         data[key].flatMap(SealedSecret.variable).map { .key(key, reference, value: $0) }
     }

@@ -15,8 +15,8 @@ extension SchedulingLimits {
 /// The replicated record of one claim.
 public struct VolumeClaimRecord: Hashable, Sendable {
     public var spec: VolumeClaimSpec
-    /// A unique id, from the same series as the ids of pods. The directory with the data is named by it, so a claim never gets
-    /// the data of an earlier one with its name.
+    /// A unique id, from the same series as the ids of pods. The name of the data directory contains this id, so a
+    /// claim never gets the data of an earlier claim with the same name.
     public var uid: UInt64
     /// When a client created the claim, by the client's clock, in seconds since 1970; 0 if it was made for a pod.
     public var seconds: UInt64
@@ -27,18 +27,19 @@ public struct VolumeClaimRecord: Hashable, Sendable {
     var volume: VolumeID { VolumeID(claim: name, uid: uid) }
 }
 
-/// The order to a node to remove the data of a deleted claim.
+/// A deleted claim whose data a node has yet to remove.
 struct DeletedClaim: Hashable, Sendable {
     var volume: VolumeID
     var node: NodeID
 }
 
-/// All claims. ``Placement`` and the replicated state decide by the same rules.
+/// All claims. The scheduler (``Placement``) and the state machine both use this type, so they apply the same rules.
 public struct VolumeClaims: Sendable {
     private(set) var table: [String: VolumeClaimRecord] = [:]
     /// Deleted claims whose nodes have not confirmed the removal of the data yet, oldest first.
     var deleted: [DeletedClaim] = []
-    /// The same below feature level 2, where snapshots cannot hold them. Not part of the replicated state.
+    /// Replaces `deleted` below feature level 2, where snapshots have no field for deleted claims. Not part of the
+    /// replicated state.
     var deletedBelowLevel2: [DeletedClaim] = []
     /// Nil unless nodes have yet to report their volumes after a restore or a recovery.
     public internal(set) var awaited: AwaitedNodes?
@@ -61,7 +62,8 @@ public struct VolumeClaims: Sendable {
         set { table[name] = newValue }
     }
 
-    /// `user` names a pod that is bound to a node, has not ended, and uses a claim.
+    /// Where the pod's claims allow it to run. `user` returns the name of a bound, unfinished pod that uses a given
+    /// claim.
     func place(of pod: PodSpec, user: (_ claim: String) -> String?) -> Place {
         var place = Place.anywhere
         var missing = 0

@@ -1,4 +1,5 @@
-// What a node tells the cluster about the volumes on its disk.
+// What a node tells the cluster about the volumes on its disk. A volume holds the data of one PersistentVolumeClaim
+// (claim).
 import Model
 import Wire
 
@@ -12,7 +13,7 @@ public struct VolumeID: Hashable, Sendable {
         self.uid = uid
     }
 
-    /// Whether a cluster can have made this id.
+    /// Whether this id is within the range that a cluster can have issued.
     var isValid: Bool { (1...Limits.nameBytes).contains(claim.utf8.count) && (1..<1 << 63).contains(uid) }
 
     func encode(into writer: inout ByteWriter) {
@@ -28,7 +29,8 @@ public struct VolumeID: Hashable, Sendable {
 public struct VolumeReport: Hashable, Sendable {
     public struct Found: Hashable, Sendable {
         public var volume: VolumeID
-        /// The node of the claim when the report was made. If that has changed, the volume is not attached.
+        /// The node to which the claim was bound when the report was made. If the binding has changed since, this item
+        /// is ignored.
         var boundTo: NodeID?
     }
 
@@ -40,7 +42,8 @@ public struct VolumeReport: Hashable, Sendable {
     public var found: [Found] = []
     /// Deleted claims of which the node has no data left.
     var removed: [VolumeID] = []
-    /// The node is one of the ``AwaitedNodes``, and has nothing left to attach. Encoded in the command's kind.
+    /// Whether the node is one of those that the cluster waits for after a restore (``AwaitedNodes``), and has now
+    /// reported all its volumes. This flag is encoded in the tag of the command, not in the report.
     public internal(set) var hasReturned = false
 
     public var isEmpty: Bool { found.isEmpty && removed.isEmpty && !hasReturned }

@@ -38,7 +38,7 @@ extension RollLimit {
     }
 }
 
-extension WorkloadSeed {
+extension WorkloadDefinition {
     fileprivate func encode(into writer: inout ByteWriter) {
         id.encode(into: &writer)
         writer.natural(replicas)
@@ -55,7 +55,7 @@ extension WorkloadSeed {
         scaling?.encode(into: &writer)
     }
 
-    /// What stands at the end of the encoded seed.
+    /// Flags at the end of the encoded definition: `setsReplicas`, and which optional parts follow.
     private struct Extras: OptionSet {
         var rawValue: UInt8
         static let setsReplicas = Extras(rawValue: 1)
@@ -98,9 +98,9 @@ extension WorkloadStep {
 extension WorkloadCommand {
     func encode(into writer: inout ByteWriter) {
         switch self {
-        case .apply(let seed):
+        case .apply(let definition):
             writer.u8(1)
-            seed.encode(into: &writer)
+            definition.encode(into: &writer)
         case .scale(let id, let replicas):
             writer.u8(2)
             id.encode(into: &writer)
@@ -135,7 +135,7 @@ extension WorkloadCommand {
     init(decoding reader: inout ByteReader) throws(WireError) {
         let at = reader.position
         switch try reader.u8() {
-        case 1: self = .apply(try WorkloadSeed(decoding: &reader))
+        case 1: self = .apply(try WorkloadDefinition(decoding: &reader))
         case 2:
             self = .scale(
                 try WorkloadID(decoding: &reader), replicas: try reader.natural(max: SchedulingLimits.replicas))
@@ -162,13 +162,13 @@ extension WorkloadCommand {
 
 extension WorkloadRecord {
     func encode(into writer: inout ByteWriter) {
-        seed.encode(into: &writer)
+        definition.encode(into: &writer)
         writer.varint(generation)
         writer.varint(restart)
         writer.varint(step)
         writer.count(earlier.count)
         for template in earlier { template.encode(into: &writer) }
-        switch seed.rules {
+        switch definition.rules {
         case .job: (job ?? JobProgress(started: 0)).encode(into: &writer)
         case .schedule: writer.varint(lastStart)
         case .rolling, .recreate, .ordered, .everyNode: break
@@ -176,14 +176,14 @@ extension WorkloadRecord {
     }
 
     init(decoding reader: inout ByteReader) throws(WireError) {
-        self.init(try WorkloadSeed(decoding: &reader))
+        self.init(try WorkloadDefinition(decoding: &reader))
         generation = try reader.varint()
         restart = try reader.varint()
         step = try reader.varint()
         for _ in 0..<(try reader.count(max: SchedulingLimits.earlierTemplates, itemBytes: 20)) {
             earlier.append(try PodSpec(decoding: &reader))
         }
-        switch seed.rules {
+        switch definition.rules {
         case .job: job = try JobProgress(decoding: &reader)
         case .schedule: lastStart = try reader.varint()
         case .rolling, .recreate, .ordered, .everyNode: break

@@ -20,7 +20,7 @@ extension SchedulingMachine {
 
     /// The templates of a workload, the one in force first: `{"revisions":[{"revision","isCurrent","template"}]}`.
     public func historyDocument(_ record: WorkloadRecord, revision: (PodSpec) -> String) -> JSONValue {
-        let templates = [record.seed.template] + record.earlier.reversed()
+        let templates = [record.definition.template] + record.earlier.reversed()
         let items = templates.enumerated().map { position, template -> JSONValue in
             [
                 "revision": .string(revision(template)), "isCurrent": .bool(position == 0),
@@ -33,48 +33,49 @@ extension SchedulingMachine {
     private func workloadDocument(_ record: WorkloadRecord, _ pods: [PodRecord], _ revision: (PodSpec) -> String)
         -> JSONValue
     {
-        let seed = record.seed
+        let definition = record.definition
         let isLegacy = workload(record.id) == nil
-        // Without the pods of a surge, so that all are up to date only when those that stay are.
+        // Do not count the extra pods of a rolling update (the surge), so that the count is complete only when all
+        // permanent pods are up to date.
         var updated = pods.count {
             !$0.deleting && record.matches($0)
-                && (seed.rules == .everyNode || (record.number(of: $0.name) ?? .max) < record.replicas)
+                && (definition.rules == .everyNode || (record.number(of: $0.name) ?? .max) < record.replicas)
         }
-        // A busy worker stays in place of one with a lower number.
+        // When a WorkQueue scales down, a busy worker may stay although its pod number is not below `replicas`, and an
+        // idle worker goes instead. Count such a worker too.
         if record.id.kind == "WorkQueue", pods.allSatisfy(record.matches) {
             updated = min(pods.count { !$0.deleting }, record.replicas)
         }
-        let standby = Set(pods.contains(where: \.isReady) ? pods.filter(\.isStandingBy).map(\.name) : [])
+        let standby = Set(pods.contains(where: \.isReady) ? pods.filter(\.isStandby).map(\.name) : [])
         let waiting = pods.filter { !$0.isReady && !standby.contains($0.name) && !$0.status.phase.isDone(in: record) }
-            .prefix(SchedulingLimits.reasons).map { "\($0.name): \($0.obstacles.joined(separator: "; "))" }
-        let created = LogTime.seconds(milliseconds: min(seed.seconds, UInt64(UInt32.max)) * 1_000)
-        var status: [JSONValue.Member] = [
-            .init("replicas", JSONValue(pods.count)), .init("readyReplicas", JSONValue(pods.count(where: \.isReady))),
-            .init("updatedReplicas", JSONValue(isLegacy ? record.replicas : updated)),
-            .init("revision", .string(revision(seed.template))),
-            .init("earlierRevisions", .array(record.earlier.map { .string(revision($0)) })),
-            .init("waiting", .array(waiting.map { .string($0) })),
-        ]
-        if !standby.isEmpty { status.append(.init("standbyReplicas", JSONValue(standby.count))) }
-        switch seed.rules {
-        case .everyNode: status.append(.init("desiredNumberScheduled", JSONValue(record.replicas)))
+            .prefix(SchedulingLimits.reasons).map { "\($0.name): \($0.blockers.joined(separator: "; "))" }
+        let created = LogTime.seconds(milliseconds: min(definition.seconds, UInt64(UInt32.max)) * 1_000)
+        var status: JSONMembers = .pairs([
+            "replicas": JSONValue(pods.count), "readyReplicas": JSONValue(pods.count(where: \.isReady)),
+            "updatedReplicas": JSONValue(isLegacy ? record.replicas : updated),
+            "revision": .string(revision(definition.template)),
+            "earlierRevisions": .array(record.earlier.map { .string(revision($0)) }), "waiting": .strings(waiting),
+        ])
+        if !standby.isEmpty { status.value("standbyReplicas", JSONValue(standby.count)) }
+        switch definition.rules {
+        case .everyNode: status.value("desiredNumberScheduled", JSONValue(record.replicas))
         case .job: status += record.jobStatus(pods, hasTimes: !isLegacy)
         case .schedule:
             let active = jobs(of: record.name).filter { $0.job?.state == .running }
-            status.append(.init("active", .array(active.map { .string($0.name) })))
-            if record.lastStart > seed.seconds / 60 {
+            status.value("active", .array(active.map { .string($0.name) }))
+            if record.lastStart > definition.seconds / 60 {
                 let time = LogTime.seconds(milliseconds: min(record.lastStart, UInt64(UInt32.max)) * 60_000)
-                status.append(.init("lastScheduleTime", .string(time)))
+                status.text("lastScheduleTime", time)
             }
         case .rolling, .recreate, .ordered: break
         }
-        var metadata: [JSONValue.Member] = [
-            .init("name", .string(record.name)), .init("generation", JSONValue(record.generation)),
-            .init("creationTimestamp", isLegacy ? .null : .string(created)),
-        ]
-        if isLegacy { metadata.append(.init("annotations", .object([.init(WorkloadRecord.legacyAnnotation, "true")]))) }
+        var metadata: JSONMembers = .pairs([
+            "name": .string(record.name), "generation": JSONValue(record.generation),
+            "creationTimestamp": isLegacy ? .null : .string(created),
+        ])
+        if isLegacy { metadata.value("annotations", [WorkloadRecord.legacyAnnotation: "true"]) }
         return [
-            "apiVersion": .string(record.apiVersion), "kind": .string(seed.id.kind),
+            "apiVersion": .string(record.apiVersion), "kind": .string(definition.id.kind),
             "metadata": .object(metadata),
             "spec": .object(record.specDocument), "status": .object(status),
         ]
@@ -100,23 +101,23 @@ extension WorkloadRecord {
     }
 
     /// What was asked for, in the form of the kind's manifest.
-    fileprivate var specDocument: [JSONValue.Member] {
-        let template = JSONValue.Member("template", templateDocument(seed.template))
-        let selector = JSONValue.Member("selector", ["matchLabels": JSONValue(seed.template.labels)])
+    fileprivate var specDocument: JSONMembers {
+        let template = JSONValue.Member("template", templateDocument(definition.template))
+        let selector = JSONValue.Member("selector", ["matchLabels": JSONValue(definition.template.labels)])
         let count = JSONValue.Member("replicas", JSONValue(replicas))
-        switch seed.rules {
+        switch definition.rules {
         case .rolling:
             let limits: JSONValue = [
-                "maxSurge": seed.maxSurge.document, "maxUnavailable": seed.maxUnavailable.document,
+                "maxSurge": definition.maxSurge.document, "maxUnavailable": definition.maxUnavailable.document,
             ]
             return [
                 count, selector, .init("strategy", ["type": "RollingUpdate", "rollingUpdate": limits]), template,
-            ] + (seed.scaling.map(\.members) ?? [])
+            ] + (definition.scaling.map(\.members) ?? [])
         case .recreate: return [count, selector, .init("strategy", ["type": "Recreate"]), template]
         case .ordered(let rules):
-            var pod = seed.template
+            var pod = definition.template
             pod.volumes.removeAll { $0.claimTemplate != nil }
-            let claims = seed.template.volumes.compactMap { $0.claimTemplate?.document() }
+            let claims = definition.template.volumes.compactMap { $0.claimTemplate?.document() }
             return [
                 count, selector, .init("podManagementPolicy", rules.isParallel ? "Parallel" : "OrderedReady"),
                 .init(
@@ -125,7 +126,7 @@ extension WorkloadRecord {
                 .init("template", templateDocument(pod)), .init("volumeClaimTemplates", .array(claims)),
             ]
         case .everyNode:
-            let limits: JSONValue = ["maxUnavailable": seed.maxUnavailable.document]
+            let limits: JSONValue = ["maxUnavailable": definition.maxUnavailable.document]
             return [selector, .init("updateStrategy", ["type": "RollingUpdate", "rollingUpdate": limits]), template]
         case .job(let rules): return members(of: rules) + [template]
         case .schedule(let rules):
@@ -135,28 +136,27 @@ extension WorkloadRecord {
                 case .forbid: "Forbid"
                 case .replace: "Replace"
                 }
-            return [
-                .init("schedule", .string(rules.schedule.text)), .init("suspend", .bool(rules.isSuspended)),
-                .init("concurrencyPolicy", policy),
-                .init("startingDeadlineSeconds", rules.startingSeconds.map { JSONValue($0) } ?? .null),
-                .init("successfulJobsHistoryLimit", JSONValue(rules.keptComplete)),
-                .init("failedJobsHistoryLimit", JSONValue(rules.keptFailed)),
-                .init("jobTemplate", ["spec": .object(members(of: rules.job) + [template])]),
-            ]
+            return .pairs([
+                "schedule": .string(rules.schedule.text), "suspend": .bool(rules.isSuspended),
+                "concurrencyPolicy": policy,
+                "startingDeadlineSeconds": rules.startingSeconds.map { JSONValue($0) } ?? .null,
+                "successfulJobsHistoryLimit": JSONValue(rules.keptComplete),
+                "failedJobsHistoryLimit": JSONValue(rules.keptFailed),
+                "jobTemplate": ["spec": .object(members(of: rules.job) + [template])],
+            ])
         }
     }
 
-    private func members(of rules: JobRules) -> [JSONValue.Member] {
-        [
-            .init("completions", JSONValue(replicas)), .init("parallelism", JSONValue(rules.parallelism)),
-            .init("completionMode", rules.isIndexed ? "Indexed" : "NonIndexed"),
-            .init("backoffLimit", JSONValue(rules.backoffLimit)),
-            .init("activeDeadlineSeconds", rules.deadlineSeconds.map { JSONValue($0) } ?? .null),
-            .init("ttlSecondsAfterFinished", rules.keepSeconds.map { JSONValue($0) } ?? .null),
-        ]
+    private func members(of rules: JobRules) -> JSONMembers {
+        JSONMembers.pairs([
+            "completions": JSONValue(replicas), "parallelism": JSONValue(rules.parallelism),
+            "completionMode": rules.isIndexed ? "Indexed" : "NonIndexed", "backoffLimit": JSONValue(rules.backoffLimit),
+            "activeDeadlineSeconds": rules.deadlineSeconds.map { JSONValue($0) } ?? .null,
+            "ttlSecondsAfterFinished": rules.keepSeconds.map { JSONValue($0) } ?? .null,
+        ])
     }
 
-    fileprivate func jobStatus(_ pods: [PodRecord], hasTimes: Bool) -> [JSONValue.Member] {
+    fileprivate func jobStatus(_ pods: [PodRecord], hasTimes: Bool) -> JSONMembers {
         guard let job else { return [] }
         var conditions: [JSONValue] = []
         if job.state != .running {
@@ -167,23 +167,21 @@ extension WorkloadRecord {
                 ]
             ]
         }
-        return [
-            .init("active", JSONValue(pods.count { !$0.status.phase.isTerminal })),
-            .init("succeeded", JSONValue(job.succeeded.count)), .init("failed", JSONValue(job.failures)),
-            .init(
-                "durationSeconds",
-                job.state == .running || !hasTimes ? .null : JSONValue((job.ended - job.started) / 1_000)),
-            .init("conditions", .array(conditions)),
-        ]
+        return .pairs([
+            "active": JSONValue(pods.count { !$0.status.phase.isTerminal }),
+            "succeeded": JSONValue(job.succeeded.count), "failed": JSONValue(job.failures),
+            "durationSeconds": job.state == .running || !hasTimes
+                ? .null : JSONValue((job.ended - job.started) / 1_000), "conditions": .array(conditions),
+        ])
     }
 }
 
 extension WorkerScaling {
-    fileprivate var members: [JSONValue.Member] {
-        [
-            .init("minWorkers", JSONValue(minimum)), .init("maxWorkers", JSONValue(maximum)),
-            .init("jobsPerWorker", JSONValue(jobsPerWorker)),
-        ]
+    fileprivate var members: JSONMembers {
+        JSONMembers.pairs([
+            "minWorkers": JSONValue(minimum), "maxWorkers": JSONValue(maximum),
+            "jobsPerWorker": JSONValue(jobsPerWorker),
+        ])
     }
 }
 
@@ -193,8 +191,8 @@ extension PodStatus.Phase {
 }
 
 extension PodRecord {
-    /// Why the pod is not ready, in a few words each.
-    var obstacles: [String] {
+    /// Short texts that say why the pod is not ready.
+    var blockers: [String] {
         if deleting { return ["ends"] }
         if moving || leaving { return ["moves to another node"] }
         if !status.reason.isEmpty { return [status.reason] }
@@ -211,6 +209,7 @@ extension PodRecord {
         return ["starts"]
     }
 
-    /// Its node has found the specification unusable, as with a host path that it lacks. A successor there would fare alike.
+    /// Whether the pod's node has found its specification unusable, for example because of a missing host path. A
+    /// replacement on that node would fail in the same way.
     public var isRefused: Bool { status.phase == .failed && PodStatus.refusalReasons.contains(status.reason) }
 }

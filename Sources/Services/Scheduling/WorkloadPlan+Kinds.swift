@@ -1,4 +1,4 @@
-// The plans of workloads whose pods are not replaced as those of a Deployment.
+// Plans the next step (pods to create and delete) for workloads other than those with a Deployment's rolling update.
 import Model
 
 extension WorkloadPlan {
@@ -23,10 +23,11 @@ extension WorkloadPlan {
 
     // MARK: - StatefulSet
 
-    /// - Pods start in the order of their numbers, each when the one before is ready, and end in the opposite order. With
-    ///   `podManagementPolicy: Parallel` nobody waits.
-    /// - A changed template replaces the pods one after another, the highest number first, down to `partition`. Outdated pods that are
-    ///   not ready go at once: so a corrected template replaces the pods of a bad one, which Kubernetes leaves to people.
+    /// - Pods start in the order of their numbers, each when the one before is ready, and end in the opposite order.
+    ///   With `podManagementPolicy: Parallel` no pod waits for another.
+    /// - A changed template replaces the pods one after another, the highest number first, down to `partition`.
+    ///   Outdated pods that are not ready are deleted at once: so a corrected template replaces the pods of a bad one,
+    ///   which Kubernetes leaves to the operator.
     static func ordered(_ workload: WorkloadRecord, _ rules: OrderedRules, _ sight: WorkloadSight) -> WorkloadStep {
         var step = step(workload)
         let pods = sight.pods.map { (number: workload.number(of: $0.name) ?? .max, pod: $0) }
@@ -77,7 +78,8 @@ extension WorkloadPlan {
         step.nodes = names.filter { !sight.isTaken(workload.pod(on: $0).name) }.sorted()
         let outdated = kept.filter { !workload.matches($0) }
         step.deletes += outdated.filter { !sight.isSteady($0) }.map(\.name)
-        // Each pod of the new template that is not ready yet keeps one of the old ones in place.
+        // Delete ready outdated pods only as long as the promised minimum of pods stays ready. So the roll-out waits
+        // for new pods to become ready.
         let spare = kept.count(where: sight.isSteady) - workload.promised
         step.deletes += outdated.filter(sight.isSteady).prefix(max(0, spare)).map(\.name)
         return step
@@ -85,7 +87,7 @@ extension WorkloadPlan {
 
     // MARK: - Job
 
-    /// Runs as many pods at a time as the Job says. The machine notes which of them have succeeded.
+    /// Runs as many pods at a time as the Job says. `SchedulingMachine` records which of them have succeeded.
     static func working(_ workload: WorkloadRecord, _ rules: JobRules, _ sight: WorkloadSight) -> WorkloadStep {
         var step = step(workload)
         guard let job = workload.job, job.state == .running else { return step }
@@ -107,7 +109,7 @@ extension WorkloadSight {
     func nodeNames(for workload: WorkloadRecord) -> Set<String> {
         let occupied = Set(pods.compactMap(\.node))
         let fitting = nodes.filter { node in
-            Placement.selects(workload.seed.template, node)
+            Placement.selects(workload.definition.template, node)
                 && (node.isAlive && !node.isCordoned || occupied.contains(node.id))
         }
         return Set(fitting.map(\.name))

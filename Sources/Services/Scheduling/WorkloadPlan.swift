@@ -1,5 +1,5 @@
-// Compares a workload with its pods and decides the next step towards what is wanted. The rules are those of Kubernetes. This
-// file has those of a Deployment with a rolling update, except that pods are numbered:
+// Compares a workload with its pods and decides the next step towards what is wanted. This file has the rules for a
+// Deployment with a rolling update. They are those of Kubernetes, except that pods are numbered:
 //
 // - NAME-0 to NAME-(replicas - 1) are wanted. Missing ones are created, and ended ones are replaced.
 // - A changed template replaces outdated pods in place, the highest number first. Meanwhile up to `maxSurge` pods with
@@ -7,10 +7,10 @@
 // - No step leaves fewer ready pods than promised (`replicas - maxUnavailable`), so a template whose pods never become
 //   ready stops the roll-out while the old pods go on serving.
 // - Pods with higher numbers than wanted are deleted, the highest first, once enough others are ready.
-// - A pod that holds its election is replaced when all other outdated pods are gone, so that only new pods can succeed it. Followers
-//   that lack only the leadership to be ready count as ready.
-// - Idle workers of a WorkQueue go before busy ones. A busy worker with too high a number stands in for an idle one with a
-//   wanted number, until it has been idle for a while.
+// - A pod that is the leader of an election is replaced last, so that the leadership can pass only to a new pod. A
+//   follower counts as ready if it is unready only because it is not the leader.
+// - Idle workers of a WorkQueue are deleted before busy ones. A busy worker whose number is above the wanted range
+//   stays in place of an idle one within the range, until it has been idle for a while.
 //
 // WorkloadPlan+Kinds.swift has the rules of the other kinds.
 import Model
@@ -19,11 +19,11 @@ import Model
 struct WorkloadSight {
     /// The workload's pods.
     var pods: [PodRecord]
-    /// The cluster's members; empty unless the workload has a pod on each node.
+    /// The cluster's members; only a DaemonSet needs them.
     var nodes: [NodeView]
     /// Whether any pod has this name.
     var isTaken: (String) -> Bool
-    /// Whether a pod has been ready for long enough to count.
+    /// Whether a pod has been ready for long enough to count as ready in a roll-out.
     var isSteady: (PodRecord) -> Bool
     /// Whether an ended pod may be replaced now.
     var mayReplace: (PodRecord) -> Bool
@@ -34,18 +34,19 @@ struct WorkloadSight {
     enum Work: Int { case idle, betweenJobs, busy }
 }
 
-/// Pure functions. ``WorkloadKeeper`` calls them.
+/// Pure functions. ``WorkloadController`` calls them.
 struct WorkloadPlan {
     private struct Pod {
         var name: String
-        /// Pods whose names have no number go first.
+        /// The number in the pod's name. `Int.max` if the name has none, so that such pods are deleted before numbered
+        /// ones.
         var number: Int
         var isReady: Bool
         /// The pod was made from the template in force.
         var isCurrent: Bool
         var work: WorkloadSight.Work
 
-        /// Pods that are not ready go first, then idle ones, then those with high numbers.
+        /// The order of deletion: pods that are not ready first, then idle ones, then those with high numbers.
         var order: (Int, Int, Int, String) { (isReady ? 1 : 0, work.rawValue, -number, name) }
     }
 
@@ -53,13 +54,14 @@ struct WorkloadPlan {
     /// The pods that have neither ended nor been asked to end.
     private var pods: [Pod] = []
     private var step: WorkloadStep
-    /// The names of workers with too high numbers that stay, and the wanted numbers that stay vacant for them.
+    /// Maps the name of each busy worker that stays although its number is above the wanted range to the wanted number
+    /// that it stands in for. No pod is created for that number.
     private var standIns: [String: Int] = [:]
 
     /// The next step; nil if all is as wanted, or if the workload has to wait.
     static func next(_ workload: WorkloadRecord, _ sight: WorkloadSight) -> WorkloadStep? {
         let step =
-            switch workload.seed.rules {
+            switch workload.definition.rules {
             case .rolling: rolling(workload, sight)
             case .recreate: recreating(workload, sight)
             case .ordered(let rules): ordered(workload, rules, sight)
@@ -114,7 +116,8 @@ struct WorkloadPlan {
         }
     }
 
-    /// Finds a wanted number for each surplus worker that has work: a vacant one, or else that of a worker without a job.
+    /// Lets each worker with work stay although its number is above the wanted range. The worker stands in for a wanted
+    /// number that has no pod, or else for a worker without a job, which is deleted.
     private mutating func keepBusyWorkers() {
         let surplus = pods.filter { $0.number >= workload.replicas && $0.isReady && $0.work != .idle }
         guard !surplus.isEmpty else { return }

@@ -1,4 +1,4 @@
-// What follows from the rules of a workload, and how far Jobs are.
+// Properties derived from a workload's rules, and the progress of Jobs.
 import Model
 
 extension WorkloadRules {
@@ -25,7 +25,7 @@ extension WorkerScaling {
     }
 }
 
-/// How far a Job is. Times are log times in milliseconds.
+/// The progress of a Job. Times are in milliseconds on the replicated log's clock.
 public struct JobProgress: Hashable, Sendable {
     public enum State: UInt8, Sendable {
         case running = 0
@@ -38,7 +38,7 @@ public struct JobProgress: Hashable, Sendable {
     public internal(set) var reason = ""
     /// The numbers of the pods that have succeeded.
     public internal(set) var succeeded: Set<Int> = []
-    /// How often pods have failed and containers were started again.
+    /// The number of failed pods plus the number of container restarts.
     public internal(set) var failures = 0
     public internal(set) var started: UInt64
     public internal(set) var ended: UInt64 = 0

@@ -1,4 +1,4 @@
-// The binary encoding of the rules of workloads, and of how far Jobs are.
+// The binary encoding of the rules of workloads, and of the progress of Jobs.
 import Model
 import Wire
 

@@ -1,5 +1,5 @@
 // Workloads: the objects that stand for pods made from a template, such as Deployment, Job and WorkQueue. The cluster keeps
-// each workload with its template. ``WorkloadKeeper`` compares a workload with its pods, and the leader proposes the difference.
+// each workload with its template. ``WorkloadController`` compares a workload with its pods, and the leader proposes the difference.
 import Model
 import Wire
 
@@ -28,7 +28,7 @@ public struct WorkloadID: Hashable, Sendable {
         self.name = name
     }
 
-    /// The owner of the workload's pods. Builds without workloads gave pods the same owner.
+    /// The owner of the workload's pods. Older builds, which stored no workloads, gave pods the same owner.
     public var owner: PodOwner { .pattern(kind: kind, name: name) }
 }
 
@@ -68,7 +68,7 @@ public enum RollLimit: Hashable, Sendable {
 }
 
 /// A workload as a client applies it.
-public struct WorkloadSeed: Hashable, Sendable {
+public struct WorkloadDefinition: Hashable, Sendable {
     public var id: WorkloadID
     public var replicas: Int
     /// The pod to copy, complete but without a name.
@@ -77,7 +77,7 @@ public struct WorkloadSeed: Hashable, Sendable {
     public var maxSurge: RollLimit
     /// The client's clock, in seconds since 1970.
     public var seconds: UInt64
-    /// False if the manifest has no number: then a workload that exists keeps its own.
+    /// False if the manifest has no number of replicas. An existing workload then keeps its current number.
     public var setsReplicas = true
     public var rules = WorkloadRules.rolling
     public var scaling: WorkerScaling?
@@ -98,10 +98,11 @@ public struct WorkloadSeed: Hashable, Sendable {
 
 /// The replicated record of one workload.
 public struct WorkloadRecord: Hashable, Sendable {
-    public internal(set) var seed: WorkloadSeed
+    public internal(set) var definition: WorkloadDefinition
     /// Rises with each change that a client makes.
     public internal(set) var generation: UInt64 = 1
-    /// The generation at which a client last asked for a restart of all pods; 0 if nobody has since the template changed.
+    /// The generation at which a client last asked for a restart of all pods; 0 if there has been no such request since
+    /// the template last changed.
     var restart: UInt64 = 0
     /// Rises with each change of the workload and each ``WorkloadStep`` taken. A step that was planned before such a
     /// change is ignored.
@@ -116,20 +117,20 @@ public struct WorkloadRecord: Hashable, Sendable {
     public internal(set) var lastStart: UInt64 = 0
     public internal(set) var unsentLogs: UnsentLogs?
 
-    init(_ seed: WorkloadSeed) { self.seed = seed }
+    init(_ definition: WorkloadDefinition) { self.definition = definition }
 
-    public var id: WorkloadID { seed.id }
-    public var name: String { seed.id.name }
-    public var replicas: Int { seed.replicas }
+    public var id: WorkloadID { definition.id }
+    public var name: String { definition.id.name }
+    public var replicas: Int { definition.replicas }
 
-    mutating func measure() { bytes = ([seed.template] + earlier).reduce(0) { $0 + $1.encoded.count } }
+    mutating func measure() { bytes = ([definition.template] + earlier).reduce(0) { $0 + $1.encoded.count } }
 
     /// Changes the template, and remembers the one before.
     mutating func change(template: PodSpec) {
-        earlier.removeAll { $0 == template || $0 == seed.template }
-        earlier.append(seed.template)
+        earlier.removeAll { $0 == template || $0 == definition.template }
+        earlier.append(definition.template)
         if earlier.count > SchedulingLimits.earlierTemplates { earlier.removeFirst() }
-        seed.template = template
+        definition.template = template
         restart = 0
     }
 
@@ -139,7 +140,7 @@ public struct WorkloadRecord: Hashable, Sendable {
     /// What the workload's pod with this number should be.
     func pod(_ number: Int) -> PodSpec {
         var pod = pod(named: podName(number))
-        if case .job(let rules) = seed.rules, rules.isIndexed {
+        if case .job(let rules) = definition.rules, rules.isIndexed {
             pod.set(EnvironmentVariable(name: JobRules.indexVariable, value: .literal("\(number)")))
         }
         return pod
@@ -153,7 +154,7 @@ public struct WorkloadRecord: Hashable, Sendable {
     }
 
     private func pod(named name: String) -> PodSpec {
-        var pod = seed.template.withoutVariableSources
+        var pod = definition.template.withoutVariableSources
         pod.name = name
         if restart > 0 { pod.annotations[WorkloadRecord.restartAnnotation] = "\(restart)" }
         return pod
@@ -162,18 +163,18 @@ public struct WorkloadRecord: Hashable, Sendable {
     /// Whether a pod is as it should be: made from the template in force, and on a node that is not drained.
     func matches(_ record: PodRecord) -> Bool {
         if record.leaving { return false }
-        if case .everyNode = seed.rules { return record.spec.nodeName.map { pod(on: $0) } == record.spec }
+        if case .everyNode = definition.rules { return record.spec.nodeName.map { pod(on: $0) } == record.spec }
         return (number(of: record.name).map { pod($0) } ?? pod(named: record.name)) == record.spec
     }
 
-    /// What an outdated pod can become while it runs, because only some of its containers differ from the template in force. Nil
-    /// if the whole pod has to be replaced, or if it is not wanted any more.
+    /// The specification to which an outdated pod can be updated in place, by replacing only the containers that differ
+    /// from the current template. Nil if the whole pod has to be replaced, or if it is not wanted any more.
     func successor(of pod: PodRecord, level: Int) -> PodSpec? {
         guard pod.node != nil, !pod.shouldStop, !pod.leaving, !pod.status.phase.isTerminal, !pod.waitsForNode else {
             return nil
         }
         let wanted: PodSpec?
-        switch seed.rules {
+        switch definition.rules {
         case .rolling, .ordered:
             wanted = number(of: pod.name).flatMap { $0 < replicas ? self.pod($0) : nil }
         case .everyNode: wanted = pod.spec.nodeName.map { self.pod(on: $0) }
@@ -181,15 +182,18 @@ public struct WorkloadRecord: Hashable, Sendable {
         case .recreate, .job, .schedule: wanted = nil
         }
         guard let wanted, pod.spec.canBecome(wanted, changingFiles: level >= 3) else { return nil }
-        // Only readiness tells that a replaced container runs, and such a container of a follower never becomes ready.
+        // An in-place update relies on readiness to learn that a replaced container works. Some containers are ready
+        // only while their pod leads an election, so in a follower they would never confirm the update. From feature
+        // level 3 on, such a pod is replaced as a whole.
         let isObservable = wanted.containersReadyOnlyAsLeader.isDisjoint(with: pod.spec.containersReplaced(by: wanted))
         return isObservable || level < 3 ? wanted : nil
     }
 
-    /// Whether this pod of the workload is replaced if it does not match. Pods below the `partition` of a StatefulSet are not.
+    /// Whether the workload replaces this pod when it is outdated. A StatefulSet does not replace pods below its
+    /// `partition`.
     func replacesPod(named name: String) -> Bool {
-        if case .ordered(let rules) = seed.rules { return number(of: name).map { $0 >= rules.partition } ?? true }
-        return seed.rules.isRollable
+        if case .ordered(let rules) = definition.rules { return number(of: name).map { $0 >= rules.partition } ?? true }
+        return definition.rules.isRollable
     }
 
     func podName(_ number: Int) -> String { "\(name)-\(number)" }
@@ -203,24 +207,26 @@ public struct WorkloadRecord: Hashable, Sendable {
     }
 
     /// How many pods more than ``replicas`` there may be while a template is rolled out.
-    var surge: Int { seed.maxSurge.count(of: replicas, roundedUp: true) }
+    var surge: Int { definition.maxSurge.count(of: replicas, roundedUp: true) }
 
     /// The number of ready pods below which a roll-out never goes.
     public var promised: Int {
-        switch seed.rules {
+        switch definition.rules {
         case .rolling, .everyNode: break
         case .ordered: return max(0, replicas - 1)
         case .recreate, .job, .schedule: return 0
         }
-        let unavailable = seed.maxUnavailable.count(of: replicas, roundedUp: false)
-        // As in Kubernetes: with neither surge nor absence allowed, nothing could ever change.
+        let unavailable = definition.maxUnavailable.count(of: replicas, roundedUp: false)
+        // As in Kubernetes: if `maxSurge` and `maxUnavailable` are both 0, allow one unavailable pod, or no pod could
+        // ever be replaced.
         return max(0, replicas - (unavailable == 0 && surge == 0 ? 1 : unavailable))
     }
 }
 
 /// Pods of a workload to create and to delete. The leader proposes one step at a time.
 public struct WorkloadStep: Hashable, Sendable {
-    /// Above the replicas there is room for the pods of a surge, and for those that still end.
+    /// The highest pod number. It leaves room above the replicas for the extra pods of a rolling update, and for pods
+    /// that are still terminating.
     static let highestNumber = 10 * SchedulingLimits.replicas
 
     public var id: WorkloadID
@@ -245,8 +251,8 @@ public struct WorkloadStep: Hashable, Sendable {
 }
 
 public enum WorkloadCommand: Hashable, Sendable {
-    /// Creates the workload or changes it to what the seed says. Creates missing pods at once.
-    case apply(WorkloadSeed)
+    /// Creates the workload or changes it to match the definition. Creates missing pods at once.
+    case apply(WorkloadDefinition)
     case scale(WorkloadID, replicas: Int)
     /// Returns to the template before the last change of the template.
     case undo(WorkloadID)
@@ -259,7 +265,8 @@ public enum WorkloadCommand: Hashable, Sendable {
     /// Sent by the leader, for a workload whose number of pods follows a queue or the nodes. Ignored if the workload has
     /// changed since `step`.
     case adjust(WorkloadID, replicas: Int, step: UInt64)
-    /// Sent by the leader: a CronJob makes the Job of this minute, counted from 1970. Ignored for a minute that has been.
+    /// Sent by the leader: a CronJob makes the Job of this minute, counted from 1970. Ignored if the CronJob has
+    /// already run for this minute or a later one.
     case start(WorkloadID, minute: UInt64)
 }
 

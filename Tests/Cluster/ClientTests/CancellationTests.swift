@@ -111,7 +111,7 @@ import Wire
             let error = await cancelled(
                 loop, when: { held != nil }, { _ = try await $0.command(delete) }, client)
             #expect(error == RequestEngine.cancelledError)
-            #expect(loop.now - started >= RequestEngine.lastPatience && loop.now - started < .seconds(10))
+            #expect(loop.now - started >= RequestEngine.cancellationTimeout && loop.now - started < .seconds(10))
 
             held = nil
             let answered = await cancelled(

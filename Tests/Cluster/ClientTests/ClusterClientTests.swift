@@ -286,6 +286,28 @@ private func client(_ loop: EventLoop, _ nodes: [FakeNode], key: ClusterKey? = n
         }
     }
 
+    @Test func aRemovalIsRepeatedUntilItsOutcomeIsKnown() throws {
+        try onLoop { loop in
+            let node = try FakeNode(loop)
+            let unknown = CoterieError(.outcomeUnknown, "the leader did not answer")
+            let refusal = CoterieError(.conflict, "the only voter")
+            var errors = [unknown, unknown]
+            node.onRequest = { _, channel, connection in
+                if errors.isEmpty { return connection.succeed(channel, JSONValue.object([]).utf8) }
+                connection.fail(channel, errors.removeFirst())
+            }
+            let client = client(loop, [node])
+            try await client.removeNode(["verb": "leave"], within: .seconds(60))
+            #expect(errors.isEmpty)
+            errors = [unknown, refusal]
+            #expect(await failure { try await client.removeNode(["verb": "leave"], within: .seconds(60)) } == refusal)
+            errors = [unknown]
+            #expect(await failure { try await client.removeNode(["verb": "leave"], within: .seconds(1)) } == unknown)
+            client.close()
+            node.stop()
+        }
+    }
+
     @Test func aWaitIsAddedToTheDeadlineAndHoldsNobodyBack() throws {
         try onLoop { loop in
             let node = try FakeNode(loop)

@@ -66,7 +66,7 @@ struct SmallScope {
         }
     }
 
-    struct Figures {
+    struct Statistics {
         var states = 0
         var transitions = 0
         /// The greatest number of steps from the start.
@@ -121,7 +121,7 @@ struct SmallScope {
     private static let now = MonotonicTime.zero + .seconds(1)
 
     let bounds: Bounds
-    private(set) var figures = Figures()
+    private(set) var statistics = Statistics()
     private var options = RaftOptions()
 
     init(_ bounds: Bounds) {
@@ -145,17 +145,17 @@ struct SmallScope {
         var open = try [false, true].compactMap { try step(start, .stand(0), isLate: $0) }
         var seen = Set(open.map { SmallScope.hash($0) })
         while seen.count <= bounds.states, let state = open.popLast() {
-            figures.depth = max(figures.depth, state.last?.count ?? 0)
+            statistics.depth = max(statistics.depth, state.last?.count ?? 0)
             for action in actions(in: state) {
                 for isLate in [false, true] {
                     guard let next = try step(state, action, isLate: isLate) else { continue }
-                    figures.transitions += 1
+                    statistics.transitions += 1
                     if seen.insert(SmallScope.hash(next)).inserted { open.append(next) }
                 }
             }
         }
-        figures.states = seen.count
-        figures.isComplete = open.isEmpty
+        statistics.states = seen.count
+        statistics.isComplete = open.isEmpty
     }
 
     private func boot(_ id: NodeID, _ disk: RecoveredLog) -> Raft {
@@ -292,8 +292,8 @@ struct SmallScope {
             guard at <= state.committed.count else { throw Broken(what: "\(i) leaves out an entry") }
             if at == state.committed.count {
                 state.committed.append(entry)
-                figures.highestCommitted = max(figures.highestCommitted, state.committed.count)
-                if state.nodes[i].raft.role == .follower { figures.earlyCommitments += 1 }
+                statistics.highestCommitted = max(statistics.highestCommitted, state.committed.count)
+                if state.nodes[i].raft.role == .follower { statistics.earlyCommitments += 1 }
             } else if state.committed[at] != entry {
                 throw Broken(
                     what:
@@ -309,7 +309,7 @@ struct SmallScope {
         if let other = state.leaders[at], other != i {
             throw Broken(what: "election safety: \(other) and \(i) lead term \(term)")
         }
-        figures.leaders += state.leaders[at] == nil ? 1 : 0
+        statistics.leaders += state.leaders[at] == nil ? 1 : 0
         state.leaders[at] = i
         for entry in state.committed where !state.nodes[i].raft.log.contains(entry.position) {
             // A leader of an older term need not have what the leader of a later term has committed. Terms only rise,

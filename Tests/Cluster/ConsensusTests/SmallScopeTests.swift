@@ -7,17 +7,18 @@ import Testing
     private static let isDeep = getenv("SMALL_SCOPES").map { String(cString: $0) } == "deep"
 
     @discardableResult
-    private func explore(_ name: String, _ bounds: SmallScope.Bounds, atLeast states: Int) throws -> SmallScope.Figures
+    private func explore(_ name: String, _ bounds: SmallScope.Bounds, atLeast states: Int) throws
+        -> SmallScope.Statistics
     {
         var scope = SmallScope(bounds)
         try scope.explore()
-        if SmallScopeTests.isDeep { print("\(name): \(scope.figures)") }
-        #expect(scope.figures.isComplete)
+        if SmallScopeTests.isDeep { print("\(name): \(scope.statistics)") }
+        #expect(scope.statistics.isComplete)
         // If a scope has fewer states than before, it may no longer explore what it was meant to.
-        #expect(scope.figures.states >= states)
-        #expect(scope.figures.leaders > 0)
-        #expect(scope.figures.highestCommitted > 1)
-        return scope.figures
+        #expect(scope.statistics.states >= states)
+        #expect(scope.statistics.leaders > 0)
+        #expect(scope.statistics.highestCommitted > 1)
+        return scope.statistics
     }
 
     /// A node may crash before or after its vote, acknowledgement or candidacy is durable, and may then be asked again.
@@ -39,12 +40,12 @@ import Testing
     /// A follower knows before any leader that an entry is committed, from its own copy and the leader's. Then it
     /// crashes and stands for election. The entry has to be on its disk.
     @Test func aFollowerThatKnewOfACommitmentFirstCrashesAndStands() throws {
-        let figures = try explore(
+        let statistics = try explore(
             "an early commitment",
             .init(
                 elections: 2, proposals: 0, crashes: 1, heartbeats: 1, lateWrites: 1, candidates: [1], crashing: [1]),
             atLeast: 78_000)
-        #expect(figures.earlyCommitments > 0)
+        #expect(statistics.earlyCommitments > 0)
     }
 
     /// As in figure 8 of the Raft paper: two leaders have each left an entry that no other node has. The first one

@@ -7,7 +7,7 @@ import Testing
 @testable import Membership
 
 @Suite struct ScaleTests {
-    struct Figures: CustomStringConvertible {
+    struct Statistics: CustomStringConvertible {
         var members: Int
         /// Per member and second, at rest.
         var datagrams = 0.0
@@ -28,7 +28,7 @@ import Testing
         }
     }
 
-    private func measure(_ count: Int, seed: UInt64) -> Figures {
+    private func measure(_ count: Int, seed: UInt64) -> Statistics {
         var world = GossipWorld(count, seed: seed)
         world.checksInvariants = count <= 64
         if count > 1_000 {
@@ -45,7 +45,7 @@ import Testing
             // The news of many joins spreads for a while.
             world.run(for: .seconds(count <= 64 ? 5 : 60))
         }
-        var figures = Figures(members: count)
+        var statistics = Statistics(members: count)
         func sent() -> (datagrams: Int, bytes: Int, exchanges: Int) {
             world.nodes.reduce(into: (0, 0, 0)) { sum, node in
                 sum.0 += node.sentDatagrams
@@ -56,21 +56,21 @@ import Testing
         let before = sent()
         world.run(for: .seconds(10))
         let after = sent()
-        figures.datagrams = Double(after.datagrams - before.datagrams) / 10 / Double(count)
-        figures.bytes = Double(after.bytes - before.bytes) / 10 / Double(count)
+        statistics.datagrams = Double(after.datagrams - before.datagrams) / 10 / Double(count)
+        statistics.bytes = Double(after.bytes - before.bytes) / 10 / Double(count)
         for victim in 1...5 {
             let start = sent()
             world.kill(victim)
             let took = world.run(upTo: .seconds(20)) { $0.everyone(sees: victim, as: .dead) }
             #expect(took != nil, "\(count) members: not all saw the death")
-            figures.deaths.append(took ?? .seconds(20))
+            statistics.deaths.append(took ?? .seconds(20))
             let rest = TimeSpan.seconds(10) - (took ?? .zero)
             world.run(for: rest)
             let end = sent()
-            figures.bytesPerDeath += (Double(end.bytes - start.bytes) / Double(count) - 10 * figures.bytes) / 5
-            figures.exchangesPerDeath += Double(end.exchanges - start.exchanges) / Double(count) / 5
+            statistics.bytesPerDeath += (Double(end.bytes - start.bytes) / Double(count) - 10 * statistics.bytes) / 5
+            statistics.exchangesPerDeath += Double(end.exchanges - start.exchanges) / Double(count) / 5
         }
-        return figures
+        return statistics
     }
 
     @Test func whatAMemberSendsAtRestAndTheNewsOfADeathDoNotGrowWithTheCluster() throws {

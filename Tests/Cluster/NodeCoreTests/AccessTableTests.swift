@@ -194,8 +194,8 @@ private struct Facts: AccessFacts {
         let workload = WorkloadID(kind: "Deployment", name: "x")
         for command: SchedulingCommand in [
             .createPods([pod], owner: nil), .applyPods([pod], owner: nil), .deletePods(["x"]),
-            .deleteOwned(.gather("g")), .createGather(GatherSeed(id: "g"), pods: [pod]), .cancelGather(id: "g"),
-            .forgetGather(id: "g"), .workload(.apply(WorkloadSeed(id: workload, replicas: 1, template: pod))),
+            .deleteOwned(.gather("g")), .createGather(GatherDefinition(id: "g"), pods: [pod]), .cancelGather(id: "g"),
+            .forgetGather(id: "g"), .workload(.apply(WorkloadDefinition(id: workload, replicas: 1, template: pod))),
             .workload(.scale(workload, replicas: 2)), .workload(.undo(workload)), .workload(.restart(workload)),
         ] { add("pods", "", .command(.scheduling(command))) }
         for command: SchedulingCommand in [.cordon(node, true), .drain(node)] {
@@ -294,7 +294,7 @@ private struct Facts: AccessFacts {
         let facts = Facts(texts: ["pods, queue:a*"])
         func verdict(_ annotation: String) -> Verdict {
             let pod = PodSpec(name: "x", annotations: [PodSpec.allowAnnotation: annotation], containers: [])
-            let seed = WorkloadSeed(id: WorkloadID(kind: "WorkQueue", name: "x"), replicas: 1, template: pod)
+            let seed = WorkloadDefinition(id: WorkloadID(kind: "WorkQueue", name: "x"), replicas: 1, template: pod)
             let verdicts = [SchedulingCommand.applyPods([pod], owner: nil), .workload(.apply(seed))].map {
                 AccessTable.verdict(on: .command(.scheduling($0)), by: .credential(CredentialID(0)), facts)
             }

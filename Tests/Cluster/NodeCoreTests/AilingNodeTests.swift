@@ -22,7 +22,7 @@ import Testing
                 var template = PodSpec(
                     name: "", containers: [ContainerSpec(name: "app", image: "localhost/host")], nodeName: "n\(node)")
                 template.annotations[PodSpec.allowAnnotation] = "queue:t"
-                var seed = WorkloadSeed(id: WorkloadID(kind: kind, name: name), replicas: 1, template: template)
+                var seed = WorkloadDefinition(id: WorkloadID(kind: kind, name: name), replicas: 1, template: template)
                 if kind == "Job" { seed.rules = .job(JobRules()) }
                 _ = trio.ask(.scheduling(.workload(.apply(seed))), UInt32(number + 1), at: leader)
             }

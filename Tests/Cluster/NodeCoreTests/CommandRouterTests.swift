@@ -292,7 +292,7 @@ private struct Alone {
     }
 
     @Test func aReserveThatWaitsForTwoTubesIsWokenOnce() throws {
-        var leading = LeaderCommands(patience: .zero)
+        var leading = LeaderCommands(timeout: .zero)
         let state = ReplicatedState()
         func reserve(_ sequence: UInt64, _ tubes: [String]) -> ClientCommand {
             ClientCommand(
@@ -319,7 +319,7 @@ private struct Alone {
 
     /// An earlier leader had logged the reserve, which found nothing, while this leader was about to log it too.
     @Test func aParkedCommandStaysParkedWhenTheLogRefusesACopyOfIt() throws {
-        var leading = LeaderCommands(patience: .zero)
+        var leading = LeaderCommands(timeout: .zero)
         let (now, later) = (MonotonicTime.zero, MonotonicTime.zero + .seconds(1))
         var stocked = ReplicatedState()
         _ = StateTests.apply(&stocked, StateTests.put(1), index: 1)

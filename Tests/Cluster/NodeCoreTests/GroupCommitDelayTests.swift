@@ -20,19 +20,19 @@ import Wire
     private func session(_ n: UInt64) -> SessionID { SessionID(high: 1, low: n) }
 
     @Test func anEntryWaitsForThoseWhoWereAnswered() {
-        var clients = GroupCommitDelay(patience: .milliseconds(1))
+        var clients = GroupCommitDelay(timeout: .milliseconds(1))
         clients.entryLeaves(commands(0..<3), now: start)
         #expect(clients.awaitedUntil == .zero, "nobody has been answered")
         clients.answered(now: start)
         for n in 0..<3 {
-            #expect(clients.awaitedUntil == start + clients.patience)
+            #expect(clients.awaitedUntil == start + clients.timeout)
             clients.came(session(UInt64(n)))
         }
         #expect(clients.awaitedUntil == .zero)
     }
 
     @Test func whoCameBackBeforeTheLeaderCountedIsNotAwaited() {
-        var clients = GroupCommitDelay(patience: .milliseconds(1))
+        var clients = GroupCommitDelay(timeout: .milliseconds(1))
         clients.entryLeaves(commands(0..<2), now: start)
         clients.came(session(0))
         clients.came(session(1))
@@ -41,7 +41,7 @@ import Wire
     }
 
     @Test func whoGoesOnWaitingIsNotAwaited() {
-        var clients = GroupCommitDelay(patience: .milliseconds(1))
+        var clients = GroupCommitDelay(timeout: .milliseconds(1))
         clients.entryLeaves(commands(0..<1), now: start)
         clients.stays(session(0))
         clients.answered(now: start)
@@ -49,7 +49,7 @@ import Wire
     }
 
     @Test func afterAWaitInVainEntriesLeaveAtOnceAndMoreEachTime() {
-        var clients = GroupCommitDelay(patience: .milliseconds(1))
+        var clients = GroupCommitDelay(timeout: .milliseconds(1))
         var now = start
         var waits: [Int] = []
         for entry in 0..<2_000 {
@@ -66,7 +66,7 @@ import Wire
     }
 
     @Test func afterALargeEntryNobodyIsAwaited() {
-        var clients = GroupCommitDelay(patience: .milliseconds(1))
+        var clients = GroupCommitDelay(timeout: .milliseconds(1))
         clients.entryLeaves(commands(0..<UInt64(GroupCommitDelay.crowdLimit + 1)), now: start)
         clients.answered(now: start)
         #expect(clients.awaitedUntil == .zero)

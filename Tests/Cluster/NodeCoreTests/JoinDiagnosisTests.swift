@@ -27,7 +27,7 @@ import Wire
             cluster: "c", address: SocketAddress(host: .v4(0x0A00_0002), port: 7_630), expect: 0, isMember: false,
             answers: answers)
         edit(&diagnosis)
-        return diagnosis.obstacle?.message
+        return diagnosis.blocker?.message
     }
 
     @Test func theMostSpecificAnswerOfAnySeedCounts() {

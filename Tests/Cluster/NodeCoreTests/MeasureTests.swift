@@ -8,8 +8,8 @@ import Wire
 @testable import NodeCore
 
 @Suite struct MeasureTests {
-    private func figures(_ trio: inout Trio, _ node: Int) -> JSONValue {
-        .object(trio.cores[node].measures(now: trio.now))
+    private func statistics(_ trio: inout Trio, _ node: Int) -> JSONValue {
+        .object(trio.cores[node].metrics(now: trio.now))
     }
 
     @Test func eachNodeCountsItsOwnClientsAndTheLeaderTheCommits() throws {
@@ -23,14 +23,14 @@ import Wire
         func count(_ document: JSONValue?) -> Int64 {
             document?["counts"]?.arrayValue?.reduce(0) { $0 + ($1.intValue ?? 0) } ?? -1
         }
-        let (mine, its) = (figures(&trio, leader), figures(&trio, follower))
+        let (mine, its) = (statistics(&trio, leader), statistics(&trio, follower))
         #expect(count(its["requestSeconds"]?["queue"]) == 4 && count(mine["requestSeconds"]?["queue"]) == 1)
         #expect(count(mine["commitSeconds"]) >= 2 && count(its["commitSeconds"]) == 0)
         #expect(mine["queue"]?["reservations"] == 1 && its["queue"]?["reservations"] == 0)
         #expect(
             mine["queue"]?["puts"] == 4 && its["queue"]?["puts"] == 4, "the cluster's figures are the same everywhere")
         #expect(mine["electionsWon"] == 1 && mine["leaderChanges"] == 1)
-        #expect(figures(&trio, leader) == mine, "to read the figures changes none")
+        #expect(statistics(&trio, leader) == mine, "to read the figures changes none")
     }
 
     @Test func theTimeWithoutALeaderIsMeasured() throws {
@@ -39,7 +39,7 @@ import Wire
         trio.down = [leader]
         trio.run(.seconds(20))
         let other = try #require(trio.leader)
-        let leaderless = try #require(figures(&trio, other)["leaderlessSeconds"]?["counts"]?.arrayValue)
+        let leaderless = try #require(statistics(&trio, other)["leaderlessSeconds"]?["counts"]?.arrayValue)
         #expect(leaderless.contains { $0 != 0 })
         let silences = trio.cores[other].membership.counters.silences
         let third = trio.cores[3 - leader - other].membership.counters.silences

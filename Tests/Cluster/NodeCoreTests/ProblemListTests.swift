@@ -14,6 +14,7 @@ private struct World {
 
     var state = ReplicatedState()
     var nodes: [NodeFault] = []
+    var flows: [FlowReport] = []
     var now: UInt64 = 1_000
     private var index: UInt64 = 0
 
@@ -61,8 +62,10 @@ private struct World {
     }
 
     func document(mayRead: (Query) -> Bool = { _ in true }) -> JSONValue {
-        ProblemList(state: state, nodes: nodes, time: .init(wall: wall, log: now, queue: now), census: nil).document(
-            mayRead: mayRead)
+        ProblemList(
+            state: state, nodes: nodes, time: .init(wall: wall, log: now, queue: now), census: nil, flows: flows
+        )
+        .document(mayRead: mayRead)
     }
 
     var items: [JSONValue] { document()["items"]?.arrayValue ?? [] }
@@ -169,7 +172,7 @@ private struct World {
             name: "", containers: [ContainerSpec(name: "app", image: "localhost/host", command: ["x"])])
         template.labels = ["app": "cart"]
         let id = WorkloadID(kind: "Deployment", name: "cart")
-        world.schedule(.workload(.apply(WorkloadSeed(id: id, replicas: 0, template: template))))
+        world.schedule(.workload(.apply(WorkloadDefinition(id: id, replicas: 0, template: template))))
         service("idle", ["app": "cart"])
         service("leader", ["app": "cart", ServiceSpec.leaderLabel: "true"])
         service("typo", ["app": "carts"])
@@ -180,6 +183,40 @@ private struct World {
         #expect(
             world.items.map { $0["message"] } == ["Service typo selects no pod", "Service web.other selects no pod"])
         #expect(world.items.first?["lastError"] == "no pod has the label app=carts")
+    }
+
+    @Test mutating func aStalledFlowIsListedOnceUnlessItsContainerSaysMore() throws {
+        let running = ContainerStatus(name: "app", state: .running, startedAt: world.wall)
+        for pod in ["web-0", "web-1", "gone-0"] {
+            let account = FlowAccount("out", unit: "lines")
+            world.flows.append(
+                FlowReport(
+                    node: "n", owner: .pod(pod, container: "app"), account: account, verdict: (.notDelivering, 1, "why")
+                ))
+        }
+        for pod in ["web-0", "web-1"] { try world.report(pod, of: "web", running, []) }
+        #expect(world.items.map { $0["message"] } == ["Deployment web does not deliver its lines (container app, out)"])
+        #expect(world.document { $0 != .pods }["total"] == 0)
+        for pod in ["web-0", "web-1"] {
+            try world.report(pod, of: "web", running, [.init(container: "app", .noMaster, "why")])
+        }
+        #expect(world.kinds == ["noMaster"])
+    }
+
+    @Test mutating func aCronJobIsANoticeOnceItHasMissedTwoStarts() throws {
+        let id = WorkloadID(kind: "CronJob", name: "nightly")
+        let template = PodSpec(
+            name: "", containers: [ContainerSpec(name: "app", image: "localhost/host", command: ["x"])])
+        var definition = WorkloadDefinition(id: id, replicas: 1, template: template, seconds: World.epoch / 1_000 - 60)
+        definition.template.restartPolicy = .never
+        definition.rules = .schedule(
+            ScheduleRules(schedule: try #require(CronSchedule("* * * * *")), concurrency: .forbid))
+        world.schedule(.workload(.apply(definition)))
+        world.schedule(.workload(.start(id, minute: World.epoch / 60_000)))
+        world.now += 110_000
+        #expect(world.notices == [])
+        world.now += 10_000
+        #expect(world.notices.map { $0.hasPrefix("CronJob nightly keeps being skipped: its Job nightly-") } == [true])
     }
 
     @Test mutating func aNoticeIsListedApartAndHidesNoProblem() throws {
@@ -204,7 +241,7 @@ private struct World {
         let template = PodSpec(
             name: "", containers: [ContainerSpec(name: "app", image: "localhost/host", command: ["x"])])
         let id = WorkloadID(kind: "Deployment", name: "web")
-        world.schedule(.workload(.apply(WorkloadSeed(id: id, replicas: 1, template: template))))
+        world.schedule(.workload(.apply(WorkloadDefinition(id: id, replicas: 1, template: template))))
         let pod = try #require(world.state.scheduling.pod(named: "web-0"))
         world.schedule(.bind([PodBinding(name: pod.name, uid: pod.uid, node: World.node, generation: pod.generation)]))
         world.schedule(.deletePods([pod.name]))

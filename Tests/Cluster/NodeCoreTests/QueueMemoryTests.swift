@@ -76,7 +76,7 @@ import Testing
     }
 
     @Test func theLeaderCountsJobsThatAreOnTheirWayToTheLog() {
-        var leading = LeaderCommands(patience: .zero)
+        var leading = LeaderCommands(timeout: .zero)
         let state = ReplicatedState()
         func take(_ number: UInt64) -> LeaderCommands.Answer? {
             leading.take(

@@ -65,7 +65,7 @@ private struct Facts: AccessFacts {
         let pod = try #require(job(of: "alice", owner: alice).leafPod)
         let commands: [SchedulingCommand] = [
             .createPods([pod], owner: .gather("j")), .applyPods([pod], owner: nil),
-            .createGather(GatherSeed(id: "g"), pods: [pod]),
+            .createGather(GatherDefinition(id: "g"), pods: [pod]),
         ]
         for command in commands { #expect(allowed(.command(.scheduling(command))) == []) }
     }
@@ -97,7 +97,7 @@ private struct Facts: AccessFacts {
         other.key = 2
         let create = StateCommand.scatter(ScatterJobCommand("j", key: 2, .create(other)))
         #expect(error(of: create)?.code == .conflict)
-        #expect(error(of: .scheduling(.createGather(GatherSeed(id: "j"), pods: [])))?.code == .conflict)
+        #expect(error(of: .scheduling(.createGather(GatherDefinition(id: "j"), pods: [])))?.code == .conflict)
         #expect(error(of: .scheduling(.deletePods(["p"]))) == nil)
         #expect(error(of: create) == nil)
     }

@@ -12,6 +12,8 @@ import Testing
     static let seeds = number("SIMULATE_SEEDS") ?? 200
     static let from = number("SIMULATE_FROM") ?? 0
 
+    init() { stopRecordingBacktraces() }
+
     static func number(_ name: String) -> UInt64? { getenv(name).flatMap { UInt64(String(cString: $0)) } }
 
     @Test(arguments: 0..<10)
@@ -31,17 +33,17 @@ import Testing
         guard let seed = SimulationTests.number("SIMULATE_SEED") else { return }
         let world = World(seed: seed)
         try world.run()
-        print("seed \(seed): \(world.settings)\n\(world.figures)")
+        print("seed \(seed): \(world.settings)\n\(world.statistics)")
     }
 
     /// A simulation that tests nothing would pass too. So the seeds must really elect, commit, reserve, install, read
     /// and crash.
     @Test func theSeedsReachWhatTheyAreMeantToTest() throws {
-        var total = World.Figures()
+        var total = World.Statistics()
         for seed: UInt64 in 500..<515 {
             let world = World(seed: seed)
             try world.run()
-            total += world.figures
+            total += world.statistics
         }
         #expect(total.committed > 1_500)
         #expect(total.answers > 1_000)
@@ -75,7 +77,7 @@ import Testing
     /// Clocks that differ, stop and jump, and gossip that is wrong or late: the runs must contain all of these, and the
     /// cluster must bear them.
     @Test func clocksAndGossipMayLie() throws {
-        var total = World.Figures()
+        var total = World.Statistics()
         for seed: UInt64 in 4_000..<4_015 {
             var settings = WorldSettings(seed: seed)
             settings.nodes = max(settings.nodes, 3)
@@ -86,7 +88,7 @@ import Testing
             settings.faultPause = .milliseconds(400)
             let world = World(seed: seed, settings: settings)
             try world.run()
-            total += world.figures
+            total += world.statistics
         }
         #expect(total.suspensions > 5)
         #expect(total.clockJumps > 5)
@@ -94,12 +96,12 @@ import Testing
     }
 
     /// Runs worlds whose keepers change workloads.
-    private func keepWorkloads(_ seeds: some Sequence<UInt64>, theme: WorldTheme) -> World.Figures {
-        var total = World.Figures()
+    private func keepWorkloads(_ seeds: some Sequence<UInt64>, theme: WorldTheme) -> World.Statistics {
+        var total = World.Statistics()
         for seed in seeds {
             let world = World(seed: seed, settings: WorldSettings(seed: seed, theme: theme))
             do { try world.run() } catch { Issue.record("seed \(seed): \(error)") }
-            total += world.figures
+            total += world.statistics
         }
         return total
     }
@@ -112,9 +114,9 @@ import Testing
 
     /// Nodes are cut off and paused, and their clocks run too fast or too slow. A pod of which there may be one only never runs on
     /// two of them.
-    @Test func aSinglePodNeverRunsTwice() {
+    @Test func aSingletonPodNeverRunsTwice() {
         // In the first, a firewall refuses connections to a node that is cut off, as if its agent had ended.
-        let total = keepWorkloads([25] + Array(8_001..<8_004), theme: .singlePods)
+        let total = keepWorkloads([25] + Array(8_001..<8_004), theme: .singletonPods)
         #expect(total.podsBound > 10, "\(total)")
     }
 
@@ -132,11 +134,11 @@ import Testing
     /// Bytes go bad on fewer than half of the voters, and some nodes lose all their data. Nothing is lost, and all
     /// nodes recover.
     @Test func damageToAMinorityHealsAndLosesNothing() throws {
-        var total = World.Figures()
+        var total = World.Statistics()
         for seed: UInt64 in 2_000..<2_040 {
             let world = World(seed: seed, settings: damaging(seed, .withinBudget))
             try world.run()
-            total += world.figures
+            total += world.statistics
         }
         #expect(total.damages > 20)
         #expect(total.recoveries > 10)
@@ -151,18 +153,18 @@ import Testing
             settings.fences = 3
             let world = World(seed: seed, settings: settings)
             try world.run()
-            fences += world.figures.fences
+            fences += world.statistics.fences
         }
         #expect(fences > 15)
     }
 
     /// Runs worlds about one kind of fault.
-    private func figures(of theme: WorldTheme, _ seeds: Range<UInt64>) -> World.Figures {
-        var total = World.Figures()
+    private func statistics(of theme: WorldTheme, _ seeds: Range<UInt64>) -> World.Statistics {
+        var total = World.Statistics()
         for seed in seeds {
             let world = World(seed: seed, settings: WorldSettings(seed: seed, theme: theme))
             do { try world.run() } catch { Issue.record("theme \(theme.rawValue), seed \(seed): \(error)") }
-            total += world.figures
+            total += world.statistics
         }
         return total
     }
@@ -170,50 +172,54 @@ import Testing
     /// Each node gets the next release under load and during all faults, and some return. The feature level rises only when that
     /// harms nobody, and a node of the release before is refused from then on.
     @Test func aRollingUpgradeHarmsNobody() {
-        let total = figures(of: .upgrades, 27..<45)
+        let total = statistics(of: .upgrades, 27..<45)
         #expect(total.upgrades > 40 && total.returns > 10 && total.refusedReleases > 0, "\(total)")
     }
 
     /// A copy of a node ends, its original does not, and no client notices anything.
     @Test func aCopiedNodeGivesWayToItsOriginal() {
-        let total = figures(of: .copies, 0..<8)
+        let total = statistics(of: .copies, 0..<8)
         #expect(total.copies > 15, "\(total)")
     }
 
     /// A stranger sends nodes their own datagrams back, also to those that look for the cluster.
     @Test func aNodeDoesNotBelieveItsOwnWords() {
-        let total = figures(of: .strangers, 0..<8)
+        let total = statistics(of: .strangers, 0..<8)
         #expect(total.reflections > 1_000, "\(total)")
     }
 
     /// No lock has two holders, whether they resign, lose their node or are cut off.
     @Test func holdersOfALockNeverOverlap() {
-        let total = figures(of: .locks, 0..<12)
+        let total = statistics(of: .locks, 0..<12)
         #expect(total.grants > 50 && total.revocations > 30, "\(total)")
     }
 
     @Test func slowDisksStillElectLeaders() {
-        let total = figures(of: .slowDisks, 0..<6)
+        let total = statistics(of: .slowDisks, 0..<6)
         #expect(total.leaders > 6 && total.reservations > 6, "\(total)")
     }
 
     @Test func wallClocksMayStepInBothDirections() {
-        let total = figures(of: .clockSteps, 0..<4)
+        let total = statistics(of: .clockSteps, 0..<4)
         #expect(total.wallClockSteps > 20 && total.leaders > 4 && total.reservations > 20, "\(total)")
     }
 
     /// Full queues refuse puts and nothing else, and what is refused is in no log.
     @Test func fullQueuesLoseNothing() {
-        let total = figures(of: .fullQueues, 0..<10)
+        let total = statistics(of: .fullQueues, 0..<10)
         #expect(total.refusedPuts > 50, "\(total)")
     }
 
     /// Scatter jobs lose, repeat and change no result while their roots are replaced and their data is lost and repaired.
     @Test func scatterJobsKeepEveryCommittedResult() {
-        var total = figures(of: .scatter, 0..<16)
+        var total = statistics(of: .scatter, 0..<16)
         // Only every fourth world may damage a disk, and most of those find no moment for it.
         for seed in stride(from: 17 as UInt64, to: 80, by: 4) where total.damages == 0 {
-            total += figures(of: .scatter, seed..<seed + 1)
+            total += statistics(of: .scatter, seed..<seed + 1)
+        }
+        // Likewise, only every eighth world is healthy, and few of those empty a node.
+        for seed in stride(from: 18 as UInt64, to: 200, by: 8) where total.emptiedNodes == 0 {
+            total += statistics(of: .scatter, seed..<seed + 1)
         }
         #expect(total.committedShards > 500 && total.retriedGathers > 2 && total.reclaims > 10, "\(total)")
         #expect(total.replacedRoots > 10 && total.adoptedShards > 2, "\(total)")
@@ -227,9 +233,10 @@ import Testing
 
     /// The cache gives only results of the same work, and a job gets all the data of its sources, whatever happens to them.
     @Test func cachedAndChainedJobsGetTheRightData() {
-        let total = figures(of: .chains, 0..<4)
+        let total = statistics(of: .chains, 0..<4)
         #expect(total.reusedShards > 20 && total.refreshedShards > 10, "\(total)")
         #expect(total.chainedRoots > 5 && total.keptSources > 0 && total.reclaims > 5, "\(total)")
+        #expect(total.borrowedBlobs > 0, "\(total)")
     }
 
     /// If any number of nodes may be damaged, there may be no answer, but never a wrong one.
@@ -238,7 +245,7 @@ import Testing
         for seed: UInt64 in 3_000..<3_025 {
             let world = World(seed: seed, settings: damaging(seed, .beyondBudget))
             try world.run()
-            damages += world.figures.damages
+            damages += world.statistics.damages
         }
         #expect(damages > 30)
     }
@@ -275,10 +282,10 @@ import Testing
             settings.orders = false
             settings.quickGossip = true
             settings.chaos = .seconds(5)
-            settings.patience = .seconds(60)
+            settings.timeout = .seconds(60)
             let world = World(seed: seed, settings: settings)
             try world.run()
-            #expect(world.figures.losses == losses)
+            #expect(world.statistics.losses == losses)
         }
     }
 

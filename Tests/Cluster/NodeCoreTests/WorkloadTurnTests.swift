@@ -12,7 +12,7 @@ import Testing
     @Test func aPodThatIsGoneIsReplacedAtOnce() throws {
         var trio = try Trio()
         let leader = try #require(trio.leader)
-        let seed = WorkloadSeed(
+        let seed = WorkloadDefinition(
             id: WorkloadID(kind: "Deployment", name: "web"), replicas: 1,
             template: PodSpec(name: "", containers: [ContainerSpec(name: "app", image: "localhost/host")]))
         let applied = trio.ask(.scheduling(.workload(.apply(seed))), 1, at: leader)
@@ -87,7 +87,7 @@ import Testing
         var trio = try Trio()
         let leader = try #require(trio.leader)
         let node = (leader + 1) % 3
-        let seed = WorkloadSeed(
+        let seed = WorkloadDefinition(
             id: WorkloadID(kind: "Deployment", name: "web"), replicas: 1,
             template: PodSpec(
                 name: "", containers: [ContainerSpec(name: "app", image: "localhost/host")], nodeName: "n\(node)"))

@@ -58,6 +58,10 @@ func run(_ verb: String, id: String, _ arguments: Arguments) async throws {
                 try await cluster.scatter(leaf, from: source, files: patterns, options: options)
             }
         job.warnings.forEach(say)
+    case "submit" where arguments["each"] != nil:
+        let job = try await cluster.scatter(
+            arguments["leaf"] ?? "", each: arguments.all("each"), options: ScatterOptions(arguments))
+        job.warnings.forEach(say)
     case "submit" where arguments["sharder"] == "grid":
         let job = try await cluster.scatter(
             arguments["leaf"] ?? "", grid: arguments.all("item"), options: ScatterOptions(arguments))

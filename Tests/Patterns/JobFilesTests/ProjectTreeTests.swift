@@ -147,11 +147,12 @@ extension ProjectTree {
             mkdir -p node/keys sub/.git; touch node/keys/{keyring,cluster.key} node/journal sub/.git/config main.py
             printf '%064d\n' 7 | tee notes.txt >model.sha256; printf '%065d\n' 7 >number
             echo coterie-credential-v1:damaged >sub/ci; printf 'CTKR\1abc' >ring; echo talk >slides.key
+            echo coterie-join-v1.AQ >token; echo coterie-login-v1.AQ >welcome
             """#)
         for tree in [try ProjectTree(workdir: box.path), try ProjectTree(files: ["."], base: box.path)] {
             #expect(tree.paths == ["main.py", "model.sha256", "number", "slides.key"])
-            #expect(tree.warnings.count == 4)
-            for (warning, name) in zip(tree.warnings, ["node", "notes.txt", "ring", "sub/ci"]) {
+            #expect(tree.warnings.count == 6)
+            for (warning, name) in zip(tree.warnings, ["node", "notes.txt", "ring", "sub/ci", "token", "welcome"]) {
                 #expect(warning.contains("/\(name)\""))
             }
         }

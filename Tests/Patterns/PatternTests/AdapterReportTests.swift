@@ -52,9 +52,9 @@ struct AdapterReportTests {
         #expect(try test.adaptOnce(options) == 0 && output.text("r") == "id,total\n3,\n")
 
         let adapter = try test.start(options)
-        #expect(test.run { adapter.hindrances[.cannotConvert]?.contains("no record has the field total") == true })
+        #expect(test.run { adapter.activeNotices[.cannotConvert]?.contains("no record has the field total") == true })
         input.replace("r", "[]")
-        #expect(test.run { adapter.hindrances.isEmpty })
+        #expect(test.run { adapter.activeNotices.isEmpty })
         test.stop(adapter)
     }
 

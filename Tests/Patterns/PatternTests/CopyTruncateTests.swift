@@ -58,7 +58,8 @@ struct CopyTruncateTests {
                 loop: test.loop, options: RecordAdapterOptions(files, output, try .formats("lines", "template:{}")),
                 from: .lines, to: try RecordForm(text: "template:{}"), checkpoints: checkpoints,
                 findings: AdapterFindings(
-                    writers: WriterWatch(loop: test.loop, includesSubdirectories: false), report: test.report),
+                    writers: WriterWatch(loop: test.loop, includesSubdirectories: false),
+                    account: .init("out", unit: "records"), report: test.report),
                 report: test.report)
             files.append("a.in", "")
         }
@@ -122,6 +123,14 @@ struct CopyTruncateTests {
 
     @Test(arguments: ["wsra wp ctw", "wsra ct sr wp ctw", "wsra c wpa tw", "wsra c wp tw", "sr wctw", "sr wp ctw"])
     func linesInFlightOrNeverSeenComeOnce(steps: String) throws { try Rig().expectEachLineOnce(steps) }
+
+    @Test func theHoleOfAWriterWithoutAppendModeIsNotSent() throws {
+        let rig = try Rig()
+        rig.run("wsra ct")
+        truncate(rig.files.path + "/a.in", 200_000)
+        rig.run("w sra sra")
+        #expect(rig.sink.messages == rig.written)
+    }
 
     @Test func aTruncationWithoutACopyIsALoss() throws {
         let rig = try Rig()

@@ -122,7 +122,7 @@ struct ElectedCommandTests {
         let leases = TestLeases(test.loop)
         leases.isCut = true
         let elected = elect(test, leases, "a", "true") {
-            ($0.waitLimit, $0.answerPatience) = (.zero, .milliseconds(50))
+            ($0.waitLimit, $0.answerTimeout) = (.zero, .milliseconds(50))
         }
         var code: Int32?
         elected.onExit = { code = $0 }

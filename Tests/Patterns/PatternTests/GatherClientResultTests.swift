@@ -1,5 +1,6 @@
 import Testing
 
+@testable import JobCommands
 @testable import ScatterGather
 
 struct GatherClientResultTests {

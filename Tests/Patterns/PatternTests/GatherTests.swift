@@ -1,7 +1,9 @@
+// The real root and leaves on replicated jobs, with real commands.
 import EventLoop
 import Glibc
 import Model
 import ScatterCore
+import ScatterJobs
 import Testing
 import Wire
 
@@ -10,13 +12,14 @@ import Wire
 
 @Suite(.serialized) struct GatherTests {
     private func job(
-        root: ScatterGatherSpec.Sharder, with changeRoot: (inout GatherRootOptions) -> Void = { _ in },
-        leaves: Int = 3, leaf: String, input: String? = nil, _ change: (inout GatherClientOptions) -> Void = { _ in }
-    ) throws -> GatherJob {
-        let job = try GatherJob()
-        try job.startRoot(root, changeRoot)
-        try job.startLeaves(leaves, leaf, takesArguments: root == .arguments)
-        try job.startClient(input: input, change)
+        root: ScatterGatherSpec.Sharder, with change: (inout ScatterGatherSpec) -> Void = { _ in }, leaves: Int = 3,
+        leaf: String, input: String = "", files: String? = nil
+    ) throws -> ReplicatedGather {
+        let job = try ReplicatedGather()
+        try job.submit(root, leaf: leaf, files: files, change)
+        try job.startLeaves(leaves)
+        job.feed(input)
+        job.startReading()
         job.finish()
         return job
     }
@@ -31,7 +34,7 @@ import Wire
         #expect(job.result == (0..<100).map { "x\($0)\n" }.joined())
         #expect(job.progress.successful == 10 && job.progress.isConsistent)
         #expect(job.progress.bytesIn == UInt64(input.utf8.count))
-        #expect(job.cluster.state == .succeeded && job.cluster.finishes == 1)
+        #expect(job.cluster.job?.state == .succeeded && job.cluster.job?.epoch == 1)
         #expect(job.test.run { job.leafExits == [0, 0, 0, 0] && job.rootExit == 0 })
         #expect(job.directory.names().filter { $0.hasPrefix("coterie-work") } == [], "no scratch directory is left")
     }
@@ -61,7 +64,7 @@ import Wire
 
     @Test func theLeafFindsItsShardInItsEnvironment() throws {
         let job = try job(
-            root: .index(3), with: { $0.spec?.deadline = .seconds(60) }, leaf: "env | sort; pwd; ls -A; cat")
+            root: .index(3), with: { $0.deadline = .seconds(60) }, leaf: "env | sort; pwd; ls -A; cat")
         defer { job.tearDown() }
         #expect(job.code == 0)
         let lines = job.result.split(separator: "\n").map(String.init)
@@ -90,8 +93,8 @@ import Wire
         let job = try job(
             root: .index(12),
             with: {
-                $0.spec?.mergeFiles = true
-                $0.spec?.merge = "ls $COTERIE_RESULTS | tr '\\n' ' '; cat; cat $COTERIE_RESULTS/000011"
+                $0.mergeFiles = true
+                $0.merge = "ls $COTERIE_RESULTS | tr '\\n' ' '; cat; cat $COTERIE_RESULTS/000011"
             },
             leaf: "sleep 0.0$((COTERIE_SHARD % 3)); echo $COTERIE_SHARD")
         defer { job.tearDown() }
@@ -101,44 +104,44 @@ import Wire
     }
 
     @Test func aMergeThatFailsFailsTheJobAndShowsNothing() throws {
-        let job = try job(root: .index(2), with: { $0.spec?.merge = "cat; exit 3" }, leaf: "echo x")
+        let job = try job(root: .index(2), with: { $0.merge = "cat; exit 3" }, leaf: "echo x")
         defer { job.tearDown() }
         #expect(job.code == 1)
         #expect(job.result == "")
-        #expect(job.cluster.state == .failed)
+        #expect(job.state == .failed)
     }
 
     @Test func aFailureIsToldWithWhatTheCommandSaidLast() throws {
         let leaf = "echo out; seq 2000 >&2; echo boom $COTERIE_SHARD $COTERIE_ATTEMPT >&2; exit 3"
-        let job = try job(root: .index(2), with: { $0.spec?.retries = 1 }, leaf: leaf)
+        let job = try job(root: .index(2), with: { $0.retries = 1 }, leaf: leaf)
         defer { job.tearDown() }
         #expect(job.code == 1 && job.result == "")
         for shard in 0..<2 {
-            let failure = try #require(job.cluster.progress.failures.first { $0.shard == shard })
+            let failure = try #require(job.progress.failures.first { $0.shard == shard })
             #expect(failure.error == "exit code 3" && failure.attempts == 2)
             #expect(failure.standardError.hasSuffix("\n2000\nboom \(shard) 2\n"))
             #expect(!failure.standardError.contains("out") && failure.standardError.utf8.count <= 3_072)
             #expect(
-                job.test.said.contains {
-                    $0.contains("shard \(shard) on node-") && $0.hasSuffix("\n    boom \(shard) 2")
+                job.report.contains {
+                    $0.contains("shard \(shard) on node-") && $0.contains("\n    boom \(shard) 2\n")
                 })
         }
     }
 
     @Test func whatAFailedMergeSaidIsToldAndKept() throws {
         let job = try job(
-            root: .index(2), with: { $0.spec?.merge = "cat; echo merge-boom >&2; exit 3" }, leaf: "echo x")
+            root: .index(2), with: { $0.merge = "cat; echo merge-boom >&2; exit 3" }, leaf: "echo x")
         defer { job.tearDown() }
         #expect(job.code == 1)
-        #expect(job.test.said.contains("scatter: the merge ended with exit code 3 (on root-node)\n    merge-boom"))
-        #expect(job.cluster.progress.failures.first?.shard == nil)
-        #expect(job.cluster.progress.failures.first?.standardError == "merge-boom\n")
+        #expect(job.report.contains("the merge ended with exit code 3 (on root-node)\n    merge-boom"))
+        #expect(job.progress.failures.first?.shard == nil)
+        #expect(job.progress.failures.first?.standardError == "merge-boom\n")
     }
 
     /// What it leaves behind may hold its standard error open for as long as it likes.
     @Test func aFailureIsNotHeldUpByWhatItsCommandLeftBehind() throws {
         let job = try job(
-            root: .index(1), with: { $0.spec?.retries = 0 }, leaves: 1,
+            root: .index(1), with: { $0.retries = 0 }, leaves: 1,
             leaf: "setsid tail -f --pid=$PPID /dev/null >/dev/null & echo boom >&2; exit 3")
         defer { job.tearDown() }
         #expect(job.progress.failures.first?.standardError == "boom\n")
@@ -146,7 +149,7 @@ import Wire
 
     @Test func aMergeMayStopReadingEarly() throws {
         let job = try job(
-            root: .index(20), with: { $0.spec?.merge = "head -n 1" }, leaf: "yes $COTERIE_SHARD | head -n 20000")
+            root: .index(20), with: { $0.merge = "head -n 1" }, leaf: "yes $COTERIE_SHARD | head -n 20000")
         defer { job.tearDown() }
         #expect(job.code == 0)
         #expect(job.result == "0\n")
@@ -156,21 +159,17 @@ import Wire
         let leaf = "[ $COTERIE_SHARD = 2 ] && exit 66; echo $COTERIE_SHARD"
         let strict = try job(root: .index(4), leaf: leaf)
         defer { strict.tearDown() }
-        #expect(strict.code == 7)
+        #expect(strict.code == 7 && strict.end?.exitCode(propagate: true) == 66)
         #expect(strict.state == .failed)
         #expect(strict.result == "0\n1\n3\n")
         #expect(strict.progress.failed == 1 && strict.progress.successful == 3)
         #expect(strict.progress.failures.first?.shard == 2 && strict.progress.failures.first?.attempts == 1)
 
-        let lenient = try job(root: .index(4), with: { $0.spec?.minSuccess = 0.5 }, leaf: leaf)
+        let lenient = try job(root: .index(4), with: { $0.minSuccess = 0.5 }, leaf: leaf)
         defer { lenient.tearDown() }
         #expect(lenient.code == 0)
         #expect(lenient.state == .partial)
         #expect(lenient.result == "0\n1\n3\n")
-
-        let propagated = try job(root: .index(4), leaf: leaf) { $0.propagate = true }
-        defer { propagated.tearDown() }
-        #expect(propagated.code == 66)
     }
 
     @Test func aShardIsRunAgainElsewhere() throws {
@@ -188,8 +187,8 @@ import Wire
         let job = try job(
             root: .index(1),
             with: {
-                $0.spec?.shardTimeout = .seconds(1)
-                $0.spec?.retries = 0
+                $0.shardTimeout = .seconds(1)
+                $0.retries = 0
             },
             leaf: "trap '' TERM; sleep 4321 & echo $! > \(place.path)/pid; wait; sleep 4321")
         defer { job.tearDown() }
@@ -208,12 +207,12 @@ import Wire
 
     @Test func theDeadlineEndsTheJob() throws {
         let job = try job(
-            root: .index(3), with: { $0.spec?.deadline = .seconds(2) },
+            root: .index(3), with: { $0.deadline = .seconds(2) },
             leaf: "[ $COTERIE_SHARD = 0 ] || sleep 30; echo x")
         defer { job.tearDown() }
         #expect(job.code == 7)
         #expect(job.progress.timedOut == 2)
-        let none = try self.job(root: .index(3), with: { $0.spec?.deadline = .milliseconds(300) }, leaf: "sleep 30")
+        let none = try self.job(root: .index(3), with: { $0.deadline = .milliseconds(300) }, leaf: "sleep 30")
         defer { none.tearDown() }
         #expect(none.code == 6)
     }
@@ -221,7 +220,7 @@ import Wire
     @Test func aStragglerIsOutrun() throws {
         // With two leaves, one is idle only when the straggler alone is left, so no shard that is merely slow gets a copy.
         let job = try job(
-            root: .index(8), with: { $0.spec?.hedge = .automatic }, leaves: 2,
+            root: .index(8), with: { $0.hedge = .automatic }, leaves: 2,
             leaf: "[ $COTERIE_SHARD$COTERIE_ATTEMPT = 51 ] && sleep 300; echo $COTERIE_SHARD $COTERIE_ATTEMPT")
         defer { job.tearDown() }
         #expect(job.result == (0..<8).map { "\($0) \($0 == 5 ? 2 : 1)\n" }.joined())
@@ -229,15 +228,20 @@ import Wire
     }
 
     @Test func theDeathOfALeafCostsNothingButTime() throws {
-        let job = try GatherJob()
+        let job = try ReplicatedGather()
         defer { job.tearDown() }
-        try job.startRoot(.index(6)) {
-            $0.spec?.retries = 0
-            $0.spec?.hedge = .off
+        let leaf = "touch \(job.directory.path)/$COTERIE_NODE; [ $COTERIE_NODE = node-1 ] && sleep 300; "
+        let wait = "until [ -e \(job.directory.path)/node-1 ]; do sleep 0.02; done; "
+        try job.submit(.index(6), leaf: leaf + wait + "echo $COTERIE_SHARD") {
+            $0.retries = 0
+            $0.hedge = .off
         }
-        try job.startLeaves(3, "touch \(job.directory.path)/$COTERIE_NODE; sleep 0.2; echo $COTERIE_SHARD")
-        try job.startClient()
+        try job.startLeaves(3)
+        job.feed("")
+        job.startReading()
         #expect(job.test.run { job.directory.names().contains("node-1") })
+        // A shard counts as an attempt only once its leaf has reported the start.
+        #expect(job.test.run { job.cluster.attempts.contains("node-1") })
         job.leaves[1].stop {}
         job.finish()
         #expect(job.code == 0)
@@ -245,70 +249,30 @@ import Wire
         #expect(job.progress.failed == 0 && job.progress.retried == 1)
     }
 
-    @Test func anotherRootIsFedFromTheBeginningAndNothingIsPutOutTwice() throws {
-        let job = try GatherJob()
-        defer { job.tearDown() }
-        let input = (0..<40).map { "line \($0)\n" }.joined()
-        try job.startRoot(.lines(1))
-        try job.startLeaves(2, "sleep 0.02; cat")
-        try job.startClient(input: input)
-        #expect(job.test.run { job.result.count > 40 })
-        try job.replaceRoot()
-        job.finish()
-        #expect(job.code == 0)
-        #expect(job.result == input)
-    }
-
-    @Test func anotherRootMustBringTheSameResult() throws {
-        let job = try GatherJob()
-        defer { job.tearDown() }
-        try job.startRoot(.index(40))
-        try job.startLeaves(2, "sleep 0.02; head -c 8 /dev/urandom | od -An -tx1")
-        try job.startClient()
-        #expect(job.test.run { job.result.count > 40 })
-        try job.replaceRoot()
-        job.finish()
-        #expect(job.code == 6)
-    }
-
-    @Test func aBrokenConnectionOfTheClientLosesNothing() throws {
-        let job = try GatherJob()
-        defer { job.tearDown() }
-        let input = (0..<40).map { "line \($0)\n" }.joined()
-        try job.startRoot(.lines(1))
-        try job.startLeaves(2, "sleep 0.02; cat")
-        try job.startClient(input: input)
-        for size in [40, 150] {
-            #expect(job.test.run { job.result.count > size })
-            job.cluster.cut("gather-g-root/client")
-        }
-        job.finish()
-        #expect(job.code == 0)
-        #expect(job.result == input)
-    }
-
     @Test func unorderedResultsComeAsTheyAre() throws {
-        let job = try job(
-            root: .index(3), with: { $0.spec?.unordered = true },
-            leaf: "sleep 0.$((4 - 2 * COTERIE_SHARD)); echo $COTERIE_SHARD"
-        ) {
-            $0.unordered = true
-        }
+        let job = try ReplicatedGather()
         defer { job.tearDown() }
+        let leaf = "until [ -e \(job.directory.path)/go-$COTERIE_SHARD ]; do sleep 0.02; done; echo $COTERIE_SHARD"
+        try job.submit(.index(3), leaf: leaf) {
+            $0.unordered = true
+            $0.hedge = .off
+        }
+        try job.startLeaves(3)
+        job.feed("")
+        job.startReading()
+        for shard in [2, 1, 0] {
+            job.directory.append("go-\(shard)", "")
+            #expect(job.test.run { job.result.hasSuffix("\(shard)\n") })
+        }
+        job.finish()
         #expect(job.result == "2\n1\n0\n")
     }
 
-    @Test func aLargeResultIsBoundedInMemoryAndWhole() throws {
-        let job = try GatherJob()
+    /// Large shards and their results bypass the root, and small ones pass through it.
+    @Test(arguments: [100 << 10, 1_500 << 10] as [UInt64]) func aLargeResultIsWhole(shardBytes: UInt64) throws {
+        let input = (0..<3_000).map { "\($0)" + String(repeating: "0123456789abcdef", count: 64) + "\n" }.joined()
+        let job = try job(root: .bytes(shardBytes), leaf: "cat", input: input)
         defer { job.tearDown() }
-        let line = String(repeating: "0123456789abcdef", count: 64) + "\n"
-        let input = String(repeating: line, count: 6_000)
-        try job.startRoot(.bytes(100 << 10)) {
-            $0.spoolLimit = 512 << 10
-        }
-        try job.startLeaves(3, "cat")
-        try job.startClient(input: input)
-        job.finish()
         #expect(job.code == 0)
         #expect(job.result == input)
     }
@@ -318,15 +282,11 @@ import Wire
         tools.append("tool.sh", "#!/bin/sh\ncat; cat data.txt\n")
         tools.append("data.txt", "data\n")
         chmod(tools.path + "/tool.sh", 0o755)
-        let job = try job(root: .lines(1), leaf: "ls | tr '\\n' ' '; ./tool.sh", input: "a\nb\n") {
-            $0.files = [tools.path + "/tool.sh", tools.path + "/data.txt"]
-        }
+        let job = try job(root: .lines(1), leaf: "ls | tr '\\n' ' '; ./tool.sh", input: "a\nb\n", files: tools.path)
         defer { job.tearDown() }
         #expect(job.result == "data.txt tool.sh a\ndata\ndata.txt tool.sh b\ndata\n")
 
-        let merged = try self.job(root: .index(1), with: { $0.spec?.merge = "./tool.sh" }, leaf: "echo x") {
-            $0.files = [tools.path + "/tool.sh", tools.path + "/data.txt"]
-        }
+        let merged = try self.job(root: .index(1), with: { $0.merge = "./tool.sh" }, leaf: "echo x", files: tools.path)
         defer { merged.tearDown() }
         #expect(merged.result == "x\ndata\n", "the merge finds them too")
     }
@@ -339,126 +299,37 @@ import Wire
         #expect(job.progress.total == 0)
     }
 
-    @Test func aPipeIsFedAsItComes() throws {
-        var ends: [Int32] = [-1, -1]
-        #expect(pipe(&ends) == 0)
-        let job = try GatherJob()
-        defer {
-            job.tearDown()
-            close(ends[0])
-        }
-        try job.startRoot(.lines(1))
-        try job.startLeaves(2, "cat")
-        let (reading, writing) = (ends[0], ends[1])
-        try job.startClient { $0.input = .descriptor(reading) }
-        #expect(writeAll(writing, Array("one\n".utf8)) == nil)
+    @Test func inputIsRunAsItComes() throws {
+        let job = try ReplicatedGather()
+        defer { job.tearDown() }
+        try job.submit(.lines(1), leaf: "cat")
+        try job.startLeaves(2)
+        job.startReading()
+        job.feed("one\n", isLast: false)
         #expect(job.test.run { job.result == "one\n" }, "a result does not wait for the end of the input")
-        #expect(writeAll(writing, Array("two".utf8)) == nil)
-        close(writing)
+        job.feed("two")
         job.finish()
         #expect(job.result == "one\ntwo")
     }
 
-    @Test func aCancelledClientExitsAsInterrupted() throws {
-        let job = try GatherJob()
+    @Test func anotherRootContinuesAndAdoptsWhatRuns() throws {
+        let job = try ReplicatedGather()
         defer { job.tearDown() }
-        try job.startRoot(.index(4))
-        try job.startLeaves(2, "sleep 30")
-        try job.startClient()
-        #expect(job.test.run { job.client?.progress.running == 2 })
-        job.client?.cancel()
-        job.finish()
-        #expect(job.code == 130)
-        #expect(job.cluster.state == .cancelled)
-        #expect(job.cluster.progress.cancelled == 4)
-        #expect(
-            job.test.said.contains(
-                "scatter: gather g is cancelled: 0 of 4 shards were done, 2 were running, 2 had not begun"))
-    }
-
-    @Test func aJobThatCanNotBeginSaysWhy() throws {
-        let job = try GatherJob()
-        defer { job.tearDown() }
-        job.cluster.waiting = ["0 of 2 nodes can take it", "2 nodes (a, b) have no tag gpu=1"]
-        try job.startRoot(.index(4))
-        try job.startClient()
-        let line = "scatter: gather g waits for a node: 0 of 2 nodes can take it; 2 nodes (a, b) have no tag gpu=1"
-        #expect(job.test.run(within: .seconds(3)) { job.test.said.contains(line) })
-        try job.startLeaves(1, "true")
-        job.finish()
-        #expect(job.code == 0 && job.test.said.filter { $0 == line }.count == 1)
-    }
-
-    @Test func aClientThatIsGoneTakesItsJobWithIt() throws {
-        let job = try GatherJob()
-        defer { job.tearDown() }
-        try job.startRoot(.index(2)) { $0.clientPatience = .milliseconds(100) }
-        try job.startLeaves(2, "sleep 30")
-        #expect(job.test.run { job.cluster.state == .cancelled })
-        #expect(job.test.run { job.rootExit == 0 })
-    }
-
-    /// It waited a minute, and was cancelled without a reason.
-    @Test func theSecondRootOfADetachedJobSaysThatItsInputIsGone() throws {
-        let job = try GatherJob()
-        defer { job.tearDown() }
-        job.cluster.options = ["detach": "true"]
-        try job.startRoot(.lines(1)) { $0.clientPatience = .milliseconds(300) }
-        try job.startLeaves(1, "sleep 30")
-        try job.startClient(input: "a\nb\n") { $0.detach = true }
-        job.finish()
-        #expect(job.test.run { job.cluster.updates > 0 })
-        try job.replaceRoot()
-        #expect(job.test.run { job.cluster.state == .failed })
-        #expect(job.cluster.progress.failures.first?.error.contains("its input and files with it") == true)
-    }
-
-    @Test func aDetachedJobGoesOnAndItsResultCanBeFetched() throws {
-        let job = try GatherJob()
-        defer { job.tearDown() }
-        try job.startRoot(.lines(1))
-        try job.startLeaves(2, "sleep 0.1; cat")
-        try job.startClient(input: "a\nb\nc\n") { $0.detach = true }
-        job.finish()
-        #expect(job.code == 0 && job.state == .running)
-        #expect(job.test.run { job.cluster.state == .succeeded })
-        try job.startClient { $0.fetch = true }
-        job.finish()
-        #expect(job.code == 0)
-        #expect(job.result == "a\nb\nc\n")
-    }
-
-    @Test func theRootOfAManifestReadsItsOwnInput() throws {
-        let job = try GatherJob()
-        defer { job.tearDown() }
-        job.directory.append("given", "x\ny\n")
-        try job.startRoot(.lines(1)) {
-            $0.input = job.directory.path + "/given"
-            $0.attached = false
+        let path = job.directory.path
+        let wait = "[ $COTERIE_SHARD -lt 3 ] || until [ -e \(path)/go ]; do sleep 0.02; done"
+        try job.submit(.index(6), leaf: "echo $COTERIE_SHARD >> \(path)/runs; \(wait); echo $COTERIE_SHARD") {
+            $0.hedge = .off
         }
-        try job.startLeaves(1, "tr a-z A-Z")
-        #expect(job.test.run { job.cluster.state == .succeeded })
-        try job.startClient { $0.fetch = true }
+        try job.startLeaves(1)
+        job.feed("")
+        job.startReading()
+        #expect(job.test.run { job.result == "0\n1\n2\n" && job.directory.lines("runs").count == 4 })
+        try job.replaceRoot()
+        job.directory.append("go", "")
         job.finish()
-        #expect(job.result == "X\nY\n")
-    }
-
-    @Test func aJobThatIsNotThereIsNotFound() throws {
-        let job = try GatherJob()
-        defer { job.tearDown() }
-        job.cluster.exists = false
-        try job.startClient()
-        job.finish()
-        #expect(job.code == 4)
-    }
-
-    @Test func aJobThatEndedWithoutUsIsTold() throws {
-        let job = try GatherJob()
-        defer { job.tearDown() }
-        job.cluster.state = .cancelled
-        try job.startClient()
-        job.finish()
-        #expect(job.code == 1 && job.state == .cancelled)
+        #expect(job.code == 0 && job.cluster.job?.epoch == 2)
+        #expect(job.result == (0..<6).map { "\($0)\n" }.joined())
+        #expect(job.directory.lines("runs") == (0..<6).map { "\($0)" }, "no shard runs twice")
     }
 }
 

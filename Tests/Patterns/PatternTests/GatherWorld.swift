@@ -1,14 +1,16 @@
-// A cluster below feature level 2 for scatter-gather within one process: services by name over socket pairs, the record of one job, and
+// A cluster for scatter-gather within one process: services by name over socket pairs, the record of one job, and
 // containers that can die.
 import EventLoop
 import Glibc
 import Model
 import ScatterClient
 import ScatterCore
+import ScatterJobs
 import Scheduling
 import Testing
 import Wire
 
+@testable import JobCommands
 @testable import ScatterGather
 
 /// An end of a socket pair, as a stream of the cluster.
@@ -45,6 +47,9 @@ final class GatherCluster {
     let loop: EventLoop
     /// The listeners by `POD/SERVICE`.
     fileprivate var listeners: [String: (any GatherStream) -> Void] = [:]
+    /// The record and the data of a replicated job. Without it, the cluster is below feature level 2, and the job's
+    /// record consists of the following properties.
+    var backend: LocalBackend?
     var state = GatherState.running
     var progress = GatherProgress()
     var created: [PodSpec] = []
@@ -60,6 +65,14 @@ final class GatherCluster {
     private var pairs: [(service: String, ByteStream, ByteStream)] = []
 
     init(_ loop: EventLoop) { self.loop = loop }
+
+    /// The record of the replicated job; nil before it is created.
+    var job: ScatterJob? {
+        var job = ScatterJob.absent
+        guard let update = try? backend?.update(segments: 0, batches: 0) else { return nil }
+        update.apply(to: &job)
+        return job
+    }
 
     func transport(pod: String? = nil) -> any GatherTransport { Transport(self, pod: pod) }
 
@@ -144,7 +157,8 @@ final class GatherCluster {
         func gather(_ id: String, then: @escaping (Result<JSONValue, CoterieError>) -> Void) {
             let cluster = self.cluster
             soon {
-                guard cluster.exists,
+                if let job = cluster.job { return then(.success(job.document(pods: [], SchedulingMachine(), now: 0))) }
+                guard cluster.exists, cluster.backend == nil,
                     case .object(var members) = cluster.progress.document(id: id, state: cluster.state)
                 else { return then(.failure(CoterieError(.notFound, "there is no gather \(id)"))) }
                 members.append(.init("options", .object(cluster.options.map { .init($0.key, .string($0.value)) })))
@@ -153,50 +167,38 @@ final class GatherCluster {
             }
         }
 
-        /// The jobs of these tests are those of older clients, which have none.
-        func backend(for id: String) -> any ScatterBackend { LocalBackend(scratch: "/nonexistent") }
+        func backend(for id: String) -> any ScatterBackend { cluster.backend ?? LocalBackend(scratch: "/nonexistent") }
 
         func close() { for name in mine { cluster.listeners[name] = nil } }
     }
 }
 
-/// A whole job: a root, leaves, and a client whose output is kept.
-final class GatherJob {
+/// The root and the leaves of one job.
+class GatherPods {
     let test: TestLoop
     let cluster: GatherCluster
-    let directory = TestDirectory()
+    let directory: TestDirectory
     var root: GatherRoot?
     var leaves: [GatherLeaf] = []
-    var client: GatherClientRun?
-    private(set) var code: Int32?
-    private(set) var state: GatherState?
-    private(set) var progress = GatherProgress()
     private(set) var leafExits: [Int32] = []
     private(set) var rootExit: Int32?
-    private var output: Int32 = -1
-    private var rootOptions: GatherRootOptions?
+    private var lastOptions: GatherRootOptions?
 
-    init() throws {
-        test = try TestLoop()
+    init(_ test: TestLoop, in directory: TestDirectory) {
+        self.test = test
+        self.directory = directory
         cluster = GatherCluster(test.loop)
     }
 
-    deinit { if output >= 0 { close(output) } }
-
-    /// Starts a root that a client feeds.
-    func startRoot(
-        _ sharder: ScatterGatherSpec.Sharder, _ change: (inout GatherRootOptions) -> Void = { _ in }
-    ) throws {
-        var options = GatherRootOptions(gather: "g", spec: ScatterGatherSpec(name: "g", leaf: "true", sharder: sharder))
-        options.attached = true
+    func rootOptions(spec: ScatterGatherSpec?) -> GatherRootOptions {
+        var options = GatherRootOptions(gather: "g", spec: spec)
         options.scratch = directory.path
         options.node = "root-node"
-        change(&options)
-        try startRoot(options)
+        return options
     }
 
-    private func startRoot(_ options: GatherRootOptions) throws {
-        rootOptions = options
+    func startRoot(options: GatherRootOptions) throws {
+        lastOptions = options
         let root = GatherRoot(
             loop: test.loop, options: options, transport: cluster.transport(pod: "gather-g-root"), report: test.report)
         root.onExit = { [weak self] code in self?.rootExit = code }
@@ -208,13 +210,14 @@ final class GatherJob {
     func replaceRoot() throws {
         root?.onExit = nil
         root?.stop {}
-        try startRoot(try #require(rootOptions))
+        try startRoot(options: try #require(lastOptions))
     }
 
-    func startLeaves(_ count: Int, _ command: String, takesArguments: Bool = false) throws {
+    /// - Parameter command: only for a job that is not replicated, whose leaves get it on their command line.
+    func startLeaves(_ count: Int, _ command: String? = nil) throws {
         for _ in 0..<count {
             var options = GatherLeafOptions(gather: "g", root: "gather-g-root")
-            options.spec = ScatterGatherSpec(name: "g", leaf: command, sharder: takesArguments ? .arguments : .lines(1))
+            options.spec = command.map { ScatterGatherSpec(name: "g", leaf: $0, sharder: .lines(1)) }
             options.scratch = directory.path
             options.name = "leaf-\(leaves.count)"
             options.node = "node-\(leaves.count)"
@@ -225,6 +228,35 @@ final class GatherJob {
             try leaf.start()
             leaves.append(leaf)
         }
+    }
+
+    func tearDown() {
+        root?.stop {}
+        for leaf in leaves { leaf.stop {} }
+        test.run(for: .milliseconds(20))
+    }
+}
+
+/// A job that is not replicated, with a client of release 0.1.0 whose output is kept.
+final class LegacyGather: GatherPods {
+    var client: GatherClientRun?
+    private(set) var code: Int32?
+    private(set) var state: GatherState?
+    private(set) var progress = GatherProgress()
+    private var output: Int32 = -1
+
+    init() throws { super.init(try TestLoop(), in: TestDirectory()) }
+
+    deinit { if output >= 0 { close(output) } }
+
+    /// Starts a root that a client feeds.
+    func startRoot(
+        _ sharder: ScatterGatherSpec.Sharder, _ change: (inout GatherRootOptions) -> Void = { _ in }
+    ) throws {
+        var options = rootOptions(spec: ScatterGatherSpec(name: "g", leaf: "true", sharder: sharder))
+        options.attached = true
+        change(&options)
+        try startRoot(options: options)
     }
 
     func startClient(input: String? = nil, _ change: (inout GatherClientOptions) -> Void = { _ in }) throws {
@@ -256,11 +288,9 @@ final class GatherJob {
         #expect(ended, "the client did not end: \(test.said.joined(separator: " | "))")
     }
 
-    func tearDown() {
+    override func tearDown() {
         client?.cancel()
-        root?.stop {}
-        for leaf in leaves { leaf.stop {} }
-        test.run(for: .milliseconds(20))
+        super.tearDown()
     }
 
     var result: String {

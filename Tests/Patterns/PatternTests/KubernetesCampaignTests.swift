@@ -13,7 +13,7 @@ import Wire
 
 /// An HTTPS server that answers each request with the next recorded file.
 private final class RecordedServer {
-    struct Question {
+    struct Request {
         var request: HTTPRequest
         var body: JSONValue
     }
@@ -25,7 +25,7 @@ private final class RecordedServer {
     private let listener: Listener
     private var streams: [SecureStream] = []
     private var script: [String]
-    private(set) var questions: [Question] = []
+    private(set) var requests: [Request] = []
     let directory = TestDirectory()
     let access: KubernetesAccess
 
@@ -60,7 +60,7 @@ private final class RecordedServer {
             let body = (try? JSONValue(parsing: bytes[length...])) ?? .null
             bytes = []
             guard let request = try? parser.next() else { return stream.close() }
-            questions.append(Question(request: request, body: body))
+            requests.append(Request(request: request, body: body))
             guard !script.isEmpty else { return }
             let name = script.removeFirst()
             if name != RecordedServer.silence { stream.write(RecordedServer.read(name)) }
@@ -79,7 +79,7 @@ private final class RecordedServer {
         for stream in streams { stream.close() }
     }
 
-    var said: [String] { questions.map { "\($0.request.method) \($0.request.path)" } }
+    var said: [String] { requests.map { "\($0.request.method) \($0.request.path)" } }
 }
 
 @Suite("Elections that Kubernetes keeps", .serialized)
@@ -116,14 +116,14 @@ struct KubernetesCampaignTests {
                 "GET \(folder)/recorded", "POST \(folder)", "PATCH \(folder)/recorded", "PATCH \(folder)/recorded",
                 "GET \(folder)/recorded",
             ])
-        #expect(server.questions[1].body["spec"]?["holderIdentity"] == "pod-0_u")
-        #expect(server.questions[1].body["spec"]?["leaseDurationSeconds"] == 6)
-        #expect(server.questions[1].request.header("authorization") == "Bearer first")
-        #expect(server.questions[2].request.header("authorization") == "Bearer second")
-        #expect(server.questions[2].request.header("content-type") == "application/merge-patch+json")
+        #expect(server.requests[1].body["spec"]?["holderIdentity"] == "pod-0_u")
+        #expect(server.requests[1].body["spec"]?["leaseDurationSeconds"] == 6)
+        #expect(server.requests[1].request.header("authorization") == "Bearer first")
+        #expect(server.requests[2].request.header("authorization") == "Bearer second")
+        #expect(server.requests[2].request.header("content-type") == "application/merge-patch+json")
         let created = try JSONValue(parsing: RecordedServer.read("created").split(separator: 10).last ?? [])
         #expect(
-            server.questions[2].body["metadata"] == [
+            server.requests[2].body["metadata"] == [
                 "resourceVersion": created["metadata"]?["resourceVersion"] ?? .null
             ])
         var hasStopped = false
@@ -153,8 +153,8 @@ struct KubernetesCampaignTests {
         defer { server.close() }
         campaign.start()
         #expect(test.run { test.said.count > 1 })
-        let asked = server.questions.count
-        #expect(test.run { server.questions.count > asked + 3 })
+        let asked = server.requests.count
+        #expect(test.run { server.requests.count > asked + 3 })
         #expect(campaign.current == nil)
         #expect(test.said.count == 2)
         #expect(test.said.first?.contains("no answer") == true, "\(test.said)")
@@ -171,7 +171,7 @@ struct KubernetesCampaignTests {
         campaign.start()
         #expect(test.run { !test.said.isEmpty })
         #expect(test.said.first?.contains("certificate") == true, "\(test.said)")
-        #expect(server.questions.isEmpty)
+        #expect(server.requests.isEmpty)
         campaign.stop {}
     }
 }

@@ -2,7 +2,7 @@ import Model
 import Testing
 
 @testable import PatternKit
-@testable import ScatterGather
+@testable import StandingServices
 
 private func second(_ number: Int64) -> MonotonicTime { .zero + .seconds(number) }
 
@@ -12,7 +12,8 @@ private func second(_ number: Int64) -> MonotonicTime { .zero + .seconds(number)
         var sent: [String] = []
         for now in 0..<200 as Range<Int64> {
             // The first outage is as short as a failover.
-            var present: Hindrances = (0..<59).contains(now) || (100..<175).contains(now) ? [.noMaster: "refused"] : [:]
+            var present: ActiveNotices =
+                (0..<59).contains(now) || (100..<175).contains(now) ? [.noMaster: "refused"] : [:]
             if now == 3 { present[.cannotConvert] = "bad" }
             sent += schedule.due(present, now: second(now)).map { "\(now) \($0.rawValue) \($1)" }
         }

@@ -95,6 +95,7 @@ struct RecordAdapterTests {
                 written += 1
                 // The adapter follows a file that it has seen once under its name. The last lines come just before the
                 // renaming.
+                if written == 21 { try #require(test.run { !output.lines("app.log").isEmpty }) }
                 if i == 20 { test.run(for: .milliseconds(20)) }
             }
             if round < 3 {

@@ -183,7 +183,7 @@ extension RedisAmbassadorTests {
             let ambassador = try unsettledAmbassador(servers, adjust)
             defer { ambassador.stop() }
             func fits(_ text: String?) -> Bool { wanted.map { text?.contains($0) == true } ?? (text == nil) }
-            #expect(servers.test.run { fits(ambassador.hindrances[.noMaster]) }, "\(ambassador.hindrances)")
+            #expect(servers.test.run { fits(ambassador.activeNotices[.noMaster]) }, "\(ambassador.activeNotices)")
         }
         try expect(nil) { $0.servers = .discover(replica) }
         try expect("\(replica): it is a replica") { $0.servers = .fixed(master: replica, replicas: []) }

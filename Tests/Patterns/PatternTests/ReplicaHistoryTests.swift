@@ -1,7 +1,7 @@
 import Model
 import Testing
 
-@testable import ScatterGather
+@testable import StandingServices
 
 @Suite("The choice among replicas by their history")
 struct ReplicaHistoryTests {
@@ -9,7 +9,7 @@ struct ReplicaHistoryTests {
     private var now = MonotonicTime.zero
 
     private var replicas: [ShardFailover.Replica] {
-        (0..<2).map { ShardFailover.Replica(standings: history.standings(of: $0, now: now)) }
+        (0..<2).map { ShardFailover.Replica(shardHealth: history.shardHealth(of: $0, now: now)) }
     }
 
     /// The replicas that get a shard's requests in turn.
@@ -31,7 +31,7 @@ struct ReplicaHistoryTests {
             #expect(used() == [0, 1])
         }
         history.answered(shard: 0, on: 0, after: .milliseconds(1), now: now)
-        #expect(history.standings(of: 0, now: now) == [:])
+        #expect(history.shardHealth(of: 0, now: now) == [:])
     }
 
     @Test mutating func aFailedTrialMovesOnlyToAReplicaThatHasNotFailed() {

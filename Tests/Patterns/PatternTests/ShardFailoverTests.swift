@@ -1,7 +1,7 @@
 import Model
 import Testing
 
-@testable import ScatterGather
+@testable import StandingServices
 
 @Suite("Failover between shard replicas")
 struct ShardFailoverTests {

@@ -23,9 +23,26 @@ import Testing
         return names
     }
 
-    @Test mutating func everyResetRepeatsAsMuchAsAKernelHoldsHoweverOld() {
+    @Test mutating func aResetRepeatsAsMuchAsAKernelHoldsHoweverOldButOnlyTwice() {
         for name in UInt8(1)...3 { arrive(name, at: 0, bytes: ResendWindow.leastBytes / 2) }
-        for round in Int64(1)...50 { #expect(resent(reset: true, at: round * 3_600) == [2, 3]) }
+        #expect([3_600, 7_200, 10_800].map { resent(reset: true, at: $0) } == [[2, 3], [2, 3], []])
+    }
+
+    @Test mutating func aRepeatThatIsResetAtOnceDoesNotCount() {
+        arrive(1, at: 0)
+        for _ in 0..<50 { #expect(resent(reset: true, at: 0) == [1]) }
+    }
+
+    @Test(arguments: [true, false]) func aBatchGivesItsRecordsBack(isSyslog: Bool) {
+        let records = ["a b\n 12 c", "", "é"].map {
+            LogRecord(
+                time: "2026-01-02T03:04:05.123456000Z", container: "app", stream: "stderr", message: Array($0.utf8))
+        }
+        var batch: [UInt8] = []
+        for record in records {
+            if isSyslog { record.appendSyslog(pod: "p", to: &batch) } else { record.appendJSON(pod: "p", to: &batch) }
+        }
+        #expect(LogRecord.records(in: batch, isSyslog: isSyslog) == records)
     }
 
     @Test mutating func anOrderlyCloseRepeatsOnlyTheLatestAndNotForEver() {
@@ -37,7 +54,7 @@ import Testing
     @Test mutating func aServerThatChokesOnALineGetsPastItWithALoss() {
         arrive(1, at: 0, bytes: 7)
         for _ in 1..<ResendWindow.briefResetLimit { #expect(resent(reset: true, at: 1, life: .zero) == [1]) }
-        #expect(window.broke(wasReset: true, life: .zero, now: .zero) == 7 && window.owed.isEmpty)
+        #expect(window.broke(wasReset: true, life: .zero, now: .zero).map(\.bytes.count) == [7] && window.owed.isEmpty)
     }
 
     @Test func aRecordThatKeepsGrowingEndsAtItsLongestAge() throws {

@@ -22,7 +22,7 @@ private final class Driven {
         var options = ChildProcess.Options(program: "/bin/sh", arguments: ["-c", script], environment: environment)
         options.error = .pipe
         child = try StreamProcess(
-            loop: test.loop, options: options, framing: framing, sizeLimit: sizeLimit, patience: .milliseconds(200))
+            loop: test.loop, options: options, framing: framing, sizeLimit: sizeLimit, timeout: .milliseconds(200))
         child.onAnswer = { [unowned self] id, bytes in
             ids.append(id)
             answers.append(bytes)

@@ -63,7 +63,7 @@ final class TestDirectory {
         path = String(decoding: template.dropLast().map { UInt8(bitPattern: $0) }, as: UTF8.self)
     }
 
-    deinit { removeScratch(path) }
+    deinit { removeRecursively(path) }
 
     /// Writes `tls.crt` and `tls.key`, for 127.0.0.1.
     func makeCertificate() throws {

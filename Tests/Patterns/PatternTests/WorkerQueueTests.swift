@@ -83,7 +83,7 @@ struct WorkerQueueTests {
             untilExit()
         }
 
-        var hindrances: Hindrances? { worker?.hindrances }
+        var activeNotices: ActiveNotices? { worker?.activeNotices }
 
         func said(_ text: String) -> Int { test.said.count { $0.contains(text) } }
 
@@ -99,10 +99,10 @@ struct WorkerQueueTests {
         try bench.start("./late.sh") { $0.concurrency = concurrency }
         #expect(bench.test.run { bench.said("cannot start jobs") == 1 && bench.queue.totals.reserved == 0 })
         #expect(bench.said("late.sh") == 1, "the message quotes the shell")
-        #expect(bench.hindrances?[.cannotWork]?.contains("late.sh") == true)
+        #expect(bench.activeNotices?[.cannotWork]?.contains("late.sh") == true)
         bench.script("late.sh", "true")
         bench.untilExit()
-        #expect(bench.hindrances == [:])
+        #expect(bench.activeNotices == [:])
         #expect(Set(bench.queue.states(20)) == ["done"] && bench.said("starts again") == 1)
     }
 

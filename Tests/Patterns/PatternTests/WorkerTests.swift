@@ -130,6 +130,19 @@ struct WorkerTests {
         #expect(queue.hasReleasedHolder)
     }
 
+    /// Root may remove files from read-only directories, so for root only the depth and the name matter.
+    @Test func theScratchDirectoryGoesWhateverTheCommandLeaves() throws {
+        let test = try TestLoop()
+        let queue = TestQueue(test.loop)
+        queue.put(1, "")
+        let deep = String(repeating: "d/", count: 100)
+        let command = #"mkdir -p cache \#(deep) && touch "cache/$(printf '\377')" && chmod 555 cache ."#
+        let worker = try worker(test, queue, command)
+        #expect(test.run { queue.told == ["delete 1"] }, "\(queue.told) \(test.said)")
+        stop(test, worker)
+        #expect(scratch.names() == [])
+    }
+
     @Test func exitCodesDecide() throws {
         let test = try TestLoop()
         let queue = TestQueue(test.loop)

@@ -30,11 +30,11 @@ import Testing
     }
 
     @Test mutating func aProgramThatNeverBlocksGetsTheLongWaitOnce() {
-        #expect(ask(taking: .milliseconds(1), then: .working).1 >= AnswerCheck.workingPatience)
+        #expect(ask(taking: .milliseconds(1), then: .working).1 >= AnswerCheck.workingTimeout)
         let (verdict, waited) = ask(taking: .milliseconds(1), then: .working)
         #expect(verdict == .unchecked && waited < .seconds(1))
         _ = ask(taking: .milliseconds(1), then: .blocked)
-        #expect(ask(taking: .milliseconds(1), then: .working).1 >= AnswerCheck.workingPatience)
+        #expect(ask(taking: .milliseconds(1), then: .working).1 >= AnswerCheck.workingTimeout)
     }
 
     @Test mutating func requestsPauseUntilTheProgramWasSeenWaiting() {

@@ -53,12 +53,12 @@ import Wire
     }
 
     @Test func inspectionsSurviveTheWire() throws {
-        var (question, answer) = (Inspection.Question(), Inspection.Answer())
+        var (request, answer) = (Inspection.Request(), Inspection.Answer())
         var activity = ShardActivity(shard: 0, attempt: 2, node: "n")
         activity.output = StreamEnd(total: 9, bytes: [0, 255])
-        (question.shard, question.seen, answer.running, answer.isLast) = (0, [activity], [activity], true)
+        (request.shard, request.seen, answer.running, answer.isLast) = (0, [activity], [activity], true)
         for inspection: Inspection in [
-            .question(question), .answer(answer), .cancel(ShardSet([1, 5]), onlyWaiting: true), .interrupt(shard: 3),
+            .request(request), .answer(answer), .cancel(ShardSet([1, 5]), onlyWaiting: true), .interrupt(shard: 3),
         ] {
             var decoder = FrameDecoder(limit: GatherLimits.messageBytes)
             decoder.feed(GatherMessage.inspection(inspection).encoded[...])

@@ -238,6 +238,19 @@ private struct Bench {
         #expect(bench.machine.state == .succeeded)
     }
 
+    @Test(arguments: [9, 10] as [Int64]) func theFirstRetryOfASlowAttemptWaitsForAnotherNode(seconds: Int64) {
+        var bench = Bench(shards: 1)
+        let first = bench.ask(1, node: "a")
+        bench.pass(.seconds(seconds))
+        bench.end(first, .exited(1))
+        let retry = bench.ask(1, node: "a")
+        #expect((retry == nil) == (seconds == 10))
+        guard retry == nil else { return }
+        #expect(bench.machine.awaitedNode(now: bench.now)?.hasPrefix("shard 0 could not run on node a") == true)
+        bench.pass(.seconds(2))
+        #expect(bench.grants().map(\.shard) == [0], "a cluster of one node goes on")
+    }
+
     @Test func aShardIsNotKeptFromTheOnlyLeafThatAsksForEver() {
         var bench = Bench(shards: 2)
         let first = bench.ask(1)

@@ -9,8 +9,7 @@ private final class World {
     final class Leaf {
         let id: LeafID
         let isCurrent: Bool
-        var machine = LeafMachine(
-            LeafSettings(pod: "p", node: "n", rootSilence: .seconds(10), storedResultBytes: 100...200))
+        var machine: LeafMachine
         var inbox: [(at: MonotonicTime, message: GatherMessage)] = []
         var orders: [LeafTaskID: ShardOrder] = [:]
         var outcomes: [LeafTaskID: AttemptOutcome] = [:]
@@ -18,20 +17,28 @@ private final class World {
         var wakeAt: MonotonicTime?
         var asks = 0
 
-        init(_ id: LeafID, isCurrent: Bool) { (self.id, self.isCurrent) = (id, isCurrent) }
+        init(_ id: LeafID, isCurrent: Bool) {
+            (self.id, self.isCurrent) = (id, isCurrent)
+            machine = LeafMachine(
+                LeafSettings(
+                    pod: "p\(id.number)", node: "n\(id.number % 3)", rootSilence: .seconds(10),
+                    storedResultBytes: 100...200))
+        }
 
         var next: MonotonicTime? { [inbox.first?.at, running?.ends, wakeAt].compactMap { $0 }.min() }
         var holdsUnstarted: Bool { orders.keys.contains { $0 != running?.task && outcomes[$0] == nil } }
     }
 
-    let job = ScatterJob(id: "j", spec: ScatterGatherSpec(name: "j", leaf: "true", sharder: .arguments))
+    let job: ScatterJob
     var generator: SeededGenerator
-    var machine: GatherMachine
+    var root: RootMachine
+    var machine: GatherMachine { root.plan }
+    var rootWakesAt: MonotonicTime?
     var now = MonotonicTime.zero
     var leaves: [Leaf] = []
-    var nextLeaf: UInt64 = 1
-    /// Attempts that may still be accepted.
-    var open: [AttemptID: LeafID] = [:]
+    /// Attempts that have begun and not ended, and those whose body the driver keeps.
+    var open: Set<AttemptID> = []
+    var bodies: Set<AttemptID> = []
     var accepted: [Int: AttemptID] = [:]
     var settled: Set<Int> = []
     var finished: GatherState?
@@ -47,27 +54,26 @@ private final class World {
 
     init(
         seed: UInt64, shards: Int, leaves count: Int, faults: Double, sendsAhead: Bool = false,
-        _ change: (inout GatherOptions) -> Void = { _ in }
+        _ change: (inout ScatterGatherSpec) -> Void = { _ in }
     ) {
         generator = SeededGenerator(seed: seed)
-        var options = GatherOptions()
-        options.hedge = .automatic
-        change(&options)
-        machine = GatherMachine(options: options, now: .zero)
+        job = .claimed(shards: shards) {
+            $0.hedge = .automatic
+            change(&$0)
+        }
+        root = RootMachine(job)
         (self.faults, self.sendsAhead) = (faults, sendsAhead)
         for _ in 0..<count { addLeaf() }
-        for _ in 0..<shards { machine.addShard() }
-        machine.open(now: now)
-        machine.endInput(now: now)
+        root.woke(now: now)
         carryOut()
     }
 
     func addLeaf() {
-        let leaf = Leaf(LeafID(nextLeaf), isCurrent: sendsAhead && nextLeaf % 5 != 0)
-        nextLeaf += 1
+        let id = root.connected()
+        let leaf = Leaf(id, isCurrent: sendsAhead && id.number % 5 != 0)
         leaves.append(leaf)
         leaf.machine.connected(through: nil)
-        send(.durable(epoch: 1), to: leaf.id)
+        carryOut(leaf)
     }
 
     func send(_ message: GatherMessage, to id: LeafID) {
@@ -84,7 +90,9 @@ private final class World {
             case .setUp: leaf.machine.didSetUp(job)
             case .create(let task, let order, _): leaf.orders[task] = order
             case .run(let task): start(task, at: leaf)
-            case .sendPiece(let task, _): leaf.machine.bodySent(task, leaf.outcomes[task] ?? .cancelled, AttemptFacts())
+            case .sendPiece(let task, _):
+                if let attempt = leaf.orders[task]?.attempt { received(.output(attempt, [1, 2, 3]), from: leaf) }
+                leaf.machine.bodySent(task, leaf.outcomes[task] ?? .cancelled, AttemptFacts(output: 3))
             case .drop(let task, _):
                 leaf.orders[task] = nil
                 if leaf.running?.task == task { leaf.running = (task, now, .cancelled) }
@@ -115,57 +123,60 @@ private final class World {
 
     func received(_ message: GatherMessage, from leaf: Leaf) {
         switch message {
-        case .leafHello: break
-        case .ask:
-            leaf.asks += 1
-            machine.ask(leaf.id, node: "n\(leaf.id.number % 3)", reportsStarts: leaf.isCurrent, now: now)
-        case .finished(let attempt, let outcome, _): machine.ended(attempt, outcome, bytes: 3, now: now)
-        case .started(let attempt) where leaf.isCurrent: machine.started(attempt, now: now)
-        case .leaving where leaf.isCurrent: machine.leaving(leaf.id, now: now)
-        case .returned(let attempts) where leaf.isCurrent:
+        case .ask: leaf.asks += 1
+        case .started, .leaving: #expect(leaf.isCurrent, "an older root does not know the message")
+        case .returned(let attempts):
+            #expect(leaf.isCurrent, "an older root does not know the message")
             returned += attempts.count
             leaf.asks = 0
-            machine.returned(attempts, by: leaf.id, now: now)
-        default: Issue.record("\(message)")
+        default: break
         }
+        root.received(message, from: leaf.id, isCurrent: leaf.isCurrent, now: now)
         carryOut()
     }
 
     func carryOut() {
-        for effect in machine.takeEffects() {
-            #expect(finished == nil, "nothing follows the end")
+        while let effect = root.nextEffect() {
             switch effect {
-            case .give(let grant):
-                given += 1
-                let leaf = leaves.first { $0.id == grant.leaf }
-                leaf?.asks -= 1
-                #expect(leaf?.asks ?? -1 >= 0, "a leaf gets what it asked for, no more")
-                #expect(open.updateValue(grant.leaf, forKey: grant.attempt) == nil)
-                #expect(grant.isQueued == (leaf?.isCurrent == true && !grant.isHedge))
-                let order = ShardOrder(
-                    attempt: grant.attempt, shard: grant.shard, total: nil, number: grant.number, time: nil,
-                    inputBytes: 0)
-                for message in [.shard(order), GatherMessage.shardInputEnd(grant.attempt)] {
-                    send(message, to: grant.leaf)
-                }
-            case .recall(let leaf):
-                #expect(leaves.first { $0.id == leaf }?.isCurrent == true, "an older leaf does not know the message")
-                send(.recall, to: leaf)
-            case .cancel(let leaf, let attempt, _): send(.cancel(attempt, grace: .zero), to: leaf)
-            case .accept(let shard, let attempt):
-                let holder = open.removeValue(forKey: attempt)
-                #expect(holder != nil, "a result is accepted once, and only if it was not discarded")
-                #expect(accepted.updateValue(attempt, forKey: shard) == nil, "one result a shard")
-                if let holder { send(.release([attempt]), to: holder) }
-            case .discard(let attempt): #expect(open.removeValue(forKey: attempt) != nil)
-            case .settled(let shard, let state):
-                #expect(settled.insert(shard).inserted)
-                #expect((state == .done) == (accepted[shard] != nil))
-            case .gaveUp(let failure, _): #expect(failure.shard.map(settled.contains) == false)
-            case .setupFailed: Issue.record("these leaves have no setup")
-            case .finished(let state): finished = state
+            case .send(let message, let leaf): rootSent(message, to: leaf)
+            case .transfer(.findInput, let leaf): root.inputFound(ShardInput(bytes: 0), for: leaf, now: now)
+            case .transfer(.sendInput, let leaf): root.transferEnded(to: leaf)
+            case .close(let leaf): #expect(!leaves.contains { $0.id == leaf }, "the root closes no connection itself")
+            case .appendBody(let attempt, _): bodies.insert(attempt)
+            case .dropBody(let attempt): bodies.remove(attempt)
+            case .commit(let shard): commit(shard)
+            case .endResults: finished = machine.state
+            case .record(.began(let grant, _, _)): #expect(open.insert(grant.attempt).inserted)
+            case .record(.ended(let attempt, let isAccepted)):
+                #expect(open.remove(attempt) != nil || !isAccepted, "only an attempt that runs is accepted")
+            case .record: break
+            case .awaitEndOfTurn: root.turnEnded(now: now)
+            case .wake(let time): rootWakesAt = time
+            default: Issue.record("\(effect)")
             }
         }
+    }
+
+    func rootSent(_ message: GatherMessage, to id: LeafID) {
+        let leaf = leaves.first { $0.id == id }
+        if case .shard = message {
+            given += 1
+            leaf?.asks -= 1
+            #expect(finished == nil, "nothing follows the end")
+            #expect(leaf?.asks ?? -1 >= 0, "a leaf gets what it asked for, no more")
+        }
+        if message == .recall { #expect(leaf?.isCurrent == true, "an older leaf does not know the message") }
+        send(message, to: id)
+    }
+
+    func commit(_ shard: FinishedShard) {
+        #expect(finished == nil, "nothing follows the end")
+        #expect(settled.insert(shard.head.shard).inserted, "one outcome a shard")
+        if case .received(let attempt) = shard.body { #expect(bodies.remove(attempt) != nil) }
+        guard case .done(let holder, let attempt) = shard.outcome else { return #expect(shard.head.state != .done) }
+        #expect(shard.head.state == .done && shard.body == .received(attempt))
+        accepted[shard.head.shard] = attempt
+        root.release([attempt], at: holder)
     }
 
     func replaceLeaf() {
@@ -173,7 +184,7 @@ private final class World {
         if generator.chance(0.5) { leaf.machine.stop(code: 143) }
         carryOut(leaf)
         leaves.removeAll { $0 === leaf }
-        machine.lost(leaf.id, now: now)
+        root.disconnected(leaf.id, now: now)
         carryOut()
         addLeaf()
     }
@@ -181,18 +192,19 @@ private final class World {
     /// The next thing that happens.
     func step() -> Bool {
         let times = leaves.map(\.next)
-        guard let time = (times + [machine.nextDeadline]).compactMap({ $0 }).min() else { return false }
+        guard let time = (times + [rootWakesAt]).compactMap({ $0 }).min() else { return false }
         if time > now {
             let isWasting = leaves.contains { $0.running == nil } && leaves.contains(where: \.holdsUnstarted)
             waste = isWasting ? waste + (time - now) : .zero
             longestWaste = max(longestWaste, waste)
             now = time
             trace.append(now.nanoseconds)
-            machine.checkInvariants()
+            root.checkInvariants()
+            root.confirmed(epoch: job.epoch, at: now)
             #expect(machine.progress(now: now).isConsistent)
         }
         guard let leaf = times.firstIndex(of: time).map({ leaves[$0] }) else {
-            machine.tick(now: now)
+            root.woke(now: now)
             carryOut()
             return true
         }
@@ -218,7 +230,7 @@ private final class World {
     func run() {
         var steps = 0
         while finished == nil, steps < 20_000, step() { steps += 1 }
-        machine.checkInvariants()
+        root.checkInvariants()
         #expect(finished != nil, "the job stands still")
     }
 }
@@ -237,7 +249,7 @@ private final class World {
         let progress = world.machine.progress(now: world.now)
         #expect(world.settled.count == shards)
         #expect(world.accepted.count == progress.successful)
-        #expect(world.open.isEmpty, "no attempt is left without a verdict")
+        #expect(world.open.isEmpty && world.bodies.isEmpty, "no attempt is left without a verdict")
         #expect(progress.running == 0 && progress.pending == 0)
         #expect(progress.bytesOut == UInt64(3 * progress.successful))
         if seed % 3 == 0 && seed % 4 != 2 { #expect(world.finished == .succeeded) }

@@ -288,6 +288,24 @@ private final class Leaf {
         #expect(leaf.beat().contains { $0.hasPrefix("disconnect") })
     }
 
+    @Test func aLeafInASharedDirectoryLeavesADeposedRoot() {
+        let leaf = Leaf()
+        (leaf.job.spec.here, leaf.job.epoch) = ("/shared", 2)
+        #expect(leaf.connect(epoch: 1) == [#"disconnect(why: "the job has a newer root")"#])
+    }
+
+    @Test(arguments: [1, 2, nil] as [Int?]) func aLeafChecksItsRootOnceItHasALease(newest: Int?) {
+        let leaf = Leaf()
+        leaf.job.spec.here = "/shared"
+        #expect(leaf.connect(epoch: 1).first == "setUp")
+        #expect(leaf.change { $0.didSetUp(leaf.job) }.contains("readLeases"))
+        leaf.give(0)
+        let own = LeafLeases.Leaf(node: "n", isRenewed: true, isMovable: true)
+        let granted = leaf.change { $0.leasesRead(LeafLeases(leaves: ["p": own], grace: .seconds(60)), now: leaf.now) }
+        #expect(granted.contains("readEpoch") && !granted.contains("run 0"))
+        #expect(leaf.change { $0.epochRead(newest) }.contains("run 0") == (newest == 1))
+    }
+
     @Test func aJobThatIsNotReplicatedKeepsNothing() {
         let leaf = Leaf()
         leaf.change { $0.connected(through: nil) }

@@ -3,7 +3,9 @@ import ArgumentParser
 import Model
 import Testing
 
-@testable import coterie
+@testable import ContainerCommands
+@testable import JobCommands
+@testable import CommandTree
 
 struct ContainerOptionTests {
     private func parse<Command: ParsableCommand>(_ words: String..., as type: Command.Type) throws -> Command {

@@ -1,7 +1,9 @@
 import Model
 import Testing
 
-@testable import coterie
+@testable import CommandKit
+@testable import NodeCommands
+@testable import SSHHosts
 
 @Suite struct HostsTests {
     private func host(

@@ -2,7 +2,7 @@ import Foundation
 import Model
 import Testing
 
-@testable import coterie
+@testable import PodCommands
 
 struct ManifestDirectoryTests {
     @Test func aDirectoryStandsForItsManifests() throws {

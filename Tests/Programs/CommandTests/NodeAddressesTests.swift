@@ -1,7 +1,7 @@
 import Model
 import Testing
 
-@testable import coterie
+@testable import CommandKit
 
 @Suite struct NodeAddressesTests {
     @Test func theDefaultPortIsAddedToHostsOnly() {

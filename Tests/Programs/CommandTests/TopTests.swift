@@ -3,7 +3,8 @@ import Model
 import Testing
 import Wire
 
-@testable import coterie
+@testable import CommandKit
+@testable import CommandTree
 
 @Suite struct TopTests {
     private func documents(puts: Int, leader: Bool = true) -> TopDocuments {
@@ -38,12 +39,12 @@ import Wire
             ]))
     }
 
-    private func figures(looks: Int = 3) -> TopFigures {
-        var figures = TopFigures(hasBlocks: true)
+    private func statistics(looks: Int = 3) -> TopStatistics {
+        var statistics = TopStatistics(hasBlocks: true)
         for look in 0..<looks {
-            figures.update(documents(puts: look * 40), at: MonotonicTime(nanoseconds: UInt64(look) * 2_000_000_000))
+            statistics.update(documents(puts: look * 40), at: MonotonicTime(nanoseconds: UInt64(look) * 2_000_000_000))
         }
-        return figures
+        return statistics
     }
 
     @Test func graphsShowTheNewestValuesFromZeroToTheHighest() {
@@ -54,67 +55,70 @@ import Wire
     }
 
     @Test func ratesAreThoseSinceTheLastLookAndACounterMayBeginAnew() {
-        let figures = figures()
-        #expect(figures.puts.perSecond == 20)
-        var again = figures
+        let statistics = statistics()
+        #expect(statistics.puts.perSecond == 20)
+        var again = statistics
         again.update(documents(puts: 3), at: MonotonicTime(nanoseconds: 9_000_000_000))
         #expect(again.puts.perSecond == 0)
         #expect(
-            figures.tables[.tubes]?.rows.map(\.name) == ["mail", "pages"], "tubes without jobs and changes are left out"
+            statistics.tables[.tubes]?.rows.map(\.name) == ["mail", "pages"],
+            "tubes without jobs and changes are left out"
         )
     }
 
     @Test(arguments: [(20, 8), (80, 24), (300, 60)]) func everythingFitsIntoTheTerminal(columns: Int, rows: Int) {
-        let figures = figures()
+        let statistics = statistics()
         var screen = TopScreen()
         (screen.columns, screen.rows) = (columns, rows)
         for key in ["1", "2", "3", "4", "5", "?", "x", "/", "m"] {
-            _ = screen.press(.character(Character(key)), figures)
-            let lines = screen.draw(figures)
+            _ = screen.press(.character(Character(key)), statistics)
+            let lines = screen.draw(statistics)
             #expect(lines.count == rows && lines.allSatisfy { $0.text.count <= columns }, "after \(key)")
         }
     }
 
     @Test func keysSortAndChooseAndTheChosenRowIsFollowed() {
-        let figures = figures()
+        let statistics = statistics()
         var screen = TopScreen()
-        func names() -> [String] { screen.draw(figures).dropFirst(5).prefix(3).map { String($0.text.prefix(1)) } }
+        func names() -> [String] { screen.draw(statistics).dropFirst(5).prefix(3).map { String($0.text.prefix(1)) } }
         #expect(names() == ["a", "b", "c"])
-        _ = screen.press(.down, figures)
+        _ = screen.press(.down, statistics)
         // The round trip is the eleventh column.
-        for _ in 0..<11 { _ = screen.press(.right, figures) }
+        for _ in 0..<11 { _ = screen.press(.right, statistics) }
         #expect(names() == ["b", "c", "a"])
-        let chosen = screen.draw(figures).first {
+        let chosen = screen.draw(statistics).first {
             $0.parts.contains { $0.style == .selected && $0.text.hasPrefix("b") }
         }
         #expect(chosen != nil)
-        _ = screen.press(.character("r"), figures)
+        _ = screen.press(.character("r"), statistics)
         #expect(names() == ["a", "c", "b"])
-        guard case .lookAgain = screen.press(.enter, figures) else { return #expect(Bool(false), "details are wanted") }
+        guard case .lookAgain = screen.press(.enter, statistics) else {
+            return #expect(Bool(false), "details are wanted")
+        }
         #expect(screen.detail?.name == "b")
-        _ = screen.press(.escape, figures)
+        _ = screen.press(.escape, statistics)
         #expect(screen.detail == nil && names() == ["a", "c", "b"])
     }
 
     @Test func usageIsShownOrSaidToBeUnknown() {
-        let figures = figures()
+        let statistics = statistics()
         var screen = TopScreen()
         screen.columns = 200
-        func text() -> String { screen.draw(figures).map(\.text).joined(separator: "\n") }
+        func text() -> String { screen.draw(statistics).map(\.text).joined(separator: "\n") }
         #expect(text().contains(/\na .* 0.25\/4\s/) && text().contains(/\nb .* unknown +unknown +unknown +8\s/))
         #expect(text().contains("the usage of b is unknown: it is down"))
-        _ = screen.press(.character("5"), figures)
+        _ = screen.press(.character("5"), statistics)
         #expect(text().contains(/\nj +7 +1.50\/2 +unknown +unknown +a +leaf/))
     }
 
     @Test func aSearchLeavesTheRowsThatHaveTheText() {
-        let figures = figures()
+        let statistics = statistics()
         var screen = TopScreen()
-        for key in TopKey.keys(Array("2/PAG\r".utf8)) { _ = screen.press(key, figures) }
-        let text = screen.draw(figures).map(\.text).joined(separator: "\n")
+        for key in TopKey.keys(Array("2/PAG\r".utf8)) { _ = screen.press(key, statistics) }
+        let text = screen.draw(statistics).map(\.text).joined(separator: "\n")
         #expect(text.contains("pages") && !text.contains("mail"))
-        _ = screen.press(.escape, figures)
-        #expect(screen.draw(figures).contains { $0.text.hasPrefix("mail") })
+        _ = screen.press(.escape, statistics)
+        #expect(screen.draw(statistics).contains { $0.text.hasPrefix("mail") })
     }
 
     @Test func bytesOfTheTerminalAreKeys() {
@@ -126,10 +130,10 @@ import Wire
     }
 
     @Test func theScreenSaysThatThereIsNoLeader() {
-        var figures = figures()
-        figures.update(documents(puts: 0, leader: false), at: MonotonicTime(nanoseconds: 9_000_000_000))
+        var statistics = statistics()
+        statistics.update(documents(puts: 0, leader: false), at: MonotonicTime(nanoseconds: 9_000_000_000))
         var screen = TopScreen()
-        #expect(screen.draw(figures)[0].text.hasPrefix("home  no leader"))
+        #expect(screen.draw(statistics)[0].text.hasPrefix("home  no leader"))
     }
 
     @Test(arguments: [(0.0, "0"), (3.46, "3.5"), (999.4, "999"), (999.9, "1.0k"), (12_345, "12k"), (3_400_000, "3.4M")])

@@ -2,7 +2,7 @@ import NodeCore
 import Testing
 import Wire
 
-@testable import Node
+@testable import NodeFiles
 
 @Suite struct AgentLogTests {
     @Test func aLineHasTheSamePartsInBothForms() throws {

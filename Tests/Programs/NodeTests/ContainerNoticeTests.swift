@@ -3,6 +3,7 @@ import Model
 import Testing
 
 @testable import Node
+@testable import NodePods
 
 @Suite struct ContainerNoticeTests {
     private var notices = ContainerNotices()

@@ -2,6 +2,7 @@ import Model
 import Testing
 
 @testable import Node
+@testable import NodePods
 
 @Suite struct ContainerUpdateTests {
     private func pod(app: String = "1", sidecar: [String] = ["coterie", "sidecar", "logs"]) -> PodSpec {

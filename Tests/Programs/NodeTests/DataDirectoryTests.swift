@@ -3,7 +3,7 @@ import Glibc
 import Model
 import Testing
 
-@testable import Node
+@testable import NodeFiles
 
 @Suite struct DataDirectoryTests {
     @Test func aDirectoryThatOthersCanWriteToIsRefused() throws {

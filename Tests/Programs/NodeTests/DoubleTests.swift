@@ -12,19 +12,19 @@ import Wire
 @Suite struct DoubleTests {
     private static let id = NodeID(high: 3, low: 4)
 
-    private func withDoor(_ body: @escaping @Sendable (EventLoop, Door) async throws -> Void) throws {
+    private func withListener(_ body: @escaping @Sendable (EventLoop, TestServer) async throws -> Void) throws {
         try onLoop { loop in
-            let door = try Door(loop)
-            defer { door.stop() }
-            try await body(loop, door)
+            let testServer = try TestServer(loop)
+            defer { testServer.stop() }
+            try await body(loop, testServer)
         }
     }
 
     @Test func aCopyIsRefusedWhileTheOriginalRuns() throws {
-        try withDoor { loop, door in
-            let original = door.process(DoubleTests.id, run: 1, name: "n1", port: 11)
+        try withListener { loop, testServer in
+            let original = testServer.process(DoubleTests.id, run: 1, name: "n1", port: 11)
             await original.untilHeard(loop)
-            let copy = door.process(DoubleTests.id, run: 2, name: "n1", port: 12)
+            let copy = testServer.process(DoubleTests.id, run: 2, name: "n1", port: 12)
             await until(loop, "the copy is not refused") {
                 copy.send()
                 return !copy.refusals.isEmpty
@@ -32,17 +32,17 @@ import Wire
             let refusal = copy.refusals[0]
             #expect(refusal.code == .conflict && refusal.message.contains("n1 already runs at 127.0.0.1:11"))
             #expect(refusal.hint?.contains("empty data directory") == true)
-            #expect(!door.heard.contains(2))
-            door.heard = []
+            #expect(!testServer.heard.contains(2))
+            testServer.heard = []
             await original.untilHeard(loop)
             #expect(original.refusals.isEmpty)
         }
     }
 
     @Test func anotherNodeOfTheSameNameIsRefused() throws {
-        try withDoor { loop, door in
-            await door.process(DoubleTests.id, run: 1, name: "n1", port: 11).untilHeard(loop)
-            let second = door.process(NodeID(high: 5, low: 6), run: 2, name: "n1", port: 12)
+        try withListener { loop, testServer in
+            await testServer.process(DoubleTests.id, run: 1, name: "n1", port: 11).untilHeard(loop)
+            let second = testServer.process(NodeID(high: 5, low: 6), run: 2, name: "n1", port: 12)
             await until(loop, "the second one is not refused") {
                 second.send()
                 return !second.refusals.isEmpty
@@ -50,10 +50,10 @@ import Wire
             #expect(second.refusals[0].message == "another node at 127.0.0.1:11 is already called n1")
             #expect(second.refusals[0].hint?.contains("--name") == true)
             // The same for the name of the node that is asked, once it belongs to a cluster.
-            let third = door.process(NodeID(high: 7, low: 8), run: 3, name: "door", port: 13)
+            let third = testServer.process(NodeID(high: 7, low: 8), run: 3, name: "door", port: 13)
             await third.untilHeard(loop)
-            door.peers.isMember = { true }
-            let fourth = door.process(NodeID(high: 9, low: 8), run: 4, name: "door", port: 14)
+            testServer.peers.isMember = { true }
+            let fourth = testServer.process(NodeID(high: 9, low: 8), run: 4, name: "door", port: 14)
             await until(loop, "the fourth one is not refused") {
                 fourth.send()
                 return !fourth.refusals.isEmpty
@@ -63,12 +63,12 @@ import Wire
 
     /// The streams of a process end with it, so that nobody waits for it.
     @Test func aRestartedNodeIsHeardAtOnce() throws {
-        try withDoor { loop, door in
+        try withListener { loop, testServer in
             for run in 1...UInt64(5) {
-                let process = door.process(DoubleTests.id, run: run, name: "n1", port: UInt16(run))
+                let process = testServer.process(DoubleTests.id, run: run, name: "n1", port: UInt16(run))
                 let start = loop.now
                 await process.untilHeard(loop)
-                #expect(loop.now - start < PresenceQuestions.patience)
+                #expect(loop.now - start < PresenceRequests.timeout)
                 #expect(process.refusals.isEmpty)
                 process.peers.stop()
             }
@@ -77,10 +77,10 @@ import Wire
 
     /// A host that lost its power leaves its streams open. TCP would notice it after seconds.
     @Test func aSilentProcessGivesWay() throws {
-        try withDoor { loop, door in
-            let silent = try await door.silentStream(loop, DoubleTests.id, run: 1)
+        try withListener { loop, testServer in
+            let silent = try await testServer.silentStream(loop, DoubleTests.id, run: 1)
             defer { silent.close() }
-            let next = door.process(DoubleTests.id, run: 2, name: "n1", port: 12)
+            let next = testServer.process(DoubleTests.id, run: 2, name: "n1", port: 12)
             await next.untilHeard(loop)
             #expect(next.refusals.isEmpty)
         }
@@ -88,7 +88,7 @@ import Wire
 }
 
 /// A node's stream port, and processes that dial it.
-private final class Door {
+private final class TestServer {
     let peers: PeerNetwork
     /// The runs whose frames have arrived.
     var heard: Set<UInt8> = []
@@ -105,10 +105,11 @@ private final class Door {
         key = try ClusterKey.random()
         let own = ProcessIdentity(run: RunID(rawValue: 100), name: "door", address: .loopback(port: 1))
         peers = PeerNetwork(
-            loop: loop, keys: [key], hello: Hello(role: .node(Door.id, incarnation: 1, cluster: "c"), process: own))
+            loop: loop, keys: [key],
+            hello: Hello(role: .node(TestServer.id, incarnation: 1, cluster: "c"), process: own))
         server = ClientServer(
             loop: loop, key: key,
-            welcome: Welcome(agreedProtocol: Hello.maximumProtocol, node: Door.id, name: "door", process: own),
+            welcome: Welcome(agreedProtocol: Hello.maximumProtocol, node: TestServer.id, name: "door", process: own),
             clusterName: "c", peers: peers)
         listener = try Listener(loop: loop, bind: .loopback(port: 0))
         address = try #require(listener.localAddress)
@@ -119,7 +120,7 @@ private final class Door {
     func process(_ id: NodeID, run: UInt64, name: String, port: UInt16) -> Process {
         let own = ProcessIdentity(run: RunID(rawValue: run), name: name, address: .loopback(port: port))
         let hello = Hello(role: .node(id, incarnation: 1, cluster: "c"), process: own)
-        let process = Process(PeerNetwork(loop: loop, keys: [key], hello: hello), run: UInt8(run), door: self)
+        let process = Process(PeerNetwork(loop: loop, keys: [key], hello: hello), run: UInt8(run), testServer: self)
         processes.append(process)
         return process
     }
@@ -157,23 +158,24 @@ private final class Process {
     let peers: PeerNetwork
     private(set) var refusals: [CoterieError] = []
     private let run: UInt8
-    private unowned let door: Door
+    private unowned let testServer: TestServer
 
-    init(_ peers: PeerNetwork, run: UInt8, door: Door) {
+    init(_ peers: PeerNetwork, run: UInt8, testServer: TestServer) {
         self.peers = peers
         self.run = run
-        self.door = door
+        self.testServer = testServer
         peers.onDouble = { [weak self] reason, _ in self?.refusals.append(reason) }
     }
 
     func send() {
-        peers.send(Frame(kind: FrameKind.raft.rawValue, channel: 0, payload: [run]), to: Door.id, at: door.address)
+        peers.send(
+            Frame(kind: FrameKind.raft.rawValue, channel: 0, payload: [run]), to: TestServer.id, at: testServer.address)
     }
 
     func untilHeard(_ loop: EventLoop) async {
         await until(loop, "process \(run) is not heard") {
             send()
-            return door.heard.contains(run)
+            return testServer.heard.contains(run)
         }
     }
 }

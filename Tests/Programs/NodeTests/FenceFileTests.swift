@@ -2,7 +2,7 @@ import NodeCore
 import Testing
 import Transport
 
-@testable import Node
+@testable import NodeFiles
 
 @Suite struct FenceFileTests {
     @Test func aFenceIsReadAsWrittenAndHoldsWhenItIsDamaged() throws {

@@ -3,7 +3,7 @@ import Model
 import ScatterJobs
 import Testing
 
-@testable import Node
+@testable import JobStores
 
 @Suite struct FileCachePlanTests {
     private let mebibyte = 1 << 20

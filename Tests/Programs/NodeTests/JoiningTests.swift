@@ -7,6 +7,7 @@ import Security
 import Testing
 
 @testable import Node
+@testable import NodeFiles
 
 @Suite struct JoiningTests {
     private func token() throws -> AccessToken {
@@ -37,11 +38,11 @@ import Testing
 
     @Test func aProofFitsOneCredentialAndOneKey() throws {
         let (key, other) = (try ClusterKey.random(), try ClusterKey.random())
-        let proof = hexadecimal(try TokenDesk.proof(of: CredentialID(1), key: key))
-        #expect(TokenDesk.isProof(proof, of: CredentialID(1), keys: [other, key]))
-        #expect(!TokenDesk.isProof(proof, of: CredentialID(2), keys: [key]))
-        #expect(!TokenDesk.isProof(proof, of: CredentialID(1), keys: [other]))
-        #expect(!TokenDesk.isProof("", of: CredentialID(1), keys: [key]))
+        let proof = hexadecimal(try TokenRequests.proof(of: CredentialID(1), key: key))
+        #expect(TokenRequests.isProof(proof, of: CredentialID(1), keys: [other, key]))
+        #expect(!TokenRequests.isProof(proof, of: CredentialID(2), keys: [key]))
+        #expect(!TokenRequests.isProof(proof, of: CredentialID(1), keys: [other]))
+        #expect(!TokenRequests.isProof("", of: CredentialID(1), keys: [key]))
     }
 
     @Test func peersAreRememberedForOneNodeAndOneHistory() throws {

@@ -8,6 +8,7 @@ import Testing
 import Transport
 
 @testable import Node
+@testable import NodeFiles
 
 /// A data directory, and the register of its cluster.
 private final class Home {
@@ -24,8 +25,8 @@ private final class Home {
     }
 
     /// Replaces the cluster's key as `coterie key rotate` does.
-    func rotate(_ keeper: KeyKeeper) throws {
-        let replacement = try keeper.replacement(["graceMilliseconds": 60_000], machine.keys, seconds: 1_000)
+    func rotate(_ controller: KeyController) throws {
+        let replacement = try controller.replacement(["graceMilliseconds": 60_000], machine.keys, seconds: 1_000)
         #expect(machine.apply(.replaceKey(replacement), now: 0) == .done)
     }
 
@@ -42,21 +43,21 @@ private final class Home {
             let first = try ClusterKey.random()
             let file = try home.file("cluster.key", first)
             let directory = try home.directory()
-            let keeper = KeyKeeper(
+            let controller = KeyController(
                 loop: loop, directory: directory.path, keys: try directory.keys(importing: file, mayCreate: false))
             var told: [Keyring] = []
-            keeper.onChange = { told.append($0) }
-            try home.rotate(keeper)
-            #expect(keeper.keyring.newest == first, "a key is in use before the log has it")
-            keeper.follow(home.machine.keys)
-            let second = keeper.keyring.newest
-            #expect(told.count == 1 && second != first && keeper.keyring.older == [first])
+            controller.onChange = { told.append($0) }
+            try home.rotate(controller)
+            #expect(controller.keyring.newest == first, "a key is in use before the log has it")
+            controller.follow(home.machine.keys)
+            let second = controller.keyring.newest
+            #expect(told.count == 1 && second != first && controller.keyring.older == [first])
             await until(loop, "the new key does not come to the disk") {
                 (try? KeyFile.read(directory.keyPath)) == second
             }
             home.machine.expire(now: 60_000)
-            keeper.follow(home.machine.keys)
-            #expect(keeper.keyring.keys == [second])
+            controller.follow(home.machine.keys)
+            #expect(controller.keyring.keys == [second])
             await until(loop, "the old key stays on the disk") {
                 let bytes = (try? readFile(directory.keyringPath, limit: 65_536)) ?? []
                 return NodeKeys(decoding: bytes)?.keyring.keys == [second]
@@ -76,22 +77,22 @@ private final class Home {
             let home = Home()
             let directory = try home.directory()
             let kept = try directory.keys(importing: nil, mayCreate: true)
-            let keeper = KeyKeeper(loop: loop, directory: directory.path, keys: kept)
-            try home.rotate(keeper)
-            keeper.follow(home.machine.keys)
+            let controller = KeyController(loop: loop, directory: directory.path, keys: kept)
+            try home.rotate(controller)
+            controller.follow(home.machine.keys)
             await until(loop, "nothing is written") {
-                (try? KeyFile.read(directory.keyPath)) == keeper.keyring.newest
+                (try? KeyFile.read(directory.keyPath)) == controller.keyring.newest
             }
             try KeyFile.write(kept.keyring.newest, to: directory.keyPath)
-            #expect(try directory.keys(importing: nil, mayCreate: false).keyring.keys == keeper.keyring.keys)
-            #expect(try KeyFile.read(directory.keyPath) == keeper.keyring.newest)
+            #expect(try directory.keys(importing: nil, mayCreate: false).keyring.keys == controller.keyring.keys)
+            #expect(try KeyFile.read(directory.keyPath) == controller.keyring.newest)
             // If the second file is damaged, the node has the newest key, and learns the others again.
             try writeFileDurably(directory.keyringPath, [1, 2, 3], mode: 0o600)
-            let bare = KeyKeeper(
+            let bare = KeyController(
                 loop: loop, directory: directory.path, keys: try directory.keys(importing: nil, mayCreate: false))
             #expect(bare.keyring.older.isEmpty)
             bare.follow(home.machine.keys)
-            #expect(bare.keyring.bytes == keeper.keyring.bytes)
+            #expect(bare.keyring.bytes == controller.keyring.bytes)
         }
     }
 
@@ -100,8 +101,8 @@ private final class Home {
             let home = Home()
             let directory = try home.directory()
             let kept = try directory.keys(importing: nil, mayCreate: true)
-            let away = KeyKeeper(loop: loop, directory: directory.path, keys: kept)
-            let running = KeyKeeper(loop: loop, directory: home.scratch.path, keys: kept)
+            let away = KeyController(loop: loop, directory: directory.path, keys: kept)
+            let running = KeyController(loop: loop, directory: home.scratch.path, keys: kept)
             try home.rotate(running)
             running.follow(home.machine.keys)
             home.machine.expire(now: 60_000)
@@ -111,7 +112,7 @@ private final class Home {
             away.follow(home.machine.keys)
             #expect(log.count == 1 && log.first?.contains(running.keyring.newest.name) == true, "\(log)")
             try KeyFile.write(running.keyring.newest, to: directory.keyPath)
-            let back = KeyKeeper(
+            let back = KeyController(
                 loop: loop, directory: directory.path, keys: try directory.keys(importing: nil, mayCreate: false))
             #expect(back.keyring.keys == [running.keyring.newest])
             back.follow(home.machine.keys)

@@ -2,7 +2,7 @@ import Glibc
 import Model
 import Testing
 
-@testable import Node
+@testable import NodeFiles
 
 /// Pods of an agent that is not root run under its own uid: nothing but a mask keeps keys from them.
 @Suite struct PodSecretsTests {

@@ -32,7 +32,9 @@ private final class Port {
         address = try #require(listener.localAddress)
         server.serve(listener, onlyFor: nil)
         server.onInput = { [weak self] input in self?.take(input) }
-        server.answer = { [weak self] query, figures, _ in self?.machine.answer(query, node: figures) ?? .unavailable }
+        server.answer = { [weak self] query, statistics, _ in
+            self?.machine.answer(query, node: statistics) ?? .unavailable
+        }
     }
 
     private func take(_ input: NodeInput) {

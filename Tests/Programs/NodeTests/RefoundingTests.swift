@@ -8,6 +8,7 @@ import Testing
 import Transport
 
 @testable import Node
+@testable import NodeFiles
 
 /// A new history in a data directory, and what a crash leaves of it.
 @Suite struct RefoundingTests {

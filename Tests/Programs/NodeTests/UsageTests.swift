@@ -5,6 +5,7 @@ import Testing
 import Wire
 
 @testable import Node
+@testable import NodePods
 
 struct UsageTests {
     /// The notices after each reading, ten seconds apart, with these shares of throttled time.
@@ -51,7 +52,7 @@ struct UsageTests {
         var (history, now) = (UsageHistory(), MonotonicTime.zero)
         for step in 0..<1_000 {
             now = now + UsageHistory.interval
-            var tube = TubeFigures()
+            var tube = TubeStatistics()
             tube.ready = UInt64(step)
             history.add(cpu: 1, memoryBytes: nil, at: now)
             history.add(named: [("mail", tube), ("other-\(step)", tube)], others: tube, at: now)

@@ -152,10 +152,10 @@ private final class RealConnection {
             case .expect(let who, let reply):
                 var got = Transcript.comparable(try connection(who).reply())
                 // On a busy machine the server's clock strikes late: what has changed by itself is asked for again.
-                let question = sent[who] ?? []
-                for _ in 0..<100 where got != reply && question.starts(with: "stats".utf8) {
+                let request = sent[who] ?? []
+                for _ in 0..<100 where got != reply && request.starts(with: "stats".utf8) {
                     usleep(50_000)
-                    try connection(who).send(question)
+                    try connection(who).send(request)
                     got = Transcript.comparable(try connection(who).reply())
                 }
                 if got != reply { differences.append("\(place): \(got) instead of \(reply)") }

@@ -10,7 +10,7 @@ import Testing
 
     @Test func onlyTheLeaderMeasuresHowLongJobsWaitedForTheirFirstWorker() throws {
         var (leader, follower) = (QueueMachine(), QueueMachine())
-        leader.measures.isOn = true
+        leader.metrics.isOn = true
         let commands: [(QueueCommand, UInt64)] = [
             (put(1, "t"), 1_000), (put(1, "t", delay: 5_000), 1_000),
             (.reserve(tubes: ["t"], holder: 0, count: 1), 1_700),
@@ -22,16 +22,16 @@ import Testing
             _ = leader.apply(command, index: UInt64(index + 1), now: time)
             _ = follower.apply(command, index: UInt64(index + 1), now: time)
         }
-        #expect(leader.measures.reservations == 4)
-        #expect(leader.measures.waits.total == 2 && leader.measures.waits.sum == .milliseconds(703))
-        #expect(follower.measures == ReservationMeasures())
+        #expect(leader.metrics.reservations == 4)
+        #expect(leader.metrics.waits.total == 2 && leader.metrics.waits.sum == .milliseconds(703))
+        #expect(follower.metrics == ReservationMetrics())
     }
 
     @Test func countersOfNamedTubesAndOfTheOthersNeverFall() {
         var queues = QueueMachine()
         var tubes = NamedTubes()
         var generator = SeededGenerator(seed: 5)
-        var last: [String: TubeFigures] = [:]
+        var last: [String: TubeStatistics] = [:]
         var index: UInt64 = 0
         for round in 0..<300 {
             // Other tubes become busy as time goes on.
@@ -46,14 +46,15 @@ import Testing
             index += 1
             _ = queues.apply(command, index: index, now: UInt64(round))
             guard round % 4 == 0 else { continue }
-            let (named, others) = tubes.figures(of: queues, now: UInt64(round))
+            let (named, others) = tubes.statistics(of: queues, now: UInt64(round))
             #expect(named.count <= NamedTubes.limit)
-            for (name, figures) in named + [("", others)] {
+            for (name, statistics) in named + [("", others)] {
                 if let before = last[name] {
                     #expect(
-                        figures.puts >= before.puts && figures.deletes >= before.deletes, "\(name) in round \(round)")
+                        statistics.puts >= before.puts && statistics.deletes >= before.deletes,
+                        "\(name) in round \(round)")
                 }
-                last[name] = figures
+                last[name] = statistics
             }
             let ready = named.reduce(others.ready) { $0 + $1.1.ready }
             #expect(ready == queues.totals.ready)
@@ -65,9 +66,9 @@ import Testing
         var (queues, tubes) = (QueueMachine(), NamedTubes())
         _ = queues.apply(put(2, "t"), index: 1, now: 1_000)
         _ = queues.apply(put(1, "later", delay: 9_000), index: 2, now: 1_000)
-        let (named, others) = tubes.figures(of: queues, now: 4_500)
+        let (named, others) = tubes.statistics(of: queues, now: 4_500)
         #expect(named.map(\.0) == ["later", "t"])
         #expect(named.map(\.1.nextJobAge) == [nil, .milliseconds(3_500)])
-        #expect(others == TubeFigures())
+        #expect(others == TubeStatistics())
     }
 }

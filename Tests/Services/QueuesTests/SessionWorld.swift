@@ -114,13 +114,13 @@ struct SessionWorld {
                 }
                 serveWaiters()
             case .query(let id, let query):
-                var figures = NodeFigures()
+                var statistics = NodeStatistics()
                 for (other, session) in sessions where !closed.contains(other) {
-                    figures.replace(nil, by: session.use)
+                    statistics.replace(nil, by: session.use)
                 }
                 if let taken = sessions[name]?.takeCounts() { counts += taken }
-                figures.commands = counts
-                complete(name, id, machine.answer(query, node: figures, now: logTime))
+                statistics.commands = counts
+                complete(name, id, machine.answer(query, node: statistics, now: logTime))
             case .cancel(let id):
                 if let waiter = waiters.first(where: { $0.name == name && $0.id == id }) { complete(waiter) }
             case .close:

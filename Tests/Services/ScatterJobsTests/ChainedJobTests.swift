@@ -59,6 +59,39 @@ private struct Jobs {
         #expect(send(id, .feed(feed)) == .done)
     }
 
+    /// A job with the options `each` and `after`, and all that its client sends.
+    @discardableResult
+    mutating func submit(_ id: String, each: [String], after: [String] = []) -> SchedulingResult {
+        var spec = ScatterGatherSpec(name: id, leaf: "true", sharder: each.isEmpty ? .index(1) : .arguments)
+        (spec.eachJobs, spec.afterJobs, spec.shardsAreFiles) = (each, after, !each.isEmpty)
+        var seed = ScatterJob(id: id, spec: spec)
+        seed.key = serial + 1
+        seed.rootPod = PodSpec(
+            name: "root", containers: [ContainerSpec(name: "root", image: "i")], restartPolicy: .never)
+        let sources = each.map { JobSource(id: $0, key: self[$0].key) }
+        (seed.chain.isEach, seed.chain.input, seed.chain.joined) = (
+            !each.isEmpty, sources.first, Array(sources.dropFirst())
+        )
+        seed.chain.after = after.map { JobSource(id: $0, key: self[$0].key) }
+        #expect(ScatterJobCommand(id, key: 0, .create(seed)).neededLevel == 5)
+        let result = send(id, .create(seed))
+        var feed = ScatterJobCommand.Feed()
+        (feed.opens, feed.isLast) = (true, true)
+        send(id, .feed(feed))
+        return result
+    }
+
+    /// As the root: borrows the blobs, and ends the input with one shard.
+    mutating func refer(_ id: String, to blobs: [Blob]) {
+        send(id, .claim)
+        var (feed, segment) = (ScatterJobCommand.Feed(), InputSegment())
+        (feed.epoch, feed.borrowed) = (self[id].epoch, blobs)
+        #expect(send(id, .feed(feed)) == .done)
+        (segment.blob, segment.endShard, segment.homes) = (blob(), 1, [ShardHome(node: node(1), shards: ShardSet([0]))])
+        (feed.borrowed, feed.segments, feed.opens, feed.isLast) = ([], [segment], true, true)
+        #expect(send(id, .feed(feed)) == .done)
+    }
+
     mutating func commit(_ id: String, done: [Int], referring referred: [Blob] = []) {
         var (commit, batch) = (ScatterJobCommand.Commit(), ResultBatch())
         (batch.blobs, batch.done, batch.resolvedBytes) = ([blob()], ShardSet(done), referred.isEmpty ? 0 : 500)
@@ -109,6 +142,65 @@ private struct Jobs {
         jobs.send("b", .claim)
         #expect(jobs.feedAsRoot("b", isLast: true, epoch: 1).error?.code == .conflict)
         #expect(jobs.feedAsRoot("b", isLast: true) == .done && jobs.machine.job(withKey: key) == nil)
+    }
+
+    @Test func borrowedBlobsStayUntilNoShardCanRun() throws {
+        var jobs = Jobs()
+        jobs.submit("a")
+        jobs.submit("b", each: ["a"])
+        jobs.succeed("a")
+        jobs.refer("b", to: jobs["a"].outputBlobs)
+        let document = ScatterJobUpdate(of: jobs["b"], segments: 0, batches: 0, now: 0).document(withCauses: true)
+        var follower = ScatterJob.absent
+        try #require(ScatterJobUpdate(document: document)).apply(to: &follower)
+        #expect(follower.chain == jobs["b"].chain && follower.input == jobs["b"].input && follower.hasReferenceShards)
+        jobs.order(.forgetGather(id: "a"))
+        jobs.order(.cancelGather(id: "b"))
+        jobs.reclaim()
+        #expect(jobs.machine.jobs.count == 1 && jobs["b"].borrowed.map(\.isReleased) == [false])
+        #expect(DepartingData(of: node(1), jobs: jobs.machine, homes: [node(2)], members: 2).soleBytes == 200)
+        #expect(jobs.retry("b") == .done)
+        jobs.send("b", .claim)
+        jobs.commit("b", done: [0])
+        jobs.send("b", .finish(epoch: jobs["b"].epoch, JobEnd(.succeeded)))
+        jobs.reclaim()
+        #expect(jobs["b"].borrowed.map(\.isReleased) == [true] && !jobs["b"].hasLostRows)
+    }
+
+    /// The shard's result comes from the cache, and is in the very blob that is also its input.
+    @Test func aBlobInTwoRolesStaysForTheLonger() {
+        var jobs = Jobs()
+        jobs.submit("a")
+        jobs.submit("b", each: ["a"])
+        jobs.succeed("a")
+        jobs.refer("b", to: jobs["a"].outputBlobs)
+        jobs.commit("b", done: [0], referring: jobs["a"].outputBlobs)
+        jobs.send("b", .finish(epoch: 1, JobEnd(.succeeded)))
+        jobs.reclaim()
+        #expect(jobs["a"].hasReleasedResults && jobs["b"].referred.map(\.isReleased) == [false])
+    }
+
+    @Test func onlyShardsOfOneOriginJoin() {
+        var jobs = Jobs()
+        for id in ["a", "other"] { jobs.submit(id) }
+        jobs.submit("b", each: ["a"])
+        jobs.submit("c", each: ["b"])
+        jobs.submit("cut", from: "a")
+        #expect(jobs.submit("d", each: ["c", "a", "b"]).error == nil)
+        for id in ["other", "cut"] { #expect(jobs.submit("e", each: ["b", id]).error?.code == .badInput) }
+    }
+
+    @Test func aJobThatOnlyWaitsKeepsNoResults() {
+        var jobs = Jobs()
+        for id in ["a", "b"] { jobs.submit(id) }
+        jobs.submit("c", each: [], after: ["a", "b"])
+        jobs.succeed("a")
+        jobs.reclaim()
+        #expect(jobs["a"].hasReleasedResults)
+        jobs.order(.forgetGather(id: "a"))
+        #expect(jobs.send("c", .claim).error?.code == .conflict)
+        jobs.succeed("b")
+        #expect(jobs.send("c", .claim).error == nil && jobs.machine.jobs.map(\.id) == ["b", "c"])
     }
 
     @Test func noJobReadsTwoRunsOfItsSource() {

@@ -7,7 +7,7 @@ import Testing
 @Suite struct LeafAllotmentTests {
     @Test(arguments: [true, false]) func leavesFollowTheBacklog(sharesSlots: Bool) {
         var world = LeafWorld(cores: 64)
-        world.submit("j", shards: nil) { ($0.sharesSlots, $0.parallel) = (sharesSlots, 64) }
+        world.submit("j", shards: nil) { ($0.sharesSlots, $0.parallel, $0.setup) = (sharesSlots, 64, "true") }
         world.turn()
         #expect(world.scheduling.podCount == 2, "the first leaf is created with the root")
         world.feed("j", upTo: 1)

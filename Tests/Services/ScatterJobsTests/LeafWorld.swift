@@ -26,6 +26,7 @@ struct LeafWorld {
 
     var census: LeafCensus { LeafCensus(machine, scheduling, nodes: nodes) }
     func waits(_ id: String) -> String { census.waits(of: id, now: now).joined(separator: "; ") }
+    var nextDeadline: MonotonicTime? { plan.nextDeadline }
     func isOutgrown(_ id: String) -> Bool { machine[id].map(plan.isOutgrown) ?? false }
 
     /// The nodes of the job's running leaves.
@@ -53,6 +54,7 @@ struct LeafWorld {
         var container = ContainerSpec(name: "main", image: "i")
         seed.rootPod = PodSpec(name: "root", containers: [container], restartPolicy: .never)
         if gibibytes > 0 { container.resources.memoryBytes = gibibytes << 30 }
+        container.resources.gpus = spec.resources.gpus
         seed.leafPod = PodSpec(name: "leaf", containers: [container], restartPolicy: .onFailure)
         (seed.key, seed.owner) = (index + 1, owner)
         send(id, .create(seed))
@@ -97,8 +99,8 @@ struct LeafWorld {
 
     /// One turn of the leader and the nodes. Returns whether anything changed.
     @discardableResult
-    mutating func turn(dismisses: Bool = true) -> Bool {
-        now += 250
+    mutating func turn(dismisses: Bool = true, after milliseconds: UInt64 = 250) -> Bool {
+        now += milliseconds
         let (before, time) = (scheduling.pods, MonotonicTime.zero + .milliseconds(Int64(now)))
         let steps = plan.steps(machine, scheduling, nodes: { [nodes] in nodes }, now: time)
         let pending = scheduling.unboundPods.filter { !plan.heldBack.contains($0.name) }
@@ -141,9 +143,9 @@ struct LeafWorld {
         }
     }
 
-    /// Turns until nothing changes, which must happen.
+    /// Turns until nothing changes and the leader waits for nothing, which must happen.
     mutating func settle(dismisses: Bool = true, _ place: SourceLocation = #_sourceLocation) {
-        for _ in 0..<30 where !turn(dismisses: dismisses) { return }
+        for _ in 0..<30 where !turn(dismisses: dismisses) && plan.nextDeadline == nil { return }
         Issue.record("the plan does not settle", sourceLocation: place)
     }
 }

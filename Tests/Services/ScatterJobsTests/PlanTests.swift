@@ -63,7 +63,7 @@ import Testing
     }
 
     @Test func aJobGetsALeafForEachCoreAlsoOfANewNode() {
-        let bench = JobBench(.index(100)) { $0.spec.sharesSlots = true }
+        let bench = JobBench(.index(1_000)) { $0.spec.sharesSlots = true }
         var scheduling = SchedulingMachine()
         settle(bench, &scheduling, nodes(["a", "a", "b"], cores: 4))
         #expect(

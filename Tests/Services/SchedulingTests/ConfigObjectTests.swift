@@ -23,18 +23,18 @@ import Wire
         return spec
     }
 
-    private func seed(_ name: String, _ template: PodSpec) -> WorkloadSeed {
-        WorkloadSeed(id: WorkloadID(kind: "Deployment", name: name), replicas: 1, template: template)
+    private func definition(_ name: String, _ template: PodSpec) -> WorkloadDefinition {
+        WorkloadDefinition(id: WorkloadID(kind: "Deployment", name: name), replicas: 1, template: template)
     }
 
     private func template(of name: String, in world: Fixture) -> PodSpec? {
-        world.machine.workload(WorkloadID(kind: "Deployment", name: name))?.seed.template
+        world.machine.workload(WorkloadID(kind: "Deployment", name: name))?.definition.template
     }
 
     @Test func templatesGetTheNewValuesAndPodsWithoutAWorkloadKeepTheirs() {
         var world = Fixture()
-        world.apply(.workload(.apply(seed("web", template(color: "green")))))
-        world.apply(.workload(.apply(seed("other", Fixture.spec("")))))
+        world.apply(.workload(.apply(definition("web", template(color: "green")))))
+        world.apply(.workload(.apply(definition("other", Fixture.spec("")))))
         world.apply(.applyPods([template("single", color: "green")], owner: nil))
         let first = object(settings, ["color": "green"])
         // What the template has already changes nothing.
@@ -66,7 +66,7 @@ import Wire
         var spec = Fixture.spec("")
         let old = SealedSecret.text([1, 2, 3])
         spec.containers[0].environment = [EnvironmentVariable(name: "PW", value: .key("pw", password, value: old))]
-        world.apply(.workload(.apply(seed("web", spec))))
+        world.apply(.workload(.apply(definition("web", spec))))
         world.apply(.applyConfig(ConfigObject(password, ["pw": SealedSecret.file([4, 5, 6])]), seconds: 0))
         let value = template(of: "web", in: world)?.containers[0].environment.first?.value
         #expect(value == .key("pw", password, value: SealedSecret.text([4, 5, 6])))
@@ -80,7 +80,7 @@ import Wire
 
     @Test func anObjectThatDoesNotFitIntoItsTemplatesIsRefusedAsAWhole() {
         var world = Fixture()
-        for name in ["a", "b"] { world.apply(.workload(.apply(seed(name, template(color: "green"))))) }
+        for name in ["a", "b"] { world.apply(.workload(.apply(definition(name, template(color: "green"))))) }
         world.apply(.applyConfig(object(settings, ["color": "green"]), seconds: 0))
         let before = Fixture.encoded(world.machine)
         let large = ConfigObject(settings, ["color": Array(repeating: 65, count: PodLimits.specBytes)])
@@ -89,17 +89,17 @@ import Wire
         #expect(Fixture.encoded(world.machine) == before)
     }
 
-    private func withPassword(_ value: String, image: String) -> WorkloadSeed {
+    private func withPassword(_ value: String, image: String) -> WorkloadDefinition {
         var spec = Fixture.spec("", image: image)
         spec.containers[0].environment = [EnvironmentVariable(name: "PW", value: .key("pw", password, value: value))]
-        return seed("web", spec)
+        return definition("web", spec)
     }
 
     /// The history is from level 1, where a changed Secret made a revision. Logs of that level must replay as they did.
     @Test(arguments: [1, 2]) func aRollbackTakesThePresentSecretFromLevel2On(level: Int) {
         var world = Fixture(level: 1)
         let (first, second) = (withPassword("old", image: "v1"), withPassword("old", image: "v2"))
-        for seed in [first, second] { world.apply(.workload(.apply(seed))) }
+        for definition in [first, second] { world.apply(.workload(.apply(definition))) }
         let secret = SchedulingCommand.applyConfig(object(password, ["pw": "new"]), seconds: 0)
         world.apply(secret)
         world.level = level
@@ -114,7 +114,7 @@ import Wire
         var world = Fixture()
         let first = withPassword("revoked", image: "v1")
         world.apply(.workload(.apply(first)))
-        world.apply(.workload(.apply(seed("web", Fixture.spec("")))))
+        world.apply(.workload(.apply(definition("web", Fixture.spec("")))))
         #expect(world.apply(.workload(.undo(first.id))).error?.code == .conflict)
         #expect(world.apply(.workload(.revert(first.id, earlier: 0, generation: 2))).error?.code == .conflict)
     }
@@ -134,7 +134,7 @@ import Wire
 
     @Test func deletingAnObjectChangesNoPod() {
         var world = Fixture()
-        world.apply(.workload(.apply(seed("web", template(color: "green")))))
+        world.apply(.workload(.apply(definition("web", template(color: "green")))))
         world.apply(.applyConfig(object(settings, ["color": "green"]), seconds: 0))
         #expect(world.apply(.deleteConfig(settings)) == .done)
         #expect(world.apply(.deleteConfig(settings)).error?.code == .notFound)

@@ -6,8 +6,8 @@ import Testing
 @Suite struct ControllerTests {
     private func fixture(_ kind: String, _ rules: WorkloadRules) -> WorkloadFixture {
         var web = WorkloadFixture()
-        web.seed.id.kind = kind
-        web.seed.rules = rules
+        web.definition.id.kind = kind
+        web.definition.rules = rules
         return web
     }
 
@@ -83,8 +83,8 @@ import Testing
 
     @Test func aDaemonSetHasAPodOnEachNodeThatFits() throws {
         var web = fixture("DaemonSet", .everyNode)
-        web.seed.maxSurge = .pods(0)
-        web.seed.maxUnavailable = .pods(1)
+        web.definition.maxSurge = .pods(0)
+        web.definition.maxUnavailable = .pods(1)
         web.nodes = [1, 2, 3]
         web.apply(1)
         web.settle()
@@ -103,7 +103,7 @@ import Testing
         web.world.apply(.nodeDown(SchedulingFixture.node(4)))
         web.settle()
         #expect(web.pods.count == 3 && web.workload?.replicas == 3)
-        #expect(web.world.apply(.workload(.scale(web.seed.id, replicas: 9))).error?.code == .badInput)
+        #expect(web.world.apply(.workload(.scale(web.definition.id, replicas: 9))).error?.code == .badInput)
     }
 
     // MARK: - Job
@@ -129,7 +129,7 @@ import Testing
     /// Whoever deletes a pod has not done its work.
     @Test func aDeletedPodOfAJobCountsNeitherWay() throws {
         var web = fixture("Job", .job(JobRules()))
-        web.seed.template.restartPolicy = .never
+        web.definition.template.restartPolicy = .never
         web.apply(1)
         web.turn()
         web.turn()
@@ -173,7 +173,7 @@ import Testing
     /// Builds without workloads unfolded Jobs in the client.
     @Test func podsThatHaveSucceededBeforeTheJobWasKnownCount() {
         var web = fixture("Job", .job(JobRules()))
-        web.world.create("web-0", owner: web.seed.id.owner)
+        web.world.create("web-0", owner: web.definition.id.owner)
         web.world.bind("web-0", to: 1)
         web.world.report("web-0", .succeeded)
         web.apply(1, image: "localhost/host")
@@ -187,7 +187,7 @@ import Testing
         edit(&rules)
         var web = fixture("CronJob", .schedule(rules))
         web.minute = 1_000 * 60 + 30
-        web.seed.seconds = web.minute * 60
+        web.definition.seconds = web.minute * 60
         return web
     }
 
@@ -219,7 +219,7 @@ import Testing
         web.minute = 1_010 * 60 + 5
         work(&web)
         #expect(jobs(web) == ["web-60240", "web-60600"])
-        #expect(web.world.apply(.deleteOwned(web.seed.id.owner)) == .done)
+        #expect(web.world.apply(.deleteOwned(web.definition.id.owner)) == .done)
         #expect(web.world.machine.workloads.isEmpty)
         #expect(web.world.machine.pods.allSatisfy { $0.deleting })
     }
@@ -292,8 +292,8 @@ import Testing
 
     @Test func workersFollowTheJobsOfTheirQueue() {
         var web = fixture("WorkQueue", .rolling)
-        web.seed.scaling = WorkerScaling(tube: "t", minimum: 1, maximum: 5, jobsPerWorker: 10)
-        web.seed.setsReplicas = false
+        web.definition.scaling = WorkerScaling(tube: "t", minimum: 1, maximum: 5, jobsPerWorker: 10)
+        web.definition.setsReplicas = false
         web.apply(1)
         web.settle()
         #expect(web.pods.count == 1)
@@ -313,7 +313,7 @@ import Testing
         #expect(web.pods.count == 3, "as many as were needed within the last minute")
         web.settle(130)
         #expect(web.pods.count == 1)
-        #expect(web.world.apply(.workload(.scale(web.seed.id, replicas: 9))).error?.code == .conflict)
+        #expect(web.world.apply(.workload(.scale(web.definition.id, replicas: 9))).error?.code == .conflict)
         #expect(web.workload?.generation == 1, "no client has changed it")
     }
 
@@ -367,11 +367,11 @@ import Testing
         var web = WorkloadFixture()
         for image in ["v1", "v2", "v3"] { web.apply(1, image: image) }
         let generation = try #require(web.workload?.generation)
-        let id = web.seed.id
+        let id = web.definition.id
         #expect(web.world.apply(.workload(.revert(id, earlier: 0, generation: 1))).error?.code == .conflict)
         #expect(web.world.apply(.workload(.revert(id, earlier: 2, generation: generation))).error?.code == .conflict)
         #expect(web.world.apply(.workload(.revert(id, earlier: 0, generation: generation))) == .done)
-        #expect(web.workload?.seed.template.containers[0].image == "v1")
+        #expect(web.workload?.definition.template.containers[0].image == "v1")
         #expect(web.workload?.earlier.map { $0.containers[0].image } == ["v2", "v3"])
         let history = web.world.machine.historyDocument(try #require(web.workload)) { $0.containers[0].image }
         #expect(history["revisions"]?.arrayValue?.map { $0["revision"]?.stringValue } == ["v1", "v3", "v2"])

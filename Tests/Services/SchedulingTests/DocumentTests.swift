@@ -45,6 +45,24 @@ import Wire
         #expect(SchedulingMachine().podDocument(record, node: names)["status"]?["podIP"] == "10.0.0.1")
     }
 
+    @Test(arguments: [("Error", "ended"), ("OOMKilled", "was killed at its memory limit")])
+    func aWaitSaysWhetherTheContainerRanOutOfMemory(reason: String, end: String) throws {
+        var fixture = Fixture()
+        fixture.create("job")
+        fixture.bind("job", to: 1)
+        let pod = try #require(fixture.pod("job"))
+        let exit = ContainerExit(code: 137, reason: reason, startedAt: 1, finishedAt: 2)
+        let container = ContainerStatus(name: "main", state: .waiting(reason: "CrashLoopBackOff"), lastExit: exit)
+        let report = PodReport(
+            name: "job", uid: pod.uid, generation: pod.generation, node: Fixture.node(1),
+            status: PodStatus(phase: .running, containers: [container]), gone: false)
+        fixture.apply(.report([report]))
+        #expect(
+            fixture.machine.waits(ofPods: ["job"]).map(\.text) == [
+                "the container main \(end) with exit code 137, and is restarted"
+            ])
+    }
+
     @Test func aCrashingContainerIsDescribedWithItsLastExit() {
         var record = PodRecord(spec: Fixture.spec("web"), uid: 42, node: Fixture.node(1))
         record.status = PodStatus(
@@ -127,7 +145,7 @@ import Wire
         for (id, sharder, total) in [("a", "index 200", 200), ("b", "shards 7", 7), ("c", "lines 5", 0)]
             as [(String, String, Int64)]
         {
-            world.apply(.createGather(GatherSeed(id: id, sharder: sharder), pods: [Fixture.spec("\(id)-root")]))
+            world.apply(.createGather(GatherDefinition(id: id, sharder: sharder), pods: [Fixture.spec("\(id)-root")]))
             func shards() throws -> JSONValue? {
                 world.machine.gatherDocument(try #require(world.machine.gather(id)))["shards"]
             }
@@ -142,7 +160,7 @@ import Wire
     @Test func aJobTellsWhyItsPodsWait() throws {
         var world = Fixture()
         let pods = ["g-root", "g-leaf-0", "g-leaf-1"]
-        world.apply(.createGather(GatherSeed(id: "g", sharder: "index 2"), pods: pods.map { Fixture.spec($0) }))
+        world.apply(.createGather(GatherDefinition(id: "g", sharder: "index 2"), pods: pods.map { Fixture.spec($0) }))
         world.bind("g-root", to: 1)
         _ = world.machine.takeChangedGathers()
         let reasons = ["0 of 1 nodes can take it", "node n1 has no tag gpu=1"]
@@ -164,7 +182,7 @@ import Wire
         var world = Fixture()
         world.apply(
             .createGather(
-                GatherSeed(id: "g", leaf: "wc", sharder: "lines 5", parallel: 3), pods: [Fixture.spec("g-root")]))
+                GatherDefinition(id: "g", leaf: "wc", sharder: "lines 5", parallel: 3), pods: [Fixture.spec("g-root")]))
         let gather = try #require(world.machine.gather("g"))
         let document = world.machine.gatherDocument(gather)
         #expect(

@@ -6,14 +6,14 @@ import Wire
 @Suite struct ElectedRolloutTests {
     private func elected(probe: String, annotation: String? = nil, isOnlyLeaderReady: Bool) -> WorkloadFixture {
         var web = WorkloadFixture()
-        web.seed.template.initContainers = [
+        web.definition.template.initContainers = [
             ContainerSpec(
                 name: "elector", image: "x",
                 command: ["coterie", "elector", "--election", "e", "--listen", "127.0.0.1:4040"],
                 restartAlways: true)
         ]
-        web.seed.template.containers[0].readinessProbe = Probe(action: .exec(["sh", "-c", probe]))
-        web.seed.template.annotations[PodSpec.readyOnlyAsLeaderAnnotation] = annotation
+        web.definition.template.containers[0].readinessProbe = Probe(action: .exec(["sh", "-c", probe]))
+        web.definition.template.annotations[PodSpec.readyOnlyAsLeaderAnnotation] = annotation
         (web.leader, web.isOnlyLeaderReady) = ("web-2", isOnlyLeaderReady)
         web.apply(3)
         web.settle()

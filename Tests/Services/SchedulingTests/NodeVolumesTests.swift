@@ -44,10 +44,10 @@ import Wire
         world.bind("db", to: 1)
         #expect(world.pod("db")?.isUnbound == true)
 
-        var impatient = world
-        #expect(impatient.apply(.giveUpAwaitedNodes) == .done)
-        impatient.bind("db", to: 1)
-        #expect(impatient.pod("db")?.node == home)
+        var hasty = world
+        #expect(hasty.apply(.giveUpAwaitedNodes) == .done)
+        hasty.bind("db", to: 1)
+        #expect(hasty.pod("db")?.node == home)
 
         let data = [VolumeID(claim: "d-db", uid: 900)]
         #expect(try [report(3, stored: data), report(3, stored: data)] == [1, nil])

@@ -352,7 +352,7 @@ import Wire
     private func started(_ world: inout Fixture, _ id: String = "g") -> SchedulingResult {
         world.apply(
             .createGather(
-                GatherSeed(id: id, leaf: "wc -l", sharder: "lines 10", parallel: 2),
+                GatherDefinition(id: id, leaf: "wc -l", sharder: "lines 10", parallel: 2),
                 pods: [Fixture.spec("\(id)-root", policy: .never), Fixture.spec("\(id)-leaf-0", policy: .never)]))
     }
 
@@ -421,8 +421,9 @@ import Wire
         world.create("g-root")
         let before = Fixture.encoded(world.machine)
         #expect(started(&world).error?.code == .conflict)
-        #expect(world.apply(.createGather(GatherSeed(id: ""), pods: [])).error?.code == .badInput)
-        #expect(world.apply(.createGather(GatherSeed(id: "x", minSuccess: .nan), pods: [])).error?.code == .badInput)
+        #expect(world.apply(.createGather(GatherDefinition(id: ""), pods: [])).error?.code == .badInput)
+        #expect(
+            world.apply(.createGather(GatherDefinition(id: "x", minSuccess: .nan), pods: [])).error?.code == .badInput)
         #expect(Fixture.encoded(world.machine) == before)
         #expect(world.apply(.updateGather(id: "g", progress: whole)) == .notFound("gather g"))
         #expect(world.apply(.cancelGather(id: "g")) == .notFound("gather g"))

@@ -56,7 +56,8 @@ import Wire
                 ])
             case 9: command = [.nodeGone(node), .nodeDown(node), .drain(node)][pick(3)]
             case 10: command = .cordon(node, generator.chance(0.3))
-            case 11: command = .createGather(GatherSeed(id: id), pods: [Fixture.spec("\(id)-root", policy: .never)])
+            case 11:
+                command = .createGather(GatherDefinition(id: id), pods: [Fixture.spec("\(id)-root", policy: .never)])
             case 12:
                 let progress = GatherProgress(total: 3, successful: pick(3), pending: pick(3))
                 command =
@@ -172,7 +173,7 @@ import Wire
         world.bind("a", to: 1)
         world.report("a", .running)
         let gather = SchedulingCommand.createGather(
-            GatherSeed(id: "g", merge: "cat", options: ["a": "b"]), pods: [Fixture.spec("g-root")])
+            GatherDefinition(id: "g", merge: "cat", options: ["a": "b"]), pods: [Fixture.spec("g-root")])
         world.apply(gather)
         world.apply(.cordon(Fixture.node(3), true))
         world.apply(.explain([PodExplanation(name: "g-root", uid: 5, reasons: ["r"])]))

@@ -8,9 +8,9 @@ struct WorkloadFixture {
     static let id = WorkloadID(kind: "Deployment", name: "web")
 
     /// What ``apply(_:image:)`` sends, apart from the number and the image.
-    var seed = WorkloadFixture.seed(0)
+    var definition = WorkloadFixture.definition(0)
     var world = SchedulingFixture()
-    var keeper = WorkloadKeeper()
+    var controller = WorkloadController()
     /// The numbers of the cluster's nodes. A pod that may run anywhere runs on the first.
     var nodes: [UInt64] = [1]
     var minute: UInt64 = 0
@@ -27,19 +27,19 @@ struct WorkloadFixture {
     /// The node that takes pods.
     var home: UInt64 = 1
 
-    static func seed(_ replicas: Int, image: String = "v1") -> WorkloadSeed {
-        WorkloadSeed(id: id, replicas: replicas, template: SchedulingFixture.spec("", image: image))
+    static func definition(_ replicas: Int, image: String = "v1") -> WorkloadDefinition {
+        WorkloadDefinition(id: id, replicas: replicas, template: SchedulingFixture.spec("", image: image))
     }
 
     @discardableResult mutating func apply(_ replicas: Int, image: String = "v1") -> SchedulingResult {
-        var seed = seed
-        seed.replicas = replicas
-        seed.template.containers[0].image = image
-        return world.apply(.workload(.apply(seed)))
+        var definition = definition
+        definition.replicas = replicas
+        definition.template.containers[0].image = image
+        return world.apply(.workload(.apply(definition)))
     }
 
-    var pods: [PodRecord] { world.machine.pods(ownedBy: seed.id.owner) }
-    var workload: WorkloadRecord? { world.machine.workload(seed.id) }
+    var pods: [PodRecord] { world.machine.pods(ownedBy: definition.id.owner) }
+    var workload: WorkloadRecord? { world.machine.workload(definition.id) }
 
     /// What the leader proposes now.
     mutating func plan() -> [WorkloadCommand] {
@@ -47,7 +47,7 @@ struct WorkloadFixture {
         let surroundings = WorkloadSurroundings(
             nodes: { nodes.map { NodeView(id: SchedulingFixture.node($0), name: "n\($0)") } }, minute: minute,
             jobs: { _ in jobs }, isBusy: { busy.contains($0.name) }, holders: { _ in leader })
-        return keeper.commands(world.machine, surroundings, now: now)
+        return controller.commands(world.machine, surroundings, now: now)
     }
     var ready: Int { pods.count(where: \.isReady) }
     /// The pods as `0 v1`, in order, those that are not ready with a question mark.

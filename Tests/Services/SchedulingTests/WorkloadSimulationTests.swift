@@ -54,7 +54,7 @@ import Wire
         }
 
         mutating func lead() throws {
-            if pick(30) == 0 { web.keeper = WorkloadKeeper() }
+            if pick(30) == 0 { web.controller = WorkloadController() }
             underWay += web.plan()
             guard !underWay.isEmpty, pick(3) > 0 else { return }
             let command = underWay.remove(at: pick(underWay.count))
@@ -72,7 +72,7 @@ import Wire
     @Test(arguments: 1...24 as ClosedRange<UInt64>)
     func noStepBreaksThePromiseAndAllComesRight(seed: UInt64) throws {
         var run = Run(generator: SeededGenerator(seed: seed))
-        run.web.seed.rules =
+        run.web.definition.rules =
             [.rolling, .rolling, .ordered(OrderedRules(isParallel: seed % 8 < 4)), .recreate][Int(seed % 4)]
         run.web.apply(3)
         for _ in 0..<1_500 {
@@ -83,7 +83,7 @@ import Wire
             default: try run.lead()
             }
             run.web.world.machine.checkInvariants()
-            if run.web.seed.rules == .recreate {
+            if run.web.definition.rules == .recreate {
                 let images = Set(run.web.pods.map { $0.spec.containers[0].image })
                 #expect(images.count <= 1, "pods of two templates at a time, seed \(seed)")
             }
@@ -98,7 +98,7 @@ import Wire
 
     @Test func commandsReadBack() throws {
         let id = WorkloadFixture.id
-        var seed = WorkloadFixture.seed(3)
+        var seed = WorkloadFixture.definition(3)
         seed.maxSurge = .pods(7)
         seed.maxUnavailable = .percent(100)
         seed.seconds = 1_797_495_845

@@ -39,13 +39,13 @@ import Wire
     /// As in Kubernetes, so that a manifest without a number does not undo `scale`.
     @Test func aManifestWithoutANumberLeavesItAsItIs() {
         var web = Fixture()
-        var seed = WorkloadFixture.seed(1)
-        seed.setsReplicas = false
-        #expect(web.world.apply(.workload(.apply(seed))) == .created([]))
+        var definition = WorkloadFixture.definition(1)
+        definition.setsReplicas = false
+        #expect(web.world.apply(.workload(.apply(definition))) == .created([]))
         web.world.apply(.workload(.scale(id, replicas: 4)))
-        #expect(web.world.apply(.workload(.apply(seed))) == .unchanged)
-        seed.template.labels = ["app": "web"]
-        #expect(web.world.apply(.workload(.apply(seed))) == .done)
+        #expect(web.world.apply(.workload(.apply(definition))) == .unchanged)
+        definition.template.labels = ["app": "web"]
+        #expect(web.world.apply(.workload(.apply(definition))) == .done)
         #expect(web.pods.count == 4)
         #expect(web.apply(2) == .done)
         #expect(web.world.machine.workload(id)?.replicas == 2)
@@ -65,11 +65,11 @@ import Wire
     /// The application's process does not notice that its sidecar is upgraded.
     @Test func aChangedSidecarIsReplacedInItsPods() {
         var web = Fixture()
-        web.seed.template.containers.append(ContainerSpec(name: "logs", image: "1"))
+        web.definition.template.containers.append(ContainerSpec(name: "logs", image: "1"))
         web.apply(4)
         web.settle()
         let uids = web.pods.map(\.uid)
-        web.seed.template.containers[1].image = "2"
+        web.definition.template.containers[1].image = "2"
         web.apply(4)
         web.settle()
         #expect(web.pods.map(\.uid) == uids && web.pods.allSatisfy { $0.spec.containers[1].image == "2" })
@@ -78,15 +78,15 @@ import Wire
         web.world.machine.checkInvariants()
 
         // Nothing of the pod goes on: it is replaced.
-        web.seed.template.containers[1].image = "3"
+        web.definition.template.containers[1].image = "3"
         web.apply(4, image: "v2")
         web.settle()
         #expect(Set(web.pods.map(\.uid)).isDisjoint(with: uids))
         #expect(web.pods.reduce(0) { $0 + $1.spec.encoded.count } == bytes)
         // So it is for what belongs to the whole pod, and for a restart.
         let second = web.pods.map(\.uid)
-        web.seed.template.containers[1].image = "4"
-        web.seed.template.hostNetwork = true
+        web.definition.template.containers[1].image = "4"
+        web.definition.template.hostNetwork = true
         web.apply(4, image: "v2")
         web.settle()
         #expect(Set(web.pods.map(\.uid)).isDisjoint(with: second))
@@ -103,10 +103,10 @@ import Wire
         }
         var web = Fixture()
         web.world.level = level
-        web.seed.template.containers[0].mounts = mounts("app")
-        web.seed.template.containers.append(ContainerSpec(name: "proxy", image: "1", mounts: mounts("proxy")))
-        web.seed.template.initContainers = [ContainerSpec(name: "setup", image: "1", mounts: mounts("setup"))]
-        web.seed.template.volumes = [Volume(name: "v", source: .files(["a": [1]], from: FileOrigin(policy)))]
+        web.definition.template.containers[0].mounts = mounts("app")
+        web.definition.template.containers.append(ContainerSpec(name: "proxy", image: "1", mounts: mounts("proxy")))
+        web.definition.template.initContainers = [ContainerSpec(name: "setup", image: "1", mounts: mounts("setup"))]
+        web.definition.template.volumes = [Volume(name: "v", source: .files(["a": [1]], from: FileOrigin(policy)))]
         web.apply(4)
         web.settle()
         let uids = Set(web.pods.map(\.uid))
@@ -188,7 +188,7 @@ import Wire
         #expect(web.lowest == 3)
         // A second undo takes back the first, as in Kubernetes.
         web.world.apply(.workload(.undo(id)))
-        #expect(web.world.machine.workload(id)?.seed.template.containers[0].image == "bad")
+        #expect(web.world.machine.workload(id)?.definition.template.containers[0].image == "bad")
         // What is better still gets through.
         web.apply(3, image: "v3")
         web.settle()
@@ -269,9 +269,9 @@ import Wire
         #expect(web.world.apply(.workload(.scale(id, replicas: 2))).error?.code == .conflict)
         #expect(web.world.create("web-2").error?.code == .conflict)
         #expect(web.world.create("web-x").error == nil)
-        let seed = WorkloadSeed(
+        let definition = WorkloadDefinition(
             id: WorkloadID(kind: "WorkQueue", name: "web"), replicas: 0, template: SchedulingFixture.spec(""))
-        #expect(web.world.apply(.workload(.apply(seed))).error?.code == .conflict)
+        #expect(web.world.apply(.workload(.apply(definition))).error?.code == .conflict)
         // A surge passes over the name that is taken.
         web.settle()
         web.apply(1, image: "v2")

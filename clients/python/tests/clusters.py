@@ -20,7 +20,7 @@ import pytest
 import coterie
 
 CLIENT = Path(__file__).resolve().parents[1]
-PROGRAMS = Path(os.environ.get("COTERIE_BINARIES") or CLIENT.parents[1] / ".build/debug")
+PROGRAMS = Path(os.environ.get("COTERIE_BINARIES") or CLIENT.parents[1] / ".build/release")
 TIMEOUT = 120
 
 
@@ -94,7 +94,8 @@ def local_cluster() -> Iterator[LocalCluster]:
         cluster = LocalCluster(Path(directory))
         try:
             cluster.run("up", "--detach", "--name", "test", "--data", f"{directory}/data", "--sandbox", sandbox)
-            until(lambda: cluster.json("status")["featureLevel"]["cluster"] >= 2)
+            # The first test of a process must not meet a cluster that still lacks the newest features.
+            until(lambda: (level := cluster.json("status")["featureLevel"])["cluster"] == level["node"])
             yield cluster
         finally:
             cluster.run("down", "test")

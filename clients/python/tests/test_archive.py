@@ -53,6 +53,12 @@ def test_keys_and_outward_links_stay_behind(tmp_path: Path, caplog: pytest.LogCa
     assert "secret" in project_tree(tmp_path, [tmp_path / "secret"])
 
 
+def test_tokens_stay_behind(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    write(tmp_path, {"token": "coterie-join-v1.AQ\n", "welcome": "coterie-login-v1.AQ\n", "notes": "coterie-join is a command"})
+    assert list(project_tree(tmp_path, [])) == ["notes"]
+    assert len(caplog.records) == 2
+
+
 def test_git_decides_in_a_repository(tmp_path: Path, home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     wanted = ["tracked.json", "all/d/b.py", "out/keep/f", "nested/own.dat", ":odd*", "new\nline"]
     unwanted = ["other.json", "all/d/c.txt", "out/x", ".env", "secrets.yml", "nested/.env", "deleted", "cluster.key", "__pycache__/a.pyc"]

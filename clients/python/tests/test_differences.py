@@ -114,3 +114,37 @@ def test_a_file_beside_a_module_is_reported_once(local: LocalCluster, tmp_path: 
             print([pool.submit(lambda: __import__("lookup").has(0)).result() for _ in range(2)])
     """
     assert local.script(tmp_path, script).splitlines() == ["1", f"a call has looked for {tmp_path}/rates.json", "[False, False]"]
+
+
+def test_a_relative_path_out_of_the_project_is_reported(cluster: coterie.Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    write(tmp_path, {"data/a/1.txt": "", "src/inner/main.py": ""})
+    monkeypatch.chdir(tmp_path / "src")
+    missed = {
+        "list(pathlib.Path('../data', 'a').glob('*.txt'))": "data/a",
+        "os.path.exists('../data/a/1.txt')": "data/a/1.txt",
+        "os.chdir('inner'); glob.glob('../../data/*/*')": "data/a/1.txt",
+    }
+    with coterie.Executor(1, cluster=cluster, workdir=".") as pool:
+        pool.submit(os.path.exists, "../nowhere").result(TIMEOUT)
+        for code, path in missed.items():
+            pool._dispatcher._warned.clear()  # An executor warns only once.
+            with pytest.warns(coterie.JobWarning, match=f"a call has looked for {tmp_path / path}"):
+                pool.submit(exec, f"import glob, os, pathlib\n{code}", {}).result(TIMEOUT)
+
+
+def test_advice_never_replaces_the_clients_file(cluster: coterie.Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """No audit event says that SQLite has created a file."""
+
+    def create(*names: str) -> None:
+        for name in names:
+            __import__("sqlite3").connect(name).execute("create table sales (amount)")
+
+    write(tmp_path, {"shop, 2.db": "the user's data", "shipped.db": ""})
+    monkeypatch.chdir(tmp_path)
+    with coterie.Executor(1, cluster=cluster, files=["shipped.db"]) as pool:
+        with pytest.warns(coterie.JobWarning, match=r'"shop, 2.db" .you have your own shop, 2.db, .* files=.$'):
+            pool.submit(create, "new.db", "shop, 2.db").result(TIMEOUT)
+    with coterie.Executor(1, cluster=cluster, files=["shipped.db"]) as pool, pytest.warns(coterie.JobWarning, match="pass out= to get"):
+        pool.submit(create, "new.db", "shipped.db").result(TIMEOUT)
+    with pytest.warns(coterie.JobWarning, match="you have your own shop, 2.db"):
+        cluster.map(create, ["shop, 2.db"], max_workers=1).values(TIMEOUT)

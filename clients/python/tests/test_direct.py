@@ -1,7 +1,9 @@
 """Quick batches travel to the root and back without being stored."""
 
+import itertools
 import os
 import signal
+import time
 from collections.abc import Iterator
 from typing import Any
 
@@ -75,7 +77,6 @@ def test_direct_batches_get_more_workers_and_show_their_output(cluster: coterie.
 
 def test_calls_survive_the_loss_of_the_roots_node_and_of_the_clients() -> None:
     with local_cluster() as local, local.connect() as cluster:
-        until(lambda: local.json("status")["featureLevel"]["cluster"] >= 4)
         with coterie.Executor(2, cluster=cluster) as pool:
             job = job_of(pool, cluster)
             root = job.status()["podNodes"][f"gather-{job.id}-root"]
@@ -92,6 +93,37 @@ def test_calls_survive_the_loss_of_the_roots_node_and_of_the_clients() -> None:
             until(lambda: lane.channel)
             before = stored(job)
             assert pool.submit(eval, "7", {}).result(TIMEOUT) == 7 and stored(job) == before > 1
+
+
+def test_a_busy_map_returns_to_the_direct_path(cluster: coterie.Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(_batching, "MAX_CALLS", 1)
+    with coterie.Executor(2, cluster=cluster) as pool:
+        job, lane = job_of(pool, cluster), pool._dispatcher._lanes[0]
+        results = pool.map(eval, map(str, itertools.count()), buffersize=50, timeout=TIMEOUT)
+        numbers = list(itertools.islice(results, 10))
+        lane._lose_channel(lane.channel)
+        while not lane.channel:
+            numbers.append(next(results))
+        before = lane._stored_count
+        numbers += itertools.islice(results, 200)
+        assert numbers == list(range(len(numbers))) and before > 1
+        assert stored(job) - before < 50
+
+
+def test_quick_calls_do_not_wait_for_a_stored_one_that_turns_slow(cluster: coterie.Cluster) -> None:
+    pool = coterie.Executor(2, cluster=cluster)
+    try:
+        job_of(pool, cluster)
+        lane = pool._dispatcher._lanes[0]
+        with pool._dispatcher.lock:
+            # Batches of this size are stored.
+            for seconds in (3600, 0):
+                pool.submit(eval, f"__import__('time').sleep({seconds})", {"x": os.urandom(_direct.SHARD_BYTES)})
+            held = pool.submit(eval, "7", {})
+            assert lane._held
+        assert held.result(TIMEOUT) == 7
+    finally:
+        pool.terminate_workers()
 
 
 def test_a_channel_serves_one_credential_and_checks_its_input(cluster: coterie.Cluster, local: LocalCluster) -> None:
@@ -128,3 +160,23 @@ def test_a_channel_serves_one_credential_and_checks_its_input(cluster: coterie.C
         assert list(answers) == [] and owner.job(job).wait(TIMEOUT)["state"] == "succeeded"
         with pytest.raises(coterie.CoterieError, match="takes no direct shards"):
             next(owner._transport.stream(f"{path}/direct", dict, parse))
+
+
+def test_every_kind_of_map_survives_the_loss_of_a_worker_and_a_node() -> None:
+    def double(number: int) -> int:
+        if number == 700 and not os.path.exists(mark := os.path.expanduser("~/has killed")):
+            os.mkdir(mark)
+            os.kill(os.getppid(), signal.SIGKILL)
+        time.sleep(0.001)
+        return 2 * number
+
+    numbers, expected = range(1000), list(range(0, 2000, 2))
+    with local_cluster() as local, local.connect() as cluster, coterie.Pool(2, cluster=cluster) as pool:
+        job_of(pool._executor, cluster)
+        ordered, unordered = pool.imap(double, numbers), pool.imap_unordered(double, iter(numbers))
+        mapped, chunked = pool._executor.map(double, numbers, timeout=TIMEOUT), pool.starmap_async(double, zip(numbers), 50)
+        first = [ordered.next(TIMEOUT) for _ in range(100)]
+        local.kill_node(cluster.url)
+        assert first + [ordered.next(TIMEOUT) for _ in numbers[100:]] == sorted(unordered.next(TIMEOUT) for _ in numbers) == expected
+        assert list(mapped) == chunked.get(TIMEOUT) == expected
+        assert list(ordered) == list(unordered) == []

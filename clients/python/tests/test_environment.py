@@ -110,7 +110,7 @@ open("rates.py", "w").close()
 batch = encode(Batch([(function.definitions, function.function, function.call(((), {}))[0])], 1, None, 1000))
 command, variables = f"{environment.fields['setup']} && cd ../study && {LEAF}", os.environ | {"COTERIE_FILES": os.path.abspath("../files")}
 reply = subprocess.check_output(command, shell=True, input=FRAME.pack(len(batch)) + batch, env=variables)[FRAME.size :]
-print(pickle.loads(next(decode_outcomes(pickle.loads(reply).outcomes)).payload), sorted(os.listdir()))
+print(pickle.loads(decode_outcomes(pickle.loads(reply).outcomes)[0].payload), sorted(os.listdir()))
 print(environment.fields["here"] == os.getcwd(), environment.fields["gpus"])
 """
     command, variables = [sys.executable, "-B", "-c", script], {"PYTHONPATH": str(CLIENT / "src"), "PATH": os.defpath}
@@ -157,7 +157,8 @@ def test_installed_outside_the_checkout(source: str, local: LocalCluster, tmp_pa
         pip("wheel", CLIENT)
         requirement = str(next(tmp_path.glob("coterie_client-*-py3-none-any.whl")))
     else:
-        shutil.copytree(CLIENT, tmp_path / "repository/clients/python")
+        # Other test processes may be writing bytecode there.
+        shutil.copytree(CLIENT, tmp_path / "repository/clients/python", ignore=shutil.ignore_patterns("__pycache__"))
         for words in (["init"], ["add", "."], ["-c", "user.name=test", "-c", "user.email=test@localhost", "commit", "--message=test"]):
             run("git", "-C", "repository", *words)
         requirement = f"git+file://{tmp_path}/repository#subdirectory=clients/python"

@@ -1,6 +1,7 @@
 """Functions are defined inside the tests, so that they are pickled by value: the nodes cannot import pytest."""
 
 import concurrent.futures
+import gc
 import hashlib
 import itertools
 import os
@@ -257,3 +258,35 @@ def test_one_worker_keeps_the_order_when_calls_turn_slow(cluster: coterie.Cluste
     with coterie.Executor(1, cluster=cluster) as pool:
         ends = list(pool.map(lambda seconds: os.system(f"sleep {seconds}") or time.monotonic(), [0, 1.1, 0, 0, 0]))
     assert ends == sorted(ends)
+
+
+def test_a_collected_executor_finishes_its_calls_and_ends_its_job(cluster: coterie.Cluster, local: LocalCluster) -> None:
+    pool = coterie.Executor(1, cluster=cluster)
+    futures = [pool.submit(os.getenv, "COTERIE_JOB") for _ in range(3)]
+    del pool
+    gc.collect()
+    (job,) = {future.result(TIMEOUT) for future in futures}
+    until(lambda: job not in job_ids(local))
+
+
+def test_an_item_that_fails_does_not_disturb_those_before_it(pool: coterie.Executor) -> None:
+    def reused() -> Iterator[list[int]]:
+        items = [0]
+        for items[0] in range(500):
+            yield items
+
+    assert list(pool.map(sum, reused(), timeout=TIMEOUT)) == list(range(500))
+    for item, message in ((threading.Lock(), "cannot pickle"), ("text", "bad operand")):
+        results = pool.map(abs, [*range(500), item, *range(500)], timeout=TIMEOUT)
+        assert list(itertools.islice(results, 500)) == list(range(500))
+        with pytest.raises(TypeError, match=message):
+            next(results)
+
+
+def test_a_shutdown_can_cancel_the_rest_of_a_map(cluster: coterie.Cluster) -> None:
+    pool = coterie.Executor(1, cluster=cluster)
+    results = pool.map(abs, range(1, 100), timeout=TIMEOUT)
+    pool.shutdown(cancel_futures=True)
+    assert next(results) == 1
+    with pytest.raises(concurrent.futures.CancelledError):
+        list(results)

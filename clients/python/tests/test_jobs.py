@@ -50,7 +50,7 @@ def test_failed_shards_are_reported_and_retried(cluster: coterie.Cluster) -> Non
     command = '[ "$1" != bad ] || { echo "no table" >&2; exit 65; }; echo "$1" | tee "$COTERIE_OUT/copy"'
     job = cluster.submit(command, args=["two\nlines", "bad", "$(id)"])
     results: list[coterie.ShardResult] = []
-    with pytest.raises(coterie.JobFailed, match=r"shard 1: exit code 65 \(on node\d\)\n    no table"):
+    with pytest.raises(coterie.JobFailed, match=r"shard 1 \(bad\): exit code 65 \(on node\d\)\n    no table"):
         results.extend(job.results())
     assert [(result.ok, result.text, result.stderr, result.files) for result in results] == [
         (True, "two\nlines\n", "", {"copy": b"two\nlines\n"}),

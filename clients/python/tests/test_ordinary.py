@@ -113,6 +113,13 @@ PROGRAMS = {
         # Only a pod has a /tmp of its own, which hides the manager's socket.
         remedy="return the values" if os.geteuid() == 0 else None,
     ),
+    "shared memory": Program(
+        "from multiprocessing.shared_memory import SharedMemory\ndef size(name): return SharedMemory(name).size",
+        "pool.submit(size, block.name).result()",
+        before="block = SharedMemory(create=True, size=8); __import__('atexit').register(block.unlink)",
+        # Only a pod has a /dev/shm of its own.
+        remedy="FileNotFoundError: [Errno 2] workers cannot open the client's SharedMemory" if os.geteuid() == 0 else None,
+    ),
     "shared counter": Program(
         "COUNT = multiprocessing.Value('i')\ndef add(): COUNT.value += 1",
         "pool.submit(add).result(), COUNT.value",

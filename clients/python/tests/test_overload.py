@@ -1,6 +1,7 @@
 """One credential cannot take all of a node's HTTP connections."""
 
 import contextlib
+import http.client
 import json
 import resource
 import select
@@ -8,7 +9,6 @@ import socket
 from collections.abc import Iterator
 from urllib.parse import urlsplit
 
-import httpx
 import pytest
 from clusters import TIMEOUT, LocalCluster, until
 
@@ -31,6 +31,12 @@ def connect(stack: contextlib.ExitStack, url: str) -> socket.socket:
     return stack.enter_context(socket.create_connection(("127.0.0.1", urlsplit(url).port or 0), TIMEOUT))
 
 
+def status_of_a_page(url: str) -> int:
+    with contextlib.closing(http.client.HTTPConnection(urlsplit(url).netloc, timeout=TIMEOUT)) as node:
+        node.request("GET", "/openapi.json")
+        return node.getresponse().status
+
+
 def test_waiting_workers_leave_room_for_others(local: LocalCluster, cluster: coterie.Cluster, stack: contextlib.ExitStack) -> None:
     url, token, body = cluster.url, local.token("operator").strip(), json.dumps({"waitMilliseconds": 600_000})
     head = f"POST /v1/queues/crowd/reserve HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer {token}\r\n"
@@ -45,7 +51,7 @@ def test_waiting_workers_leave_room_for_others(local: LocalCluster, cluster: cot
     logs = list(local.directory.glob("data/node*/agent.log"))
     until(lambda: any("with 503: this caller's share" in log.read_text() for log in logs))
 
-    assert httpx.get(f"{url}/openapi.json", timeout=TIMEOUT, trust_env=False).status_code == 200
+    assert status_of_a_page(url) == 200
     with coterie.connect(url, token=local.token("runner")) as other:
         assert other.submit("echo served").result(TIMEOUT) == "served\n"
     with coterie.connect(url, token=token) as producer:
@@ -56,5 +62,5 @@ def test_waiting_workers_leave_room_for_others(local: LocalCluster, cluster: cot
 def test_idle_connections_make_way(cluster: coterie.Cluster, stack: contextlib.ExitStack) -> None:
     url = cluster.url
     first, *_ = (connect(stack, url) for _ in range(LIMIT + 10))
-    assert httpx.get(f"{url}/openapi.json", timeout=TIMEOUT, trust_env=False).status_code == 200
+    assert status_of_a_page(url) == 200
     assert first.recv(1) == b""

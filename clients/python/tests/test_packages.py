@@ -164,7 +164,10 @@ def test_nodes_with_another_python_are_left_out(workers: int | None, cluster: co
 
 
 def test_a_second_run_neither_packs_nor_uploads_packages(local: LocalCluster, tmp_path: Path) -> None:
-    """The script and its values differ each time. Then a package is edited in place, which its version does not show."""
+    """The script and its values differ each time. Then a package is edited in place, which its version does not show.
+
+    The first run's job is deleted meanwhile, so a piece that a node reports may be gone when it is used. Here that always happens.
+    """
     install(tmp_path, "big", {"big/__init__.py": "RATE = 1", "big/table": os.urandom(6 << 20).hex()})
     script = """
         import os, sys
@@ -177,7 +180,8 @@ def test_a_second_run_neither_packs_nor_uploads_packages(local: LocalCluster, tm
 
         def count(self, method, path, body=b"", **options):
             sent.append((path, getattr(body, "size", None) or len(body)))
-            return call(self, method, path, body, **options)
+            answer = call(self, method, path, body, **options)
+            return {{"known": [True] * len(answer["known"])}} if path.endswith("/known") and not packed else answer
 
         Transport.call, Selection.tree = count, lambda self: packed.append(self) or tree(self)
         with coterie.Executor(1) as pool:
@@ -185,7 +189,42 @@ def test_a_second_run_neither_packs_nor_uploads_packages(local: LocalCluster, tm
         print(sum(size for _, size in sent), sum(path == "/v1/gathers" for path, _ in sent))  # Run {}
     """
     first, second = (list(map(int, local.script(tmp_path, script.format(run)).split())) for run in (1, 2))
-    client = sum(path.stat().st_size for path in Path(coterie.__file__).parent.glob("*.py"))  # Every job ships it.
-    assert first[:2] == [1, 1] and second[:2] == [1, 0] and second[2] - client <= first[2] / 40 and second[3] == 1
+    assert first[:2] == [1, 1] and second[:2] == [1, 0] and second[2] <= first[2] / 40 and second[3] == 1
     write(tmp_path, {"site-packages/big/__init__.py": "RATE = 22"})
-    assert local.script(tmp_path, script).startswith("22 1\n")
+    assert local.script(tmp_path, script.format(3)).startswith("22 1\n")
+
+
+@pytest.mark.parametrize("packages", [[], ["shop"]])
+def test_a_second_run_does_not_upload_its_data(packages: list[str], local: LocalCluster, tmp_path: Path) -> None:
+    """Then the file is edited without a change of its size or time."""
+    install(tmp_path, "shop", {"shop.py": ""})
+    model = tmp_path / "models/model.bin"
+    model.parent.mkdir()
+    model.write_bytes(b"a" + os.urandom(8 << 20))
+    script = f"""
+        import sys
+        sys.path.append("site-packages")
+        import coterie, coterie._http
+
+        def count(*args):
+            for data in message(*args):
+                sent.append(len(data))
+                yield data
+
+        sent, message, coterie._http._message = [], coterie._http._message, count
+        with coterie.Executor(1, files=["models"], packages={packages}) as pool:
+            print(pool.submit(lambda: open("models/model.bin", "rb").read(1).decode()).result())
+        print(sum(sent))
+    """
+    jobs = local.json("gather", "list")["gathers"]
+    first = local.script(tmp_path, script).split()
+    assert first[0] == "a" and 1 < int(first[1]) / (8 << 20) < 1.25
+    # The nodes have the content of deleted jobs for a while, so the upload alone does not show that a job keeps it.
+    assert len(local.json("gather", "list")["gathers"]) == len(jobs) + 1 + len(packages)
+    second = local.script(tmp_path, script).split()
+    assert second[0] == "a" and int(second[1]) / (8 << 20) < 0.01
+    status = model.stat()
+    with model.open("r+b") as file:
+        file.write(b"b")
+    os.utime(model, ns=(status.st_atime_ns, status.st_mtime_ns))
+    assert local.script(tmp_path, script).split()[0] == "b"

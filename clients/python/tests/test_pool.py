@@ -1,13 +1,20 @@
 """`coterie.Pool` against `multiprocessing.Pool`."""
 
 import itertools
+import multiprocessing
 import os
+import queue
+import threading
+import time
+from collections.abc import Iterator
 from pathlib import Path
 
+import pytest
 from clusters import TIMEOUT, LocalCluster
 
 import coterie
-from coterie import _worker
+from coterie import _pool, _worker
+from coterie._batching import Result
 
 
 def test_a_script_prints_the_same_with_both_pools(local: LocalCluster, tmp_path: Path) -> None:
@@ -69,3 +76,121 @@ def test_imap_takes_an_endless_input(cluster: coterie.Cluster) -> None:
         results = pool.imap(abs, itertools.count())
         assert [results.next(TIMEOUT) for _ in range(20)] == list(range(20))
     pool.join()
+
+
+def test_a_pool_copies_its_initializer_when_it_is_created(local: LocalCluster, tmp_path: Path) -> None:
+    """Unlike after a fork, the globals are those at the first call."""
+    script = """
+        import coterie, functools
+
+        def start(unit, settings):
+            global STATE
+            STATE = unit["name"], settings["scale"], RATE
+
+        unit, settings, pools, RATE = {}, {}, [], 0
+        for unit["name"], settings["scale"] in (("m", 2), ("km", 3)):
+            pools.append(coterie.Pool(1, functools.partial(start, unit), [settings]))
+        RATE = 7
+        print([pool.apply(lambda: STATE) for pool in pools])
+    """
+    assert local.script(tmp_path, script) == "[('m', 2, 7), ('km', 3, 7)]\n"
+
+
+def test_call_timeout_limits_each_call_of_a_chunk(cluster: coterie.Cluster) -> None:
+    with coterie.Pool(1, cluster=cluster, call_timeout=2) as pool:
+        assert pool.starmap(time.sleep, [[0.1]] * 25, chunksize=25) == [None] * 25
+        with pytest.raises(TimeoutError, match="call_timeout=2"):
+            pool.map(time.sleep, [0, 3600], chunksize=2)
+
+
+def test_a_callback_that_raises_fails_its_result(cluster: coterie.Cluster, caplog: pytest.LogCaptureFixture) -> None:
+    def refuse(_: object) -> None:
+        raise KeyError("callback")
+
+    with coterie.Pool(1, cluster=cluster) as pool:
+        results = [
+            pool.apply_async(abs, [1], callback=refuse),
+            pool.apply_async(abs, ["a"], error_callback=refuse),
+            pool.map_async(abs, range(9), callback=refuse),
+            pool.map_async(int, "abc", error_callback=refuse),
+        ]
+        assert pool.apply(abs, [-1]) == 1
+        for result in results:
+            with pytest.raises(KeyError, match="callback"):
+                result.get(TIMEOUT)
+    assert caplog.text.count("KeyError: 'callback'") == len(results)
+
+
+def test_a_stop_iteration_in_a_mapped_function_is_an_error(cluster: coterie.Cluster) -> None:
+    def first(items: list[int]) -> int:
+        return next(iter(items))
+
+    lists = [[0], [1], [], [3], [4]]
+    with coterie.Pool(1, cluster=cluster) as pool:
+        for size in (1, 2, 5):
+            for mapping in (pool.map, pool.imap, pool.imap_unordered):
+                with pytest.raises(RuntimeError, match="StopIteration"):
+                    list(mapping(first, lists, size))
+            with pytest.raises(RuntimeError, match="StopIteration"):
+                pool.starmap(first, zip(lists), size)
+        with pytest.raises(StopIteration):
+            pool.apply(first, [[]])
+
+
+def test_nothing_waits_for_ever_for_a_terminated_pool(cluster: coterie.Cluster) -> None:
+    with coterie.Pool(1, cluster=cluster) as pool:
+        finished = pool.apply_async(abs, [-1])
+        finished.wait(TIMEOUT)
+        single, mapped = pool.apply_async(time.sleep, [3600]), pool.map_async(time.sleep, [3600])
+        iterators = [mapping(time.sleep, [3600] * 2, size) for mapping in (pool.imap, pool.imap_unordered) for size in (1, 2)]
+    for wait in (single.get, mapped.wait, *(iterator.__next__ for iterator in iterators)):
+        with pytest.raises(RuntimeError, match="terminated"):
+            wait()
+    assert (finished.get(), single.ready(), mapped.ready()) == (1, False, False)
+    with pytest.raises(multiprocessing.TimeoutError):
+        single.get(0)
+
+
+def test_a_result_whose_callback_terminates_the_pool_arrives(cluster: coterie.Cluster) -> None:
+    terminated = threading.Event()
+
+    def stop(_: int) -> None:
+        pool.terminate()
+        terminated.set()
+        time.sleep(0.2)  # Lets `get` begin during the delivery.
+
+    with coterie.Pool(1, cluster=cluster) as pool:
+        result = pool.apply_async(abs, [-1], callback=stop)
+        assert terminated.wait(TIMEOUT)
+        assert result.get() == 1
+
+
+def test_the_input_of_imap_can_depend_on_its_results(cluster: coterie.Cluster) -> None:
+    items: queue.Queue[int] = queue.Queue()
+    with coterie.Pool(1, cluster=cluster) as pool:
+        results = pool.imap_unordered(abs, iter(items.get, 0))
+        for number in range(1, 20):
+            items.put(-number)
+            assert results.next(TIMEOUT) == number
+        items.put(0)
+        assert list(results) == []
+
+
+def test_imap_reads_a_limited_number_of_items_ahead(cluster: coterie.Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    def items() -> Iterator[int]:
+        for number in range(200):
+            ahead.append(number - len(delivered))
+            yield number
+
+    def record(feed: _pool._Feed, first: int, results: list[Result]) -> None:
+        delivered.extend(results)
+        deliver(feed, first, results)
+
+    ahead: list[int] = []
+    delivered: list[object] = []
+    deliver = _pool._Feed.deliver
+    monkeypatch.setattr(_pool, "_AHEAD_BYTES", 10 * _pool._LEAST_TASK_BYTES)
+    monkeypatch.setattr(_pool._Feed, "deliver", record)
+    with coterie.Pool(1, cluster=cluster) as pool:
+        assert list(pool.imap(abs, items())) == list(range(200))
+    assert max(ahead) == 9

@@ -24,6 +24,21 @@ def compare(local: LocalCluster, directory: Path, script: str) -> list[str]:
     return ours.splitlines()
 
 
+def test_a_function_can_replace_itself_within_a_batch(local: LocalCluster, tmp_path: Path) -> None:
+    script = """
+        def sign(number):
+            global sign
+            if number == 500:
+                sign = lambda number: -1
+            return 1
+
+        def run(Pool):
+            with Pool(1) as pool:
+                yield sum(pool.map(sign, range(2000)))
+    """
+    assert compare(local, tmp_path, script) == [str(501 - 1499)]
+
+
 def test_calls_share_no_callable_argument_or_result(local: LocalCluster, tmp_path: Path) -> None:
     script = """
         import array, collections, dataclasses, enum, functools, itertools, random

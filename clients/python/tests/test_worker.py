@@ -70,7 +70,7 @@ def test_a_timeout_and_the_end_of_the_worker_kill_the_programs_of_calls(tmp_path
 def test_a_failed_initializer_fails_every_call(tmp_path: Path) -> None:
     (tmp_path / INITIALIZER).parent.mkdir()
     for initializer, kind in (((int, ("text",)), "RAISED"), ((os._exit, (1,)), "CRASHED")):
-        (tmp_path / INITIALIZER).write_bytes(encode(Packer().initializer(*initializer)))
+        (tmp_path / INITIALIZER).write_bytes(Packer().initializer(*initializer)())
         assert list(map(values, run(tmp_path, batch(int), batch(int)))) == [[kind], [kind]]
 
 

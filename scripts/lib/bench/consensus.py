@@ -502,8 +502,7 @@ def main():
     install_packages("bench")
     if options.build:
         subprocess.run([REPOSITORY / "scripts/build-release"], stdout=sys.stderr, check=True)
-        subprocess.run("scripts/lib/swift-build -c release --static-swift-stdlib -debug-info-format none --product consensus-rate".split(),
-                       cwd=REPOSITORY, stdout=sys.stderr, check=True)
+        subprocess.run([REPOSITORY / "scripts/build-release", "consensus-rate"], stdout=sys.stderr, check=True)
 
     def ended(number, _):
         raise RowTimeout() if number == signal.SIGALRM else SystemExit(128 + number)

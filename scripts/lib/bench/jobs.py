@@ -33,6 +33,11 @@ COMMAND_TIMEOUT = 900
 POD_EXIT_SECONDS = 0.1
 RAY_VERSION = "2.61.0"
 RAY_ENVIRONMENT = REPOSITORY / ".build" / f"ray-{RAY_VERSION}"
+HYPERQUEUE_VERSION = "0.27.0"
+HYPERQUEUE_ENVIRONMENT = REPOSITORY / ".build" / f"hyperqueue-{HYPERQUEUE_VERSION}"
+HYPERQUEUE_EXPLANATION = """\
+HyperQueue stores nothing here: its tasks discard their output, and it keeps no journal. Its worker is running, and its client is connected.
+Coterie syncs the job's record on three nodes and every result on two, and its time includes the command line and the start of its pods."""
 
 
 @dataclass(frozen=True)
@@ -103,8 +108,9 @@ class PeakMemory:
 
 
 class Bench:
-    def __init__(self, client: Client, size: Size, uses_ray: bool) -> None:
+    def __init__(self, client: Client, size: Size, uses_ray: bool, uses_hyperqueue: bool) -> None:
         self.client, self.directory, self.size, self.uses_ray = client, client.directory, size, uses_ray
+        self.uses_hyperqueue = uses_hyperqueue
         #: Of the last job.
         self.cpu_seconds = 0.0
         self.figures: dict[str, list[float]] = {}
@@ -138,11 +144,21 @@ class Bench:
         return (self.seconds(f"{self.scatter} --args --leaf true <arguments"),
                 self.seconds(f"xargs -P{SLOTS} -n1 sh -c true sh <arguments"))
 
+    def hyperqueue_seconds(self, *counts: int) -> list[float]:
+        """The time of one job for each number of commands."""
+        with tempfile.TemporaryDirectory(dir=self.directory) as home:
+            output = subprocess.check_output(
+                [HYPERQUEUE_ENVIRONMENT / "bin/python", Path(__file__).with_name("jobs_hyperqueue.py"), home, *map(str, (SLOTS, *counts))],
+                env={"PATH": self.client.environment["PATH"], "HOME": home}, cwd=home, text=True, timeout=COMMAND_TIMEOUT)
+        return [float(seconds) for seconds in json.loads(output.splitlines()[-1])]
+
     def commands(self) -> None:
         ours, xargs = self.commands_seconds(self.size.commands)
         self.note("coterie shards/s", self.size.commands / ours)
         self.note("xargs commands/s", self.size.commands / xargs)
         self.note("coterie default shards/s", self.size.commands / self.seconds(f"{self.default_scatter} --args --leaf true <arguments"))
+        if self.uses_hyperqueue:
+            self.note("hyperqueue commands/s", self.size.commands / self.hyperqueue_seconds(self.size.commands)[0])
 
     def one_shot(self) -> None:
         for _ in range(self.size.rounds):
@@ -150,6 +166,10 @@ class Bench:
             self.note("coterie one-shot ms", 1000 * ours)
             self.note("coterie one-shot CPU ms", 1000 * self.cpu_seconds)
             self.note("xargs one-shot ms", 1000 * xargs)
+            self.note("coterie one shard ms", 1000 * self.seconds(f"{self.default_scatter} --index 1 --leaf true"))
+            if self.uses_hyperqueue:
+                for name, seconds in zip(("one shard", "one-shot"), self.hyperqueue_seconds(1, 64), strict=True):
+                    self.note(f"hyperqueue {name} ms", 1000 * seconds)
 
     def bulk(self) -> None:
         size = self.size.megabytes * 10**6
@@ -252,6 +272,10 @@ def table_lines(medians: dict[str, float], size: Size) -> list[Line]:
         Line("sh -c true per second / xargs", "coterie shards/s", "xargs commands/s"),
         Line("the same, default scheduling / xargs", "coterie default shards/s", "xargs commands/s"),
         Line("64 shards, ms / xargs", "coterie one-shot ms", "xargs one-shot ms"),
+        Line("sh -c true per second / HyperQueue", "coterie shards/s", "hyperqueue commands/s", least=2),
+        Line("64 shards, ms / HyperQueue", "coterie one-shot ms", "hyperqueue one-shot ms"),
+        Line("one shard, ms", "coterie one shard ms"),
+        Line("one shard, ms / HyperQueue", "coterie one shard ms", "hyperqueue one shard ms"),
         Line("64 shards, CPU ms", "coterie one-shot CPU ms"),
         Line("synced writes, MB/s", "disk MB/s"),
     ]
@@ -291,6 +315,8 @@ def print_table(medians: dict[str, float], size: Size) -> None:
         if line.most is not None:
             text = f"{text:70}  at most {line.most}, {'met' if value <= line.most else 'missed'}"
         print(text, file=sys.stderr)
+    if any(name.startswith("hyperqueue") for name in medians):
+        print(f"\n{HYPERQUEUE_EXPLANATION}", file=sys.stderr)
     if "coterie standing cat µs" in medians:
         print(f"\n{jobs_standing.EXPLANATION}", file=sys.stderr)
 
@@ -299,7 +325,7 @@ def run(options: argparse.Namespace) -> None:
     size, load = QUICK if options.quick else FULL, os.getloadavg()[0]
     cpu_seconds()
     with Cluster(options.binaries) as cluster:
-        bench = Bench(cluster.nodes[0].client, size, options.ray)
+        bench = Bench(cluster.nodes[0].client, size, options.ray, options.hyperqueue)
         # The first pods of a node start slowly.
         bench.commands_seconds(4 * SLOTS)
         for number in range(size.rounds):
@@ -310,7 +336,7 @@ def run(options: argparse.Namespace) -> None:
     medians = {name: statistics.median(values) for name, values in bench.figures.items()}
     print_table(medians, size)
     print(json.dumps({"cores": os.cpu_count(), "loadBefore": load, "ray": RAY_VERSION if options.ray else None,
-                      "medians": medians, "rounds": bench.figures}))
+                      "hyperqueue": HYPERQUEUE_VERSION if options.hyperqueue else None, "medians": medians, "rounds": bench.figures}))
 
 
 def main() -> None:
@@ -318,8 +344,11 @@ def main() -> None:
     parser.add_argument("--quick", action="store_true", help="one round with tiny sizes, to try the script")
     parser.add_argument("--only", action="append", choices=ROWS, metavar="ROW", help=f"{', '.join(ROWS)}; may be repeated")
     parser.add_argument("--ray", action="store_true", help="compare stream leaves with Ray, which is installed under .build")
+    parser.add_argument("--hyperqueue", action="store_true", help="compare short commands with HyperQueue, which is installed under .build")
     options = parser.parse_args()
     install_packages("bench-jobs")
     if options.ray:
         install("ray", RAY_VERSION, RAY_ENVIRONMENT)
+    if options.hyperqueue:
+        install("hyperqueue", HYPERQUEUE_VERSION, HYPERQUEUE_ENVIRONMENT)
     run(options)

@@ -1,7 +1,7 @@
 """Measures the Python executor on three nodes beside Dask distributed, Ray and ProcessPoolExecutor, and its joblib backend beside Dask's and
 loky, with 4 workers for each. Needs root.
 
-Every system is started and warmed up before the clock runs, and every result is checked. Each figure is the median of interleaved
+Every system is started and warmed up before the clock runs, and every result is checked. Each measurement is the median of interleaved
 rounds. Prints a table on stderr and one JSON object on stdout.
 """
 
@@ -21,16 +21,17 @@ SEARCH_PACKAGES = ["joblib==1.6.0", "numpy==2.4.6", "scikit-learn==1.9.1", "scip
 ENVIRONMENT = REPOSITORY / ".build/bench-python"
 CLIENT = REPOSITORY / "clients/python"
 
-#: Title, our figure, the other's, and the goal for their ratio.
+#: Title, our measurement, the other's, and the goal for their ratio.
 LINES = [
     ("map, calls per second / Dask", "coterie map/s", "dask map/s", ""),
-    ("map / Dask, batched", "coterie map/s", "dask batched/s", "at least 1.5"),
+    ("map / Dask, batched", "coterie map/s", "dask batched/s", "at least 2"),
+    ("map / the same, batched", "coterie map/s", "coterie batched/s", ""),
     ("map / Ray", "coterie map/s", "ray map/s", ""),
-    ("map / Ray, batched", "coterie map/s", "ray batched/s", ""),
+    ("map / Ray, batched", "coterie map/s", "ray batched/s", "at least 0.25"),
     ("map / ProcessPoolExecutor", "coterie map/s", "processes map/s", ""),
     ("map / ProcessPoolExecutor, batched", "coterie map/s", "processes batched/s", ""),
     ("one call, ms / Dask", "coterie call ms", "dask call ms", "at most 0.6"),
-    ("one call / Ray", "coterie call ms", "ray call ms", "at most 1.5"),
+    ("one call / Ray", "coterie call ms", "ray call ms", "at most 1"),
     ("one call / ProcessPoolExecutor", "coterie call ms", "processes call ms", ""),
     ("GridSearchCV of 200 fits, s / Dask", "coterie search s", "dask search s", "at most 1"),
     ("GridSearchCV / loky", "coterie search s", "loky search s", "at most 1.1"),
@@ -61,7 +62,7 @@ def print_table(medians: dict[str, float]) -> None:
 
 def run(options: argparse.Namespace) -> None:
     load, rounds = os.getloadavg()[0], 1 if options.quick else 3
-    figures: dict[str, list[float]] = {}
+    measurements: dict[str, list[float]] = {}
     calls, fits = ([500, 20], [10]) if options.quick else ([10_000, 200], [200])
     cases = [("python_calls", system, calls) for system in ["coterie", "dask", "processes"] + ["ray"] * options.ray]
     cases += [("python_search", system, fits) for system in ("coterie", "dask", "loky")]
@@ -70,13 +71,13 @@ def run(options: argparse.Namespace) -> None:
             print(f"round {number + 1} of {rounds}", file=sys.stderr)
             for module, system, sizes in cases:
                 for name, value in measure(module, system, sizes, cluster).items():
-                    figures.setdefault(name, []).append(value)
+                    measurements.setdefault(name, []).append(value)
                     print(f"  {name}: {value:,.2f}", file=sys.stderr)
                 until("the executor's pods are gone", lambda: not cluster.client().json("get", "pods")["items"])
-    medians = {name: statistics.median(values) for name, values in figures.items()}
+    medians = {name: statistics.median(values) for name, values in measurements.items()}
     print_table(medians)
     print(json.dumps({"cores": os.cpu_count(), "loadBefore": load, "dask": DASK_VERSION, "ray": RAY_VERSION if options.ray else None,
-                      "medians": medians, "rounds": figures}))
+                      "medians": medians, "rounds": measurements}))
 
 
 def main() -> None:

@@ -1,4 +1,4 @@
-"""One system's side of scripts/bench python, which runs this file with that system's interpreter. Prints its figures as JSON.
+"""One system's side of scripts/bench python, which runs this file with that system's interpreter. Prints its measurements as JSON.
 
 Arguments: the system, the workers, the calls of a map, the single calls.
 """
@@ -100,12 +100,11 @@ def main() -> None:
         while time.monotonic() < warm:
             map_all(square, numbers[:25 * workers])
         times = [seconds(lambda: call(square, 7), 49) for _ in range(single_calls)]
-        figures = {"call ms": 1000 * statistics.median(times)}
+        measurements = {"call ms": 1000 * statistics.median(times)}
         # The batches come first, because Dask and Ray go on releasing the tasks of a large map after it has returned.
-        if name != "coterie":
-            figures["batched/s"] = calls / seconds(lambda: sum(map_all(squares, batches), []), squares(numbers))
-        figures["map/s"] = calls / seconds(lambda: map_all(square, numbers), squares(numbers))
-    print(json.dumps(figures))
+        measurements["batched/s"] = calls / seconds(lambda: sum(map_all(squares, batches), []), squares(numbers))
+        measurements["map/s"] = calls / seconds(lambda: map_all(square, numbers), squares(numbers))
+    print(json.dumps(measurements))
 
 
 if __name__ == "__main__":

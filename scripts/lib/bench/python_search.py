@@ -1,4 +1,4 @@
-"""Times a GridSearchCV on one joblib backend for scripts/bench python, and prints the figure as JSON.
+"""Times a GridSearchCV on one joblib backend for scripts/bench python, and prints the measurement as JSON.
 
 Arguments: the system, the workers, the fits. All backends keep their workers from the search that warms them up.
 """

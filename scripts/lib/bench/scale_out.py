@@ -14,6 +14,8 @@ from engine_gates.common import await_no_pods, shell
 SLOTS_PER_HOST = 8
 #: The seconds of a shard, and how many run one after another in each slot.
 WAVES = {1.0: 12, 0.1: 30}
+#: A case that would start more shards in a second measures the machine's own cores, and is left out.
+RATE_LIMIT = 500
 SCATTER = "coterie scatter --index {shards} --leaf 'sleep {seconds} && echo'"
 XARGS = "seq {shards} | xargs -P{slots} -n1 sh -c 'sleep {seconds} && echo'"
 
@@ -34,6 +36,8 @@ def main() -> None:
     for count in options.hosts:
         with Cluster(options.binaries, count, "--cores", str(SLOTS_PER_HOST), hosts=True) as cluster:
             for seconds in WAVES:
+                if count * SLOTS_PER_HOST / seconds > RATE_LIMIT:
+                    continue
                 ours = efficiency(cluster, SCATTER, seconds)
                 await_no_pods(cluster.client())
                 xargs = efficiency(cluster, XARGS, seconds)

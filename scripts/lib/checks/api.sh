@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Sends generated requests to every operation of /openapi.json, on a cluster of its own, and fails on a status of 500 or an answer that
 # the document does not describe. Needs root, because the cluster runs in a network namespace with loopback only. Installs schemathesis.
-#   scripts/check api [--install] [SCHEMATHESIS OPTION…]      programs come from the PATH, or else from .build/debug
+#   scripts/check api [--install] [SCHEMATHESIS OPTION…]      the programs are those in COTERIE_BINARIES, or .build/release
 set -euo pipefail
 case "${1:-}" in -h | --help)
     sed -n '2,4p' "$0" | cut -c3-
@@ -23,8 +23,9 @@ if [ "${1:-}" = --install ]; then exit 0; fi
 if [ -z "${COTERIE_CHECK_API_INSIDE:-}" ]; then COTERIE_CHECK_API_INSIDE=1 exec unshare --net scripts/lib/checks/api.sh "$@"; fi
 
 ip link set lo up
+program=$(realpath -es "${COTERIE_BINARIES:-.build/release}/coterie")
 work=$(mktemp -d)
-export PATH=$PATH:$PWD/.build/debug XDG_STATE_HOME=$work/state
+export PATH=${program%/*}:$PATH XDG_STATE_HOME=$work/state
 unset COTERIE_ADDRESS COTERIE_CLUSTER COTERIE_KEY_FILE
 cd "$work"
 trap 'coterie down >/dev/null; rm -rf "$work"' EXIT
@@ -58,4 +59,4 @@ printf '"path.id" = "known"\n"path.shard" = "0"\n"path.part" = "stderr"\n' >>kno
 check known.toml --include-path-regex '^/v1/gathers/.id.' --exclude-method DELETE --exclude-path-regex retry "$@"
 # The job of a retry or of a generated submission waits for the node, and so would requests for its results. Events have no end.
 check known.toml --include-path-regex retry "$@"
-check any.toml --exclude-path-regex '/(events|output|results)$' "$@"
+check any.toml --exclude-path-regex '/(events|out|output|results)$' "$@"

@@ -141,4 +141,6 @@ def main():
             for line in Scene(cluster, images).play():
                 print(json.dumps(line), flush=True)
                 failed += line["failed"]
+                if not line["requests"]:
+                    raise Failure(f"no request was made while {line['act']}")
     return 1 if failed else 0

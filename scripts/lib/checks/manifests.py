@@ -1,6 +1,8 @@
 """Validates each file below DIRECTORY that has a Pod, a Deployment or a Job, and runs some of the valid ones, drawn by chance and unchanged.
 They run on up to five nodes without a network. Stand-ins replace whatever a file takes for granted: its images, made of Debian's packages; ConfigMaps,
-Secrets and claims that it names; and the tags of its nodes. Volumes of the kind hostPath are those of this machine."""
+Secrets and claims that it names; and the tags of its nodes. Volumes of the kind hostPath are those of this machine.
+
+Without DIRECTORY it takes the examples of Kubernetes at a fixed commit. It exits with 1 if a drawn file does not run, or if too few are valid."""
 
 import collections
 import contextlib
@@ -15,8 +17,13 @@ import time
 
 import debian_images
 import fresh_system
-from cluster import Cluster, Failure, install_packages, new_parser, require_root, until
+from cluster import REPOSITORY, Cluster, Failure, install_packages, new_parser, require_root, until
 
+EXAMPLES, EXAMPLES_COMMIT = "kubernetes/examples", "279e8e4fe314f6cb7bc55fa3fbc21bbeaa48c0ea"
+#: How many of those files 0.4.0 accepts.
+VALID_EXAMPLES = 45
+#: A file that asks for a GPU or several cores is validated but not drawn, because this machine may lack them.
+NEEDS_HARDWARE = re.compile(r'/gpu:|cpu: "?([2-9]|\d\d+)"?$', re.M)
 PACKAGES = "nginx-light redis-server python3 python-is-python3 perl curl wget procps stress"
 # In place of a program that Debian lacks: answers HTTP on the ports that the manifest names for the container, or ends if that is its task.
 PROGRAM = """#!/usr/bin/python3
@@ -38,17 +45,24 @@ def find(value, *keys):
 
 
 def add_images(layout, layers, documents):
-    containers, ports = collections.defaultdict(list), {}
+    containers, ports, shared = collections.defaultdict(list), {}, set()
     for spec in (spec for spec in find(documents, "spec") if "containers" in spec):
+        # Two real servers in one pod would compete for their default port.
+        shared |= {image for image, count in collections.Counter(each["image"] for each in spec["containers"]).items() if count > 1}
         for container in spec.get("initContainers", []) + spec["containers"]:
             containers[container["image"]].append(container)
             if container in spec["containers"] and spec.get("restartPolicy", "Always") == "Always":
                 ports[container["name"]] = sorted({port for port in find(container, "containerPort", "port") if isinstance(port, int)})
     for image, users in containers.items():
         own = {"nginx": ["nginx", "-g", "daemon off;"], "redis": ["redis-server"]}.get(re.split("[:@]", image.split("/")[-1])[0])
+        own = None if image in shared else own
         first = [words[0] for words in find(users, "command")] + [user["args"][0] for user in users if user.get("args") and "command" not in user]
+        # Files of the real image that a command names, as in `cp /sample.war /app` or `sh -c /opt/start.sh`.
+        mounts = tuple(find(users, "mountPath"))
+        named = [word for words in find(users, "command") for word in words[1:]
+                 if re.fullmatch(r"(/[\w.-]+)+\.\w+", word) and not word.startswith(mounts) and not any(os.path.lexists(layer + word) for layer in layers)]
         takes_options = any(word.startswith("-") for word in first)
-        paths = [os.path.normpath(word).lstrip("/") if "/" in word else "usr/bin/" + word for word in first + ["stand-in"] if not word.startswith("-")]
+        paths = [os.path.normpath(word).lstrip("/") if "/" in word else "usr/bin/" + word for word in first + named + ["stand-in"] if not word.startswith("-")]
         files = {re.sub("^(s?bin)/", r"usr/\1/", path): (None, 0o755, PROGRAM.format(ports=ports)) for path in paths
                  if not any(os.path.lexists(f"{layer}/usr/{place}/{os.path.basename(path)}") for layer in layers for place in ("bin", "sbin"))}
         name = image if ":" in image.split("/")[-1] else image + ":latest"
@@ -142,15 +156,28 @@ def run(programs, work, layout, layers, path, missing):
             time.sleep(0.2)
 
 
+def download_examples(source: str) -> pathlib.Path:
+    directory = REPOSITORY / ".build/manifests" / EXAMPLES_COMMIT
+    if not directory.exists():
+        directory.parent.mkdir(parents=True, exist_ok=True)
+        with tempfile.TemporaryDirectory(dir=directory.parent) as partial:
+            subprocess.run(["git", "clone", "--quiet", "--no-checkout", f"{source}/{EXAMPLES}", f"{partial}/tree"], check=True, timeout=600)
+            subprocess.run(["git", "-C", f"{partial}/tree", "checkout", "--quiet", EXAMPLES_COMMIT], check=True, timeout=600)
+            os.rename(f"{partial}/tree", directory)
+    return directory
+
+
 def main():
     parser = new_parser(__doc__)
-    parser.add_argument("directory", metavar="DIRECTORY", type=lambda text: pathlib.Path(text).resolve())
+    parser.add_argument("directory", metavar="DIRECTORY", nargs="?", type=lambda text: pathlib.Path(text).resolve())
+    parser.add_argument("--source", default="https://github.com", help=f"the URL or folder that has {EXAMPLES}")
     parser.add_argument("--draw", type=int, default=20, help="how many to run (default 20)")
     parser.add_argument("--seed", type=int, default=1)
     options = parser.parse_args()
     require_root()
     install_packages("manifests")
-    paths = [path for path in sorted(options.directory.rglob("*.y*ml")) if re.search("^kind: (Pod|Deployment|Job)$", path.read_text(), re.M)]
+    directory = options.directory or download_examples(options.source)
+    paths = [path for path in sorted(directory.rglob("*.y*ml")) if re.search("^kind: (Pod|Deployment|Job)$", path.read_text(), re.M)]
     valid = {}
     for path in paths:
         done = subprocess.run([options.binaries / "coterie", "validate", "--json", "-f", path], capture_output=True, text=True)
@@ -158,7 +185,10 @@ def main():
             valid[path] = json.loads(done.stdout)["missing"]
         else:
             print(json.dumps({"refused": done.stderr.splitlines()[0]}))
-    drawn = random.Random(options.seed).sample(list(valid), min(options.draw, len(valid)))
+    if len(valid) < (fewest := 1 if options.directory else VALID_EXAMPLES):
+        raise Failure(f"{len(valid)} of the {len(paths)} files in {directory} are valid, and at least {fewest} must be")
+    runnable = [path for path in valid if not NEEDS_HARDWARE.search(path.read_text())]
+    drawn = random.Random(options.seed).sample(runnable, min(options.draw, len(runnable)))
     ran = 0
     with tempfile.TemporaryDirectory(prefix="coterie-manifests-", dir="/var/tmp") as work:
         layers = fresh_system.with_packages(fresh_system.debian(), "image-stand-in", PACKAGES)
@@ -168,3 +198,4 @@ def main():
             ran += reason is None
             print(json.dumps({"file": str(path), "runs": reason is None, "reason": reason}), flush=True)
     print(json.dumps({"files": len(paths), "valid": len(valid), "drawn": len(drawn), "ran": ran}))
+    return 0 if ran == len(drawn) else 1

@@ -1,6 +1,6 @@
 """Checks the Python client with other people's programs and environments. Needs root, and a network for the downloads.
 
-  cpython    CPython's tests of multiprocessing.Pool, on coterie.Pool
+  cpython    CPython's tests of multiprocessing.Pool and of executors, on coterie.Pool and coterie.Executor
   examples   published programs print the same with one line added, or fail or warn (Tests/PythonPools/examples.toml)
   conda      a conda environment with Python 3.12 and NumPy works on nodes with another Python and no index; needs micromamba
 """
@@ -121,7 +121,7 @@ def main() -> int:
         programs = [(example, download(example, options.source, folder / str(number))) for number, example in enumerate(chosen)]
         if "conda" in parts:
             create = ["micromamba", "create", "--yes", "--quiet", "--prefix", str(folder / "conda"), "--channel", "conda-forge"]
-            subprocess.run([*create, "python=3.12", "numpy", "cloudpickle", "httpx", "pathspec"], check=True, timeout=TIMEOUT)
+            subprocess.run([*create, "python=3.12", "numpy", "cloudpickle", "pathspec"], check=True, timeout=TIMEOUT)
         with Cluster(options.binaries, http=True) as cluster:
             for part in parts:
                 if part == "examples":

@@ -1,49 +1,78 @@
-"""Runs what must pass before a release, besides CI. Needs root, a network and more than an hour.
+"""Runs what must pass before a release, besides CI. Needs root, a network and several hours.
 
 It builds the packages, and then runs every step, also after a failure. Each step's output is in .build/release-check/STEP.log.
-It ends with a table, and exits with 1 unless every step passed.
+It skips a step that has passed with the same arguments on the same sources; delete .build/release-check/STEP.passed to repeat it.
+It ends with a table, and exits with 1 unless every step has passed.
 """
 
-import contextlib
 import os
 import random
 import shlex
 import signal
 import subprocess
 import time
-from collections.abc import Iterator
 from concurrent.futures import Future, ThreadPoolExecutor, wait
+from dataclasses import dataclass, replace
 from pathlib import Path
 
-from cluster import REPOSITORY, install_packages, new_parser, require_root
+from checks import release_memory as memory
+from cluster import REPOSITORY, deferred_interrupt, install_packages, new_parser, require_root
 
-LOGS = Path(".build/release-check")
-#: Each run draws new cases. The step's command, which is printed, has the seed that repeats them.
-FIRST_SEED = random.randrange(10**6, 10**9)
-#: Each step's command, in the repository, and the minutes after which it is stopped. A word with * names a file of scripts/package.
+
+@dataclass(frozen=True)
+class Step:
+    #: Runs in the repository. A word with * names a file of scripts/package. {seed} and {mutants} are chosen again for each run.
+    command: str
+    #: The time after which the step is stopped.
+    minutes: int
+    #: The steps whose products it tests.
+    needs: tuple[str, ...] = ("package",)
+    #: The pages of the manual that it reads. Every step depends on all other files.
+    pages: tuple[str, ...] = ()
+    #: Patterns of the files that it makes for later steps.
+    products: tuple[str, ...] = ()
+    measures: bool = False
+
+    @property
+    def runs_alone(self) -> bool:
+        return self.measures or bool(self.products)
+
+
+PACKAGED_PAGES = ("CHANGELOG.md", "cluster-configs/README.md")
+PACKAGES = (*(f".build/package/{name}" for name in ("*.deb", "*.tar.xz", "*.tar", "*.whl")),
+            *(f".build/release/coterie{suffix}" for suffix in ("", "-static", "-console", "-init", "-unpack")))
+DRIVER = ".build/release/differential-driver"
 STEPS = {
-    "package": ("scripts/package", 60),
-    "swift-driver": ("scripts/lib/swift-build --product differential-driver", 30),
-    "engine": ("scripts/check engine", 30),
-    "vm": ("scripts/check vm --package .build/package/*.deb", 180),
-    "installations": ("scripts/fresh installations", 30),
-    "ssh-hosts": ("scripts/check ssh-hosts", 40),
-    "shop": ("scripts/check shop", 45),
-    "problems": ("scripts/check problems", 45),
-    "chaos": ("scripts/check chaos", 30),
-    "chaos-scatter": ("scripts/check chaos-scatter", 30),
-    "grace": ("scripts/check grace", 20),
-    "standing": ("scripts/check standing", 20),
-    "python": ("scripts/check python", 30),
-    "upgrade": ("scripts/check upgrade --binaries .build/release", 90),
-    "kubernetes": ("scripts/check kubernetes --image .build/package/coterie-image_*.tar", 60),
-    "differential": (
-        f"scripts/check differential --seed {FIRST_SEED} --cases 2000 --programs .build/release --swift-driver .build/debug/differential-driver", 60),
-    "simulation": ("scripts/test --only NodeCore --filter NodeCoreTests.SimulationTests", 60),
-    "fuzz": ("scripts/fuzz", 90),
+    "package": Step("scripts/package", 60, needs=(), pages=PACKAGED_PAGES, products=PACKAGES),
+    "swift-driver": Step("scripts/build-release --tests", 60, needs=(), products=(DRIVER,)),
+    "engine": Step("scripts/check engine", 30, measures=True),
+    "long-tests": Step("scripts/test-python Tests/Processes -m long", 120, measures=True),
+    "vm": Step("scripts/check vm --package .build/package/*.deb", 180),
+    "installations": Step("scripts/fresh installations", 30, pages=("README.md", *PACKAGED_PAGES)),
+    "ssh-hosts": Step("scripts/check ssh-hosts", 40, pages=("docs/guides/python.md",)),
+    "shop": Step("scripts/check shop", 55),
+    "problems": Step("scripts/check problems", 45),
+    "chaos": Step("scripts/check chaos", 30),
+    "chaos-scatter": Step("scripts/check chaos-scatter", 30),
+    "grace": Step("scripts/check grace", 20),
+    "locks": Step("scripts/check locks --seed {seed}", 30),
+    "standing": Step("scripts/check standing", 20),
+    "python": Step("scripts/check python", 30),
+    "upgrade": Step("scripts/check upgrade --binaries .build/release", 120),
+    "kubernetes": Step("scripts/check kubernetes --image .build/package/coterie-image_*.tar", 60),
+    "images": Step("scripts/check images", 30),
+    "servers": Step("scripts/check servers", 30),
+    "guestbook": Step("scripts/check guestbook", 30),
+    "manifests": Step("scripts/check manifests", 45),
+    "api": Step("scripts/check api", 30),
+    "swift-client": Step("scripts/check swift-client", 45, pages=("docs/guides/swift-client.md",)),
+    "differential": Step(f"scripts/check differential --seed {{seed}} --cases 2000 --programs .build/release --swift-driver {DRIVER}", 60,
+                         needs=("package", "swift-driver")),
+    "simulation": Step("scripts/simulate --from {seed} --seeds 1000", 60, needs=()),
+    "mutants": Step("scripts/check mutants --only {mutants}", 120, needs=()),
+    "fuzz": Step("scripts/fuzz", 90, needs=()),
 }
-#: No other step runs beside these. Two make what later steps need, and one measures.
-ALONE = {"package", "swift-driver", "engine"}
+SKIPPED = "passed earlier on these sources, skipped"
 POLL_SECONDS = 0.1
 STOP_SECONDS = 180
 TAIL_LINES = 20
@@ -77,41 +106,65 @@ def run_step(words: list[str], minutes: float, log: Path, interrupts: set[int]) 
     return "passed" if code == 0 else f"FAILED: exit code {code}"
 
 
-def report_step(name: str, command: str, minutes: int, interrupts: set[int]) -> tuple[int, str]:
-    """Runs a step, and prints its start and its end. Returns its seconds and its result."""
-    if interrupts:
-        return 0, "FAILED: interrupted"
-    print(f"== {name}: {command}\n", end="", flush=True)
-    log, began = LOGS / f"{name}.log", time.monotonic()
-    log.write_text("")
-    try:
-        result = run_step(shlex.split(command), minutes, log, interrupts)
-    except OSError as error:
-        result = f"FAILED: {error}"
-    tail: list[str] = []
-    if result != "passed":
-        tail = log.read_text(errors="replace").splitlines()[-TAIL_LINES:]
-        result += f", see {log}"
-    # One write, so that the lines of two steps do not mix.
-    print("".join(f"{line}\n" for line in [*tail, f"   {name}: {result}"]), end="", flush=True)
-    return round(time.monotonic() - began), result
+class Run:
+    """One run of the selected steps."""
 
+    def __init__(self, steps: dict[str, Step], selected: list[str], interrupts: set[int]) -> None:
+        self.steps = steps
+        self.selected = selected
+        self.interrupts = interrupts
 
-@contextlib.contextmanager
-def deferred_interrupt() -> Iterator[set[int]]:
-    """An interrupt is added to the set, and raised after the block. Raised inside a pool's `submit`, it would leave a worker unjoined."""
-    # Not an Event: its lock would deadlock a handler that interrupts another.
-    interrupts: set[int] = set()
-    numbers = [number for number in signal.Signals if signal.getsignal(number) is signal.default_int_handler]
-    for number in numbers:
-        signal.signal(number, lambda received, _: interrupts.add(received))
-    try:
-        yield interrupts
-    finally:
-        for number in numbers:
-            signal.signal(number, signal.default_int_handler)
-    if interrupts:
-        raise KeyboardInterrupt
+    def is_built(self, name: str, sources: memory.Sources) -> bool:
+        """Whether the products of this step come from `sources`. A later step of the same run may have linked them again."""
+        record = memory.recall(name)
+        if not record or not record.sources.agrees_with(sources):
+            return False
+        return name in self.selected or record.products == memory.product_stamps(self.steps[name].products)
+
+    def check(self, name: str, log: Path) -> str:
+        """Runs a step unless it has passed, and remembers a pass that holds for the present sources."""
+        step = self.steps[name]
+        stamps = memory.source_stamps(step.pages)
+        sources = memory.read_sources(step.pages)
+        if memory.recall(name) == memory.Pass(step.command, sources, memory.product_stamps(step.products)):
+            return SKIPPED
+        memory.forget(name)
+        log.write_text("")
+        outdated = [need for need in step.needs if not self.is_built(need, sources)]
+        mutants = memory.next_mutants() if "{mutants}" in step.command else []
+        # The printed command has the seed that repeats the cases.
+        command = step.command.replace("{seed}", str(random.randrange(10**6, 10**9))).replace("{mutants}", ",".join(mutants))
+        print(f"== {name}: {command}\n", end="", flush=True)
+        if (result := run_step(shlex.split(command), step.minutes, log, self.interrupts)) != "passed":
+            return result
+        if missing := [pattern for pattern in step.products if not memory.product_stamps([pattern])]:
+            return f"FAILED: it made no {missing[0]}"
+        if stamps != memory.source_stamps(step.pages):
+            return "passed, but is not remembered: the sources changed meanwhile"
+        if outdated:
+            return f"passed, but is not remembered: the step {outdated[0]} has not built these sources"
+        memory.remember(name, memory.Pass(step.command, sources, memory.product_stamps(step.products)))
+        if mutants:
+            memory.advance_mutants(mutants)
+        return result
+
+    def report(self, name: str) -> tuple[int, str]:
+        """Checks a step, and prints its end. Returns its seconds and its result."""
+        if self.interrupts:
+            return 0, "FAILED: interrupted"
+        log = memory.DIRECTORY / f"{name}.log"
+        began = time.monotonic()
+        try:
+            result = self.check(name, log)
+        except (OSError, subprocess.SubprocessError) as error:
+            result = f"FAILED: {error}"
+        tail: list[str] = []
+        if result.startswith("FAILED") and log.exists():
+            tail = log.read_text(errors="replace").splitlines()[-TAIL_LINES:]
+            result += f", see {log}"
+        # One write, so that the lines of two steps do not mix.
+        print("".join(f"{line}\n" for line in [*tail, f"   {name}: {result}"]), end="", flush=True)
+        return round(time.monotonic() - began), result
 
 
 def await_steps(runs: dict[str, Future[tuple[int, str]]]) -> None:
@@ -120,26 +173,28 @@ def await_steps(runs: dict[str, Future[tuple[int, str]]]) -> None:
         pass
 
 
-def run_steps(steps: dict[str, tuple[str, int]], jobs: int = 1) -> int:
-    LOGS.mkdir(parents=True, exist_ok=True)
+def run_steps(steps: dict[str, Step], selected: list[str], jobs: int = 1) -> int:
+    memory.DIRECTORY.mkdir(parents=True, exist_ok=True)
     runs: dict[str, Future[tuple[int, str]]] = {}
+    # An interrupt that was raised inside `submit` would leave a worker unjoined.
     with deferred_interrupt() as interrupts, ThreadPoolExecutor(jobs) as pool:
-        for name, (command, minutes) in steps.items():
-            if name in ALONE:
+        run = Run(steps, selected, interrupts)
+        for name in selected:
+            if steps[name].runs_alone:
                 await_steps(runs)
-            runs[name] = pool.submit(report_step, name, command, minutes, interrupts)
-            if name in ALONE:
+            runs[name] = pool.submit(run.report, name)
+            if steps[name].runs_alone:
                 await_steps(runs)
         await_steps(runs)
-    rows = {name: run.result() for name, run in runs.items()}
+    rows = {name: future.result() for name, future in runs.items()}
     print(f"\n{'step':15}{'time':>7}  result")
     for name, (seconds, result) in rows.items():
         print(f"{name:15}{seconds // 60:4}:{seconds % 60:02}  {result}")
-    return 0 if all(result == "passed" for _, result in rows.values()) else 1
+    return 0 if all(result.startswith("passed") for _, result in rows.values()) else 1
 
 
 def main() -> int:
-    parser = new_parser(__doc__, binaries=False, epilog="steps:\n" + "\n".join(f"  {name:15}{step[0]}" for name, step in STEPS.items()))
+    parser = new_parser(__doc__, binaries=False, epilog="steps:\n" + "\n".join(f"  {name:15}{step.command}" for name, step in STEPS.items()))
     parser.add_argument("--only", nargs="+", choices=STEPS, default=list(STEPS), metavar="STEP")
     parser.add_argument("--skip", nargs="+", choices=STEPS, default=[], metavar="STEP")
     parser.add_argument("--with", nargs="+", default=[], dest="additions", metavar="STEP=WORDS",
@@ -152,16 +207,16 @@ def main() -> int:
     for name, _, words in (text.partition("=") for text in options.additions):
         if name not in steps:
             parser.error(f"--with {name}: the steps are {', '.join(STEPS)}")
-        steps[name] = (f"{steps[name][0]} {words}", steps[name][1])
-    steps = {name: step for name, step in steps.items() if name in options.only and name not in options.skip}
-    if not steps:
+        steps[name] = replace(steps[name], command=f"{steps[name].command} {words}")
+    selected = [name for name in steps if name in options.only and name not in options.skip]
+    if not selected:
         parser.error("no step is left")
     require_root()
     install_packages("chaos")
     os.chdir(REPOSITORY)
     # Every step tests the programs that the packages hold.
     os.environ["COTERIE_BINARIES"] = str(REPOSITORY / ".build/release")
-    code = run_steps(steps, options.jobs)
-    if left_out := [name for name in STEPS if name not in steps]:
+    code = run_steps(steps, selected, options.jobs)
+    if left_out := [name for name in STEPS if name not in selected]:
         print(f"not run: {', '.join(left_out)}")
     return code

@@ -1,6 +1,6 @@
 """Runs Examples/shop, which uses all six patterns, on three hosts. Needs root, and a network for the first run.
 
-Each part gets a new cluster, and prints its figures as lines of JSON. The programs of 0.3.0 can run it too, and fail the first three parts.
+Each part gets a new cluster, and prints its figures as lines of JSON. The programs of 0.3.0 can run it too.
 """
 
 import json
@@ -9,13 +9,15 @@ import subprocess
 import sys
 from collections.abc import Callable, Iterator
 
-from checks import shop_acts, shop_leader, shop_tcp_logs
+from checks import shop_acts, shop_leader, shop_power, shop_tcp_logs
 from checks.shop_cluster import EXAMPLE, Figures, Shop
 from cluster import install_packages, new_parser, require_root, workspace
 
 PARTS = """parts:
   traffic   orders and searches through two rollouts, a switch of the log provider and a Redis switchover. Only the switchover may fail a
             request. No pod reads an older state than it has written, and no order, job, log record or accounting row is lost or wrong
+  power     each host loses its power and returns, then the master again after a switchover, and then a master loses its volume. No
+            acknowledged order is lost, and each is packed
   leader    in a rollout of an application that starts in 10 s, the leader's Service is back within 1 s after the old leader has stopped
   tcp-logs  a tcp and a syslog+tcp server stall and restart. No line is lost, or the pod's status reports the loss
   healthy   under traffic, `coterie status` lists no problem and no notice
@@ -27,6 +29,7 @@ def main() -> int:
     parser = new_parser(__doc__, epilog=PARTS)
     parts: dict[str, Callable[[Shop], Iterator[Figures]]] = {
         "traffic": shop_acts.disturbed,
+        "power": shop_power.outages,
         "leader": shop_leader.rollouts,
         "tcp-logs": lambda shop: shop_tcp_logs.stalls(shop, options.restarts),
         "healthy": lambda shop: shop_acts.healthy(shop, options.minutes),

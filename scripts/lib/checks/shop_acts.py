@@ -15,6 +15,8 @@ from cluster import BRIDGE_IP, Failure, until
 
 OTLP_PORT, REDIS_PORT = 4318, 6379
 SECOND_PROVIDER = ('"coterie:"', rf'''"otlp+http://{BRIDGE_IP}:{OTLP_PORT}", --multiline, '^\d{{4}}-' ''')
+SWAPPED_SELECTORS = (("{selector: {redis: blue}", "{selector: {redis: swapped}"), ("{selector: {redis: green}", "{selector: {redis: blue}"),
+                     ("{selector: {redis: swapped}", "{selector: {redis: green}"))
 WORKLOADS = ("deployment/web", "leaderelection/dispatcher", "workqueue/packer", "statefulset/search-leaf", "deployment/search-root")
 CALM_SECONDS, STATUS_SECONDS, SETTLE_SECONDS, SETTLE_POLL_SECONDS = 10, 3, 90, 2
 #: A lagging replica applies no writes for this long, again and again.
@@ -65,12 +67,14 @@ def lagging(shop: Shop, server: str) -> contextlib.AbstractContextManager[Any]:
                                  "client", "pause", str(round(1000 * LAG_SECONDS)), "write")
 
 
-def switch_over(shop: Shop) -> None:
+def switch_over(shop: Shop, old: str = "blue", new: str = "green") -> None:
     """As the README does it."""
-    shop.redis("blue", "failover", "to", shop.client().json("get", "pod", "green-0")["status"]["podIP"], str(REDIS_PORT))
-    until("green is the master, and blue its replica", lambda: [shop.redis(server, "role")[0] for server in ("green", "blue")] == ["master", "slave"])
-    shop.apply(("{selector: {redis: blue}", "{selector: {redis: swapped}"), ("{selector: {redis: green}", "{selector: {redis: blue}"),
-               ("{selector: {redis: swapped}", "{selector: {redis: green}"))
+    shop.redis(old, "failover", "to", shop.client().json("get", "pod", f"{new}-0")["status"]["podIP"], str(REDIS_PORT))
+    until(f"{new} is the master, and {old} its replica", lambda: [shop.redis(server, "role")[0] for server in (new, old)] == ["master", "slave"])
+    shop.redis(new, "config", "rewrite")
+    shop.apply(*SWAPPED_SELECTORS)
+    shop.redis(old, "replicaof", "redis-master", str(REDIS_PORT))
+    shop.redis(old, "config", "rewrite")
 
 
 def await_read_at_replica(shop: Shop) -> None:

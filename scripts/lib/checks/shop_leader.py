@@ -80,7 +80,7 @@ def rollouts(shop: Shop) -> Iterator[Figures]:
         server.daemon_threads = True
         threading.Thread(target=server.serve_forever, daemon=True).start()
         try:
-            shop.keep_only("dispatcher", "redis-master", "blue")
+            shop.keep_only("dispatcher", "redis-master", "redis-standby", "redis-replica", "blue", "green", "replica")
             shop.apply(SLOW_START)
             yield measure(shop, "a new image is rolled out", lambda: shop.apply(("shop:1", "shop:2")), stops)
             yield measure(shop, "the pods are replaced whole", lambda: shop.restart("leaderelection/dispatcher"), stops)

@@ -1,7 +1,7 @@
 """Installs the wheel as an ordinary user, and starts one cluster on Debian 11, 12 and 13 through ssh. Needs root and a network.
 
 It checks the wheel with auditwheel, the README's three commands, the Python guide's first example, and a worker under Debian's Slurm.
-Tests/SSHHosts has the other cases, which CI runs.
+Tests/Processes/test_ssh_hosts.py has the other cases, which CI runs.
 """
 
 import re

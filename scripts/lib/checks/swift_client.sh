@@ -1,20 +1,22 @@
 #!/usr/bin/env bash
 # Builds a package outside the checkout that depends on Coterie by git URL, and runs the manual's scatter job with it.
 #
-#   scripts/check swift-client [DIRECTORY]     the directory of the coterie program (default .build/release)
+#   scripts/check swift-client [DIRECTORY]     the directory of the coterie program (default: COTERIE_BINARIES, or .build/release)
 #
-# It uses the last commit, not the working tree. Pods must be able to run here.
+# It uses the working tree, with its uncommitted changes. Pods must be able to run here.
 set -euo pipefail
 case ${1:-} in -h | --help) sed -n '2,6p' "$0" | cut -c3-; exit ;; esac
 root=$(cd "$(dirname "$0")/../../.." && pwd)
-coterie=$(realpath "${1:-$root/.build/release}")/coterie
+coterie=$(realpath "${1:-${COTERIE_BINARIES:-$root/.build/release}}")/coterie
 work=$(mktemp -d)
 export XDG_STATE_HOME=$work/state
 unset COTERIE_ADDRESS COTERIE_CLUSTER
 trap '"$coterie" down >/dev/null 2>&1 || true; rm -rf "$work"' EXIT
 
-git init -q --bare "$work/coterie.git"
-git -C "$root" push -q "$work/coterie.git" HEAD:refs/heads/main
+git init -q --bare --initial-branch main "$work/coterie.git"
+snapshot=(git -C "$root" --git-dir "$work/coterie.git" --work-tree "$root" -c user.name=check -c user.email=check@localhost -c commit.gpgSign=false)
+"${snapshot[@]}" add --all
+"${snapshot[@]}" commit -q --no-verify -m 'The working tree'
 mkdir -p "$work/user/Sources/user"
 cat >"$work/user/Package.swift" <<EOF
 // swift-tools-version: 6.2

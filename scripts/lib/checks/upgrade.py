@@ -18,8 +18,8 @@ from checks import upgrade_load as load
 from cluster import RELEASES, REPOSITORY, TIMEOUT, Client, Cluster, Failure, install_packages, new_parser, program_directory, require_root, until
 from release_state import has_levels, have_pods_settled
 
-#: The releases of the documented upgrade path: 0.1.0, 0.2.0 and 0.3.0.
-PATH = ["cf94399", "f179d1b", "998d45ee"]
+#: The releases of the documented upgrade path: 0.1.0, 0.2.0, 0.3.0 and 0.4.0.
+PATH = ["cf94399", "f179d1b", "998d45ee", "7b2c6727"]
 BUILD_TIMEOUT = 2 * 3600
 REPLICATED_JOBS_LEVEL = 2
 

@@ -17,7 +17,7 @@ from vm.commands import REPOSITORY, Failure, run
 from vm.lab import Lab
 from vm.network import Network
 
-OLD_RELEASE = "998d45ee"
+OLD_RELEASE = "7b2c6727"
 ISOLATED = "COTERIE_VM_DIRECTORY"
 
 

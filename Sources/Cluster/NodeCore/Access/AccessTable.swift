@@ -1,7 +1,7 @@
-// The permissions of clients: no other place in an agent decides them. A door (the socket through which a client came, and the
-// key that it showed) gives an ``Authority``, an authority has claims, and a request needs claims:
+// The permissions of clients: no other place in an agent decides them. The listener through which a client connected,
+// and the key that it showed, give an ``Authority``. An authority has claims (permissions), and a request needs claims:
 //
-//     door ──▶ Authority ──▶ [Claim] ── cover? ──▶ [Claim] ◀── AccessRequest
+//     listener ──▶ Authority ──▶ [Claim] ── cover? ──▶ [Claim] ◀── AccessRequest
 //
 //     stream port, cluster key    operator       everything
 //     agent.sock                  operator       everything
@@ -11,7 +11,9 @@
 //     agent.sock, the console     console        read
 //     the port of a pool          pool           pods and read; the agent admits only what concerns scatter jobs
 //
-// docs/reference/permissions.md has the same for people.
+// docs/reference/permissions.md describes the same rules for users.
+//
+// A gather is a scatter job. A pool is a root and leaves that stay up on Kubernetes and run any scatter job.
 import Credentials
 import Leases
 import Model
@@ -42,13 +44,13 @@ public enum AccessRequest: Sendable {
     /// A document, or a subscription to it.
     case query(Query)
     case command(StateCommand)
-    /// An order with this verb.
+    /// An admin request with this verb.
     case order(String)
-    /// To record what becomes of the shards of this gather.
+    /// To record the attempts to run the shards of this scatter job.
     case attempts(gather: String)
     /// A read of the queue protocol.
     case queueQuery(BeanstalkSession.Query)
-    /// To offer a service under the pod's own name, or to accept a connection to it.
+    /// To offer a service under the pod's own name, or to accept a connection to such a service.
     case listen
     /// A connection to a service of this pod.
     case dial(pod: String)
@@ -56,7 +58,7 @@ public enum AccessRequest: Sendable {
     case exec(pod: String)
     /// A connection to a port on the localhost of this pod.
     case forward(pod: String)
-    /// To bring or fetch the content of images.
+    /// To upload or download the content of images.
     case images
     /// To store or fetch the data of this scatter job.
     case content(gather: String)
@@ -80,10 +82,10 @@ public protocol AccessFacts {
     /// The claims of a credential; nil if there is no such credential (any more).
     func claims(of credential: CredentialID) -> [Claim]?
     func claims(ofPod name: String) -> [Claim]
-    /// What the pods of a scatter job may do.
+    /// The claims of the pods of a scatter job.
     func claims(ofJob id: String) -> [Claim]
     func owner(ofPod name: String) -> PodOwner?
-    /// The tube of a job; nil if there is no such job. It never changes while the job exists.
+    /// The tube of a queue job; nil if there is no such job. A job never moves to another tube.
     func tube(ofJob id: UInt64) -> String?
     /// The ``Authority/jobOwner`` of a scatter job; nil if there is no such job.
     func owner(ofJob id: String) -> String?
@@ -91,7 +93,7 @@ public protocol AccessFacts {
     func account(of credential: CredentialID) -> String?
     func hasPod(named name: String) -> Bool
     func hasJob(_ id: String, key: UInt64) -> Bool
-    /// Nil unless the pod or the job runs under its submitter's account.
+    /// The shared directory in which a pod or job runs. Nil unless the pod or job runs under its submitter's account.
     func sharedDirectory(ofPod name: String) -> SharedDirectory?
     func sharedDirectory(ofJob id: String) -> SharedDirectory?
 }
@@ -108,9 +110,10 @@ public enum AccessTable {
     private enum Need {
         case claims([Claim])
         case unknownJob
-        /// Only pods may do it.
+        /// Only pods may make the request.
         case pod
-        /// A pod may do it to the pods of its own pattern or gather; others need the claim.
+        /// A pod may make the request if the target pod has the same owner, such as the same scatter job. All other
+        /// clients need the claim.
         case sibling(of: String, orElse: Claim)
     }
 
@@ -119,7 +122,8 @@ public enum AccessTable {
         if let verdict = SharedJobAccess.verdict(on: request, by: authority, facts) { return verdict }
         if let verdict = verdict(onSourcesOf: request, by: authority, facts) { return verdict }
         let needed: [Claim]
-        // Most commands come through doors that are open for all commands of their kind. They need no list of claims.
+        // Most commands come from authorities that may send every command of that kind. This fast path allows such
+        // commands without building a list of claims.
         switch (authority, request) {
         case (_, .command(.tick)): return .refused(CoterieError(.notAllowed, "only a leader lets time pass"))
         case (_, .command(.level(.raise))):
@@ -130,6 +134,10 @@ public enum AccessTable {
                 CoterieError(
                     .notAllowed, "a credential cannot make a join token, because that leads to the cluster key",
                     hint: "ask on a member, as the user of its agent"))
+        case (_, .command(.scheduling(let command)))
+        where authority != .operator && ReplicatedHostList.isChanged(by: command):
+            return .refused(
+                CoterieError(.notAllowed, "only the cluster's owner changes its hosts", hint: "use coterie up --hosts"))
         case (.operator, .command), (.queuePort, .command(.queue)): return .allowed
         default: break
         }
@@ -145,7 +153,8 @@ public enum AccessTable {
             }
             needed = [claim]
         }
-        // Such requests also clean up after a client whose credential was revoked, which has no claims left.
+        // Allow a request that needs no claims before checking the credential: such requests also clean up after a
+        // client whose credential was revoked.
         guard !needed.isEmpty else { return .allowed }
         guard let claims = claims(of: authority, facts) else {
             return .refused(invalidCredential)
@@ -159,12 +168,14 @@ public enum AccessTable {
         return missing.isEmpty ? .allowed : .refused(refusal(of: authority, missing: missing))
     }
 
-    /// Nil unless the request creates a job from one whose data the client may not read.
+    /// Checks a request that creates a job from the results of other jobs. Returns nil unless the client may not read
+    /// the data of one of those source jobs, or a source job is unknown.
     private static func verdict(onSourcesOf request: AccessRequest, by authority: Authority, _ facts: some AccessFacts)
         -> Verdict?
     {
         guard case .command(.scatter(let command)) = request, case .create(let job) = command.action else { return nil }
-        // The key makes sure that the job which is judged here is the one that the command finds.
+        // Compare the source job's key as well as its id. The id may have been reused by another job, and the
+        // permission must be checked for the job that the command will actually read.
         return job.chain.sources.lazy.map { source in
             facts.hasJob(source.id, key: source.key)
                 ? verdict(on: .content(gather: source.id), by: authority, facts) : .unknownJob
@@ -180,7 +191,8 @@ public enum AccessTable {
     private static func claims(of authority: Authority, _ facts: some AccessFacts) -> [Claim]? {
         switch authority {
         case .operator: return [.admin]
-        // A client that knows one node only must find the others when that node ends.
+        // Every credential may list the members, because a client that knows only one node must find other nodes when
+        // that node stops.
         case .credential(let id): return facts.claims(of: id).map { $0 + [.members] }
         case .pod(let name):
             guard case .gather(let id) = facts.owner(ofPod: name) else { return facts.claims(ofPod: name) }
@@ -192,7 +204,8 @@ public enum AccessTable {
     }
 
     private static func refusal(of authority: Authority, missing: [Claim]) -> CoterieError {
-        // The claim for one scatter job cannot be granted by name.
+        // The claim for a single scatter job cannot be granted explicitly, so the message names a broader claim that
+        // covers it.
         let grantable: [Claim] = missing.map { claim in
             if case .gather(_, let reports) = claim { reports ? .pods : .read } else { claim }
         }
@@ -219,9 +232,10 @@ public enum AccessTable {
         switch request {
         case .query(let query): need(of: query.permission, facts)
         case .command(let command): need(of: command, facts)
-        // Tells a client about its own commands.
+        // These requests need no claim, because they only tell a client about its own commands.
         case .order("trace"), .order("traces"): .claims([])
-        // The agent checks that the client's credential is a token.
+        // No claim is needed here, because the agent itself checks that the client's credential is a join or login
+        // token.
         case .order("redeem-token"): .claims([])
         case .order("credential-key"), .order("replacement-key"), .order("login-token"): .claims([.admin])
         case .order: .claims([.nodes])
@@ -283,7 +297,7 @@ public enum AccessTable {
         switch command {
         case .put(let jobs):
             var tubes: [String] = []
-            // Jobs of one command nearly always go to one tube.
+            // Compare with the last tube first, because the jobs of one command nearly always go to one tube.
             for job in jobs where job.tube != tubes.last && !tubes.contains(job.tube) { tubes.append(job.tube) }
             return queues(tubes, .put)
         case .reserve(let tubes, _, _): return queues(tubes, .work)
@@ -302,13 +316,15 @@ public enum AccessTable {
             return all.isEmpty ? queues([], .work) : .claims(all)
         case .kick(let tube, _): return .claims([.queue(tube, .work)])
         case .pause(let tube, _, _), .purge(let tube), .setTube(let tube, _): return .claims([.queue(tube, .manage)])
-        // Whoever knows the random number of a holder is the holder. Those of connections and containers can be guessed:
-        // only agents speak for them.
+        // This command releases all jobs that a holder (a worker, identified by a number) has reserved. A client's
+        // holder number is random, so knowing it is proof enough, and no claim is needed. The holder numbers of
+        // connections and containers can be guessed, so only agents may release those.
         case .releaseHolder(let holder): return .claims(QueueMachine.isHeldThroughAgent(holder) ? [.admin] : [])
         }
     }
 
-    /// A command that names no queue does nothing, but would cost an entry of the log.
+    /// The claims for using these queues. A command that names no queue needs the claim for all queues. Such a command
+    /// does nothing, but needing no claim would let any client fill the log with it.
     private static func queues(_ tubes: [String], _ use: Claim.QueueUse) -> Need {
         .claims(tubes.isEmpty ? [.queue("*", use)] : tubes.map { .queue($0, use) })
     }
@@ -322,7 +338,8 @@ public enum AccessTable {
 
     private static func need(of command: SchedulingCommand) -> Need {
         switch command {
-        // A pod gets the claims of its manifest. Nobody can give it more than he has himself.
+        // A pod gets the claims of its manifest, so the client must have all of them: no client can give a pod more
+        // than the client has.
         case .createPods(let pods, _), .applyPods(let pods, _), .createGather(_, let pods):
             .claims([.pods] + pods.flatMap(\.claims))
         case .deletePods, .deleteOwned, .cancelGather, .forgetGather, .applyClaim, .deleteClaim, .applyConfig,
@@ -332,9 +349,9 @@ public enum AccessTable {
         case .cordon, .drain: .claims([.nodes])
         case .mark(_, let mark, _): .claims([mark.isOrdered ? .nodes : .admin])
         case .giveUpAwaitedNodes: .claims([.admin])
-        case .workload(.apply(let seed)): .claims([.pods] + seed.template.claims)
+        case .workload(.apply(let definition)): .claims([.pods] + definition.template.claims)
         case .workload(.scale), .workload(.undo), .workload(.revert), .workload(.restart): .claims([.pods])
-        // Nodes say these about themselves, and leaders about nodes and workloads.
+        // These commands are internal: nodes send them about themselves, and the leader about nodes and workloads.
         case .bind, .explain, .report, .reportVolumes, .nodeGone, .nodeDown, .nodeSilent, .retire, .workload(.take),
             .workload(.adjust),
             .workload(.start), .setPodNetwork:

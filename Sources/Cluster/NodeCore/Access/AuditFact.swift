@@ -1,4 +1,4 @@
-// The audit log of a node tells of requests that change something, and of refusals.
+// The audit log of a node records requests that change something, and requests that were refused.
 import Model
 import Protocol
 import Queues
@@ -8,7 +8,7 @@ import Scheduling
 /// Where a request came in, so that the driver finds the client's address.
 public enum AuditSource: Hashable, Sendable {
     case request(RequestID)
-    /// A command of the queue protocol, by the driver's number.
+    /// A command of the queue protocol, identified by the number that the driver gave it.
     case local(UInt64)
     /// A connection that the core does not know, with the client's address.
     case stream(String)
@@ -19,26 +19,28 @@ public struct AuditFact: Hashable, Sendable {
     public var who: Authority
     /// The verb, such as `queue.put`.
     public var action: String
-    /// The name of the thing that it is done to; empty if there is none.
+    /// The name of the object of the action, such as a queue or pod; empty if there is none.
     public var object: String
-    /// Why it was refused; nil if it was allowed.
+    /// Why the request was refused; nil if it was allowed.
     public var refusal: String?
-    /// The Unix account under which the job or pod runs, if it is its submitter's.
+    /// The Unix account under which the job or pod runs. Set only if it runs under the account of the user who
+    /// submitted it.
     public var account: String?
 
-    /// Nil if the request does not belong into the log: it was allowed and changes nothing, or only goes on with what
-    /// was allowed before.
+    /// Nil if the request does not belong in the audit log: it was allowed and changes nothing, or it only continues an
+    /// operation that was allowed before.
     public init?(_ request: AccessRequest, by authority: Authority, _ verdict: Verdict) {
         switch verdict {
         case .allowed: refusal = nil
         case .refused(let error): refusal = error.message
-        // Decided again when the job is known.
+        // Nothing is logged yet, because the request is checked again when this node knows the job.
         case .unknownJob: return nil
         }
         who = authority
         var changes = true
         switch request {
-        // Every client asks for these by itself: to find another node later, and to say why it waits.
+        // These queries are never logged, because every client sends them automatically: to find another node later,
+        // and to explain why it waits.
         case .query(.members), .query(.status): return nil
         case .query(let query):
             guard refusal != nil else { return nil }
@@ -52,16 +54,18 @@ public struct AuditFact: Hashable, Sendable {
         case .content(let gather): (action, object, changes) = ("gather.data", gather, false)
         case .replicas: (action, object, changes) = ("gather.copy", "", false)
         case .order("trace"), .order("traces"): return nil
+        case .order(ReplicatedHostList.verb): (action, object, changes) = ("node.hosts", "", false)
         case .order(let verb): (action, object) = ("node.\(verb)", "")
         case .attempts(let gather): (action, object, changes) = ("gather.attempts", gather, false)
         case .command(let command): (action, object, changes) = AuditFact.words(command)
         }
         if !changes, refusal == nil { return nil }
-        // A path can be long, and comes from outside.
+        // Truncate the object's name, because a path comes from the client and can be long.
         if object.utf8.count > Limits.nameBytes { object = String(object.prefix(Limits.nameBytes)) }
     }
 
-    /// The facts of a request. A pipeline has one for each kind of command in it.
+    /// The audit facts of a request. A pipeline (several queue commands in one request) has one fact for each kind of
+    /// command in it.
     static func all(_ request: AccessRequest, by authority: Authority, _ verdict: Verdict) -> [AuditFact] {
         guard case .command(.queue(.pipeline(let commands))) = request, verdict == .allowed else {
             return AuditFact(request, by: authority, verdict).map { [$0] } ?? []
@@ -137,7 +141,7 @@ public struct AuditFact: Hashable, Sendable {
         case .createPods(let pods, _), .applyPods(let pods, _): ("pod.apply", pods.first?.name ?? "", true)
         case .deletePods(let names): ("pod.delete", names.first ?? "", true)
         case .deleteOwned(.gather(let name)), .deleteOwned(.pattern(_, let name)): ("pod.delete", name, true)
-        case .createGather(let seed, _): ("gather.create", seed.id, true)
+        case .createGather(let definition, _): ("gather.create", definition.id, true)
         case .updateGather(let id, _): ("gather.report", id, false)
         case .finishGather(let id, _, _): ("gather.finish", id, true)
         case .cancelGather(let id): ("gather.cancel", id, true)
@@ -157,7 +161,7 @@ public struct AuditFact: Hashable, Sendable {
         case .removeImage(let name): ("image.remove", name, true)
         case .applyService(let spec, _): ("service.apply", spec.name, true)
         case .deleteService(let name): ("service.delete", name, true)
-        case .workload(.apply(let seed)): ("workload.apply", seed.id.name, true)
+        case .workload(.apply(let definition)): ("workload.apply", definition.id.name, true)
         case .workload(.scale(let id, _)): ("workload.scale", id.name, true)
         case .workload(.undo(let id)), .workload(.revert(let id, _, _)): ("workload.undo", id.name, true)
         case .workload(.restart(let id)): ("workload.restart", id.name, true)

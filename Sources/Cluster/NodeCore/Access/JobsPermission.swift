@@ -1,12 +1,13 @@
-// What the permission `jobs` allows: to create scatter jobs whose pods get nothing of the host or the cluster, and to use the
-// jobs that one has created.
+// What the permission `jobs` allows: to create scatter jobs whose pods get nothing of the host or the cluster, and to
+// use the jobs that the same client has created. In the code, a scatter job is also called a gather.
 import Model
 import Protocol
 import ScatterJobs
 import Scheduling
 
 extension Authority {
-    /// Whose jobs this client's are, and whose share of the disk they use; empty for no limit but the budget.
+    /// The owner that is recorded in this client's jobs, and whose share of the disk the jobs use. Empty if only the
+    /// overall storage budget limits the client.
     public var jobOwner: String {
         switch self {
         case .credential(let id): "credential \(id)"
@@ -15,7 +16,8 @@ extension Authority {
         }
     }
 
-    /// The pods of a workload own their jobs together, so that a newly elected one can continue those of the last.
+    /// The owner of this client's jobs. All pods of a workload share one owner, so that a newly elected pod can
+    /// continue the jobs of its predecessor.
     func jobOwner(_ facts: some AccessFacts) -> String {
         guard case .pod(let name) = self, let owner = facts.owner(ofPod: name), case .pattern = owner else {
             return jobOwner
@@ -26,10 +28,19 @@ extension Authority {
 
 extension NodeCore {
     public func jobOwner(_ authority: Authority) -> String { authority.jobOwner(state) }
+
+    /// Whether the recorded owner of a job is an operator, or a credential with the permission `admin`.
+    public func isAdministrator(jobOwner owner: String) -> Bool {
+        guard let id = CredentialID(text: owner.suffix(16)), Authority.credential(id).jobOwner == owner else {
+            return owner.isEmpty
+        }
+        return state.claims(of: id)?.contains(.admin) ?? false
+    }
 }
 
 enum JobsPermission {
-    /// For a client whose other permissions do not cover `needed`. Nil if the request concerns no job.
+    /// Decides a request of a client that has the permission `jobs`, and whose other permissions do not cover `needed`.
+    /// Nil if the request concerns no job.
     static func verdict(
         on request: AccessRequest, needing needed: [Claim], by authority: Authority, _ facts: some AccessFacts
     )
@@ -64,7 +75,8 @@ enum JobsPermission {
                 hint: "leave that out, or ask for the permission pods"))
     }
 
-    /// What the pod asks for beyond running code; nil if nothing.
+    /// Describes what the pod asks for beyond running code, such as a host path or a Secret. Nil if it asks for nothing
+    /// more.
     private static func excess(of pod: PodSpec, job id: String) -> String? {
         if pod.hostNetwork { return "hostNetwork" }
         if let name = pod.annotations.keys.sorted().first(where: {
@@ -72,20 +84,22 @@ enum JobsPermission {
         }) {
             return "the annotation \(name)"
         }
-        // A label can attract the traffic of somebody else's Service.
+        // Labels are refused, because a label can attract the traffic of somebody else's Service.
         if let label = pod.labels.sorted(by: <).first(where: { $0 != ("coterie.internal/gather", id) }) {
             return "the label \(label.key)"
         }
         if let claim = pod.claims.first(where: { $0 != .gather(id, reports: true) }) {
             return "a container that needs \(claim)"
         }
-        // A field that is not copied here is refused, also one that pods get later.
+        // Copy only the fields that are known to be harmless, and refuse the pod if it differs from the copy. So fields
+        // that are added to pods in the future are refused by default.
         var harmless = PodSpec(
             name: pod.name, labels: pod.labels, annotations: pod.annotations, initContainers: pod.initContainers,
             containers: pod.containers, volumes: pod.volumes, restartPolicy: pod.restartPolicy,
             terminationGracePeriod: pod.terminationGracePeriod, hostname: pod.hostname, nodeName: pod.nodeName,
             nodeSelector: pod.nodeSelector, activeDeadline: pod.activeDeadline)
-        (harmless.affinity, harmless.hostAliases) = (pod.affinity, pod.hostAliases)
+        harmless.affinity = pod.affinity
+        harmless.hostAliases = pod.hostAliases
         harmless.here = pod.here
         if pod != harmless { return "groups of its own choice, or imagePullSecrets" }
         return (pod.volumes.compactMap { excess(of: $0.source) } + pod.allContainers.compactMap { excess(of: $0) })

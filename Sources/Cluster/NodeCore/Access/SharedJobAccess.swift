@@ -1,12 +1,13 @@
-// Jobs with `here` run under their submitter's account, so whoever can steer one acts as that user. These rules come before all
-// permissions: only the submitter and the job's own pods may change such a job, or reach its pods.
+// Jobs with the option `here` run in a shared directory under their submitter's account, so whoever can control such a
+// job acts as that user. These rules come before all permissions: only the submitter and the job's own pods may change
+// such a job, or reach its pods.
 import Model
 import Protocol
 import ScatterJobs
 import Scheduling
 
 enum SharedJobAccess {
-    /// Nil if the request is left to the client's permissions.
+    /// The verdict of these rules. Nil if they do not apply, so that the client's ordinary permissions decide.
     static func verdict(on request: AccessRequest, by authority: Authority, _ facts: some AccessFacts) -> Verdict? {
         switch request {
         case .command(.scatter(let command)):
@@ -15,17 +16,22 @@ enum SharedJobAccess {
         case .command(.scheduling(let command)):
             guard command.newPods.contains(where: { $0.here != nil }) else { return nil }
             return refused("only the pods of a scatter job can run under an account", "submit a job with --here")
-        // Nodes forward streams with the cluster's key. The pod's own node knows who has sent a command for `exec`.
+        // These rules do not apply to the cluster's key, because nodes use that key to forward their clients' streams.
+        // For `exec`, the node that runs the pod still learns who has sent the command.
         case .exec(let pod), .forward(let pod):
             guard authority != .operator, let here = facts.sharedDirectory(ofPod: pod) else { return nil }
             guard isSubmitter(authority, of: here) else { return .refused(here.refusal(concerning: "the pod \(pod)")) }
-            // A revoked credential is refused like any other.
+            // The submitter needs no further permission, unless the credential was revoked. In that case, leave the
+            // request to the ordinary check, which refuses it.
             if case .credential(let id) = authority, facts.claims(of: id) != nil { return .allowed }
             return nil
         case .dial(let pod):
-            let (own, other) = (directory(of: authority, facts), facts.sharedDirectory(ofPod: pod))
+            let own = directory(of: authority, facts)
+            let other = facts.sharedDirectory(ofPod: pod)
             guard authority != .operator, let here = own ?? other else { return nil }
-            // A leaf would take shards from any pod with its root's name. While there is none it may wait, and is checked again.
+            // Connections must be restricted, because a leaf would accept shards from any pod that has the name of its
+            // root. If the target pod does not exist yet, let the connection wait: the check is repeated when the pod
+            // appears.
             if !facts.hasPod(named: pod) { return nil }
             let isOwn: Bool = other != nil && (own?.owner == other?.owner || isSubmitter(authority, of: here))
             return isOwn ? nil : .refused(here.refusal(concerning: "the pod \(pod)"))
@@ -106,7 +112,7 @@ extension Authority {
 }
 
 extension SharedDirectory {
-    /// For everybody but the submitter.
+    /// The error for every client other than the job's submitter.
     public func refusal(concerning subject: String) -> CoterieError {
         CoterieError(
             .notAllowed,
@@ -121,7 +127,9 @@ extension ScatterJobCommand {
 }
 
 extension ReplicatedState {
-    /// Pods know their job by its id, so they would run the commands of the next job with that id under their account.
+    /// Whether pods of an earlier job with this id still run under its submitter's account. A new job must not take the
+    /// id until they have ended: pods know their job only by its id, so they would run the new job's commands under the
+    /// earlier user's account.
     func hasPodsWithAccount(ofEarlierJob id: String) -> Bool {
         scatter[id] == nil && scheduling.pods(ownedBy: .gather(id)).contains { $0.spec.here != nil }
     }

@@ -1,4 +1,4 @@
-// Which command is meant, who waits for its result, and what a command wishes for.
+// The identity of a command, the party that waits for its result, and the jobs or leases that a command waits for.
 import Leases
 import Model
 import Protocol
@@ -10,7 +10,8 @@ import Wire
 struct CommandKey: Hashable, Sendable {
     var session: SessionID
     var sequence: UInt64
-    /// Keeps two different requests under one idempotency key from sharing an answer while both are under way.
+    /// A hash of the request. It keeps two different requests that use the same idempotency key from sharing an answer
+    /// while both are under way.
     var fingerprint: UInt64
 
     init(session: SessionID, sequence: UInt64, fingerprint: UInt64 = 0) {
@@ -24,23 +25,24 @@ struct CommandKey: Hashable, Sendable {
     }
 }
 
-/// The party at this node that gets the result of an owned command.
+/// The party at this node that gets the result of a command that entered the cluster here.
 enum CommandOrigin: Hashable, Sendable {
     case request(RequestID)
     /// A connection of the queue protocol, by the number that the driver gave its command.
     case local(UInt64)
-    /// An operator's order, such as `cordon`. Answered with `{"done":true}` instead of the command's result.
+    /// An operator's admin request, such as `cordon`. Answered with `{"done":true}` instead of the command's result.
     case order(RequestID)
     /// The node itself. The result is ignored.
     case own
     /// The node itself, for ``PodReportQueue``, which sends the next reports after the answer.
     case podReports
 
-    /// Whether nobody would repeat the command if this node gave it up.
+    /// Whether the node itself issued the command, so that no client would repeat the command if the node dropped it.
     var isNode: Bool { self == .own || self == .podReports }
 }
 
-/// The party that gets the result from the leader: an owned command of the leader itself, or one of another node.
+/// Where the leader sends the result of a command: to this node (`here`) if the command entered the cluster at the
+/// leader, or to the node that forwarded it (`peer`). The number is that node's id for the command.
 enum LeaderOrigin: Hashable, Sendable {
     case here(UInt64)
     case peer(NodeID, UInt64)
@@ -88,7 +90,8 @@ extension QueueCommand {
 }
 
 extension StateResult {
-    /// Whether a reserve or an acquire came back with nothing. A client that waits should not get this result yet.
+    /// Whether a reserve got no job, or an acquire got no lease. A client that is willing to wait should not get this
+    /// result yet.
     var isEmptyHanded: Bool {
         switch self {
         case .queue(.reserved(let jobs)): jobs.isEmpty
@@ -99,7 +102,7 @@ extension StateResult {
 }
 
 extension ReplicatedState {
-    /// Whether the command would find nothing.
+    /// Whether the command would have to wait: a reserve finds no ready job, or an acquire finds its lease taken.
     func mustWait(_ command: StateCommand) -> Bool {
         switch command {
         case .queue(.reserve(let tubes, _, _)): !queues.hasReady(tubes)

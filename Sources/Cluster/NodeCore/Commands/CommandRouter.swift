@@ -15,7 +15,7 @@
 // it forgets everything, and the owners send again.
 //
 // The router knows neither Raft nor the network. ``NodeCore`` tells it who leads, carries out its effects, and writes
-// the gathered commands to the log.
+// the commands that have gathered (the next batch) to the log.
 import Model
 import Protocol
 import Queues
@@ -44,13 +44,14 @@ struct CommandRouter: Sendable {
             case here(isReady: Bool)
         }
         var leader: Leader
-        /// Clients may have seen results of entries that are not applied here yet.
+        /// Whether clients may have seen results of entries that are not applied here yet. That can happen even on the
+        /// leader, because a follower may learn of a commit first.
         var isBehindAnswers: Bool
         /// The error with which new commands are refused, because the disk is full.
         var refusal: CoterieError?
         /// How many bytes of jobs the cluster has memory for; nil for no limit.
         var queueMemory: Int?
-        /// The error with which puts are refused, to keep the journals' reserve.
+        /// The error with which puts are refused, to keep the reserved disk space of the voters' journals free.
         var putRefusal: CoterieError?
         var now: MonotonicTime
     }
@@ -63,18 +64,18 @@ struct CommandRouter: Sendable {
     private var level = 0
     /// Since when no leader is known; nil while there is one.
     private var leaderlessSince: MonotonicTime? = .zero
-    /// Instructions to the node, in order. The node empties the list with ``removeEffects()``.
+    /// The effects for the node to carry out, in order. The node empties the list with ``removeEffects()``.
     private(set) var effects: [Effect] = []
 
-    init(session: SessionID, idsAfter: UInt64, patience: TimeSpan, bodyBytes: Int) {
+    init(session: SessionID, idsAfter: UInt64, timeout: TimeSpan, bodyBytes: Int) {
         owned = OwnedCommands(session: session, bodyLimit: bodyBytes)
-        leading = LeaderCommands(patience: patience)
+        leading = LeaderCommands(timeout: timeout)
         lastID = idsAfter
     }
 
     mutating func removeEffects() { effects.removeAll(keepingCapacity: true) }
 
-    /// A number for something that another node answers, unique among all starts of this node.
+    /// A new id for a request that another node answers. The id is unique across all restarts of this node.
     mutating func takeID() -> UInt64 {
         lastID += 1
         return lastID
@@ -92,7 +93,7 @@ struct CommandRouter: Sendable {
 
     // MARK: - From clients
 
-    /// Submits a command of the node itself, or of an operator's order.
+    /// Submits a command of the node itself, or of an operator's admin request.
     mutating func submit(_ command: StateCommand, origin: CommandOrigin, now: MonotonicTime) {
         submit(owned.wrap(command), origin: origin, now: now)
     }
@@ -104,7 +105,7 @@ struct CommandRouter: Sendable {
     }
 
     /// Forgets the commands and reads whose origin matches, because nobody waits for them. A command that may be in the
-    /// log still takes effect; a parked one is dropped.
+    /// log still takes effect; one that only waits in the leader's memory for a job or lease is dropped.
     mutating func cancel(_ leader: Surroundings.Leader, _ matches: (CommandOrigin) -> Bool) {
         for gone in owned.cancel(matches) {
             if case .other(let leader) = leader, gone.mayBeLogged {
@@ -122,7 +123,8 @@ struct CommandRouter: Sendable {
             switch reader {
             case .query(let id, _): matches(.request(id))
             case .local(let id): matches(.local(id))
-            // ``HeldRequests`` forgets the request, and the read ends for nobody.
+            // A read for a permission check is not cancelled. ``HeldRequests`` forgets the request, and the result of
+            // the read is ignored.
             case .permission: false
             }
         }
@@ -155,9 +157,10 @@ struct CommandRouter: Sendable {
             }
             perform(reads.askLeader(now: around.now), leader: leader)
         case .here(let isReady):
-            // Commands that arrived before this leader's first entry of the term share that entry, and so its messages
-            // and its sync. Commands that may wait come later: whether they must wait is only known when everything
-            // that earlier leaders committed has been applied here.
+            // A new leader need not wait until it is ready before it takes commands. They are written together with the
+            // first entry of its term, and share that entry's messages and disk sync. Only commands that may wait for a
+            // job or lease are taken later: whether they must wait is known only when everything that earlier leaders
+            // committed has been applied here.
             for item in leading.takeEarly(isReady: isReady) { take(item, state, around) }
             refuseNewCommands(around)
             for id in owned.takeUnsent() {
@@ -178,12 +181,13 @@ struct CommandRouter: Sendable {
             deliver(answer, now: now)
         }
         guard now >= min(owned.nextSweep, reads.nextSweep) else { return }
-        let isLeaderless = leaderlessSince.map { now - $0 >= OwnedCommands.leaderPatience } ?? false
+        let isLeaderless = leaderlessSince.map { now - $0 >= OwnedCommands.leaderTimeout } ?? false
         let isLeading = if case .here = around.leader { true } else { false }
         let found = owned.sweep(isLeaderless: isLeaderless, now: now)
         for id in found.hopeless { answer(id, .failure(.noLeader), now: now) }
-        // As leader, send again only what is neither in the log nor parked here: the log refuses commands during a
-        // leadership transfer that then fails.
+        // Send overdue commands again. If this node leads, skip those that it still holds as proposed or parked. A
+        // leader can have lost its own commands too, because Raft refuses proposals during a leadership transfer, and
+        // the transfer may fail.
         owned.sendAgain(found.overdue.filter { !isLeading || !leading.holds($0.key) }.map(\.id))
         perform(reads.sweep(isLeading: isLeading, isLeaderless: isLeaderless, now: now))
     }
@@ -217,7 +221,7 @@ struct CommandRouter: Sendable {
 
     /// Why the log did not take the commands of an entry.
     enum Refusal {
-        /// Another leader must take them.
+        /// This node cannot append now, so the commands are sent again to the next leader.
         case notNow
         case busy(CoterieError)
         case never(CoterieError)
@@ -234,8 +238,8 @@ struct CommandRouter: Sendable {
         }
     }
 
-    /// Tells the owners that their commands were not accepted, and not logged by this attempt. The owners try again
-    /// with the next leader.
+    /// Tells the nodes at which the commands entered that this leader has not written the commands to the log. Those
+    /// nodes send them again to the next leader.
     private mutating func retryLater(_ origins: [LeaderOrigin], now: MonotonicTime) {
         for origin in origins {
             switch origin {
@@ -248,7 +252,7 @@ struct CommandRouter: Sendable {
     private mutating func deliver(_ answer: LeaderCommands.Answer, now: MonotonicTime) {
         for origin in answer.origins {
             switch (origin, answer.result) {
-            // An earlier attempt may have been logged, so "refused" could be wrong.
+            // Retry instead of reporting `busy`: an earlier attempt may be in the log, so a refusal could be wrong.
             case (.here(let id), .failure(let error)) where error.code == .busy && owned.outlivesRefusal(id):
                 owned.refused(id, pause: .milliseconds(200), now: now)
             case (.here(let id), _): self.answer(id, answer.result, now: now)
@@ -271,12 +275,13 @@ struct CommandRouter: Sendable {
 
     // MARK: - From the log
 
-    /// Answers the commands of an applied entry that entered at this node, or that this node leads. `informed` are the
-    /// nodes that know of the commit: they apply the entry themselves and answer their own clients.
+    /// Answers the commands of an applied entry: those that entered the cluster at this node, and those that this node
+    /// holds as leader. The `informed` nodes already know of the commit. They usually get no reply, because they apply
+    /// the entry themselves and answer their own clients.
     mutating func applied(
         _ results: [ReplicatedState.Applied], informed: [NodeID], _ state: ReplicatedState, now: MonotonicTime
     ) {
-        // Positions instead of elements, because a copy of each element would cost as much as the rest of this loop.
+        // Iterate over indices, because copying each element would cost as much as the rest of this loop.
         for index in results.indices {
             if let id = owned.forwardedID(of: CommandKey(results[index].command)) {
                 answer(id, .success(results[index].result), now: now)
@@ -311,11 +316,12 @@ struct CommandRouter: Sendable {
 
     // MARK: - Frames from other nodes
 
-    /// Another node asks this one to lead its command through the log.
+    /// Handles a command that another node has forwarded in the belief that this node leads.
     mutating func receive(_ item: LeaderCommands.Forwarded, _ state: ReplicatedState, _ around: Surroundings) {
         switch around.leader {
         case .here(isReady: true): take(item, state, around)
-        // The sender knows already that this node leads. Keep its command, so that it need not ask again a round later.
+        // This node leads but is not ready yet. Keep the command, so that the sender need not send it again a round
+        // trip later.
         case .here(isReady: false) where leading.keepEarly(item): break
         case .here, .other, .unknown: reply(item.id, .failure(.noLeader), to: item.from)
         }
@@ -336,7 +342,7 @@ struct CommandRouter: Sendable {
         }
     }
 
-    /// The client of another node's command no longer waits.
+    /// Cancels a forwarded command, because its client no longer waits.
     mutating func cancel(_ key: CommandKey, from peer: NodeID, _ id: UInt64) { leading.cancel(key, .peer(peer, id)) }
 
     // MARK: - Reads
@@ -345,7 +351,7 @@ struct CommandRouter: Sendable {
         perform(reads.begin(takeID(), reader, isLeading: isLeading, now: now))
     }
 
-    /// Another node asks this one to confirm its read.
+    /// Handles another node's request to confirm its read.
     mutating func read(from peer: NodeID, _ id: UInt64, isLeading: Bool, now: MonotonicTime) {
         perform(isLeading ? reads.begin(takeID(), from: peer, id, now: now) : [.reply(peer, id, index: nil)])
     }
@@ -394,7 +400,7 @@ struct CommandRouter: Sendable {
         owned.leaderVanished(now: now)
     }
 
-    /// Frames to or from the leader may be lost: send everything again.
+    /// The stream to the leader broke, so frames in either direction may be lost. Sends all commands and reads again.
     mutating func leaderStreamBroke() {
         owned.leaderStreamBroke()
         reads.leaderChanged()
@@ -405,7 +411,7 @@ struct CommandRouter: Sendable {
         retryLater(leading.stopLeading(), now: now)
     }
 
-    /// Checks the whole of this state, for simulations and tests.
+    /// Checks all invariants of the router, for simulations and tests.
     func checkInvariants() {
         precondition(effects.isEmpty, "the node has carried out all effects")
         owned.checkInvariants()

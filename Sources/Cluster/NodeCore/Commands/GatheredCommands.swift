@@ -3,21 +3,22 @@ import Model
 import Protocol
 
 struct GatheredCommands: Sendable {
-    /// When this many bytes have gathered, the next entry leaves without waiting for earlier ones.
+    /// When this many bytes have gathered, the next entry is proposed without waiting for earlier entries to commit.
     static let limit = 256 << 10
-    /// Keeps entries far below the limit for one command. A command with a large body gets an entry of its own.
+    /// The size at which gathered commands are split into several entries. It keeps entries far below the limit for one
+    /// command. A command with a large body gets an entry of its own.
     private static let entryBytes = 256 << 10
     private static let entryCommands = 2_048
 
     private(set) var commands: [ClientCommand] = []
     /// Approximate size of ``commands`` in the log, in bytes.
     private var weight = 0
-    /// When the last entry left.
+    /// When the last entry was proposed.
     private var lastLeftAt = MonotonicTime.zero
-    /// Clients that were just answered and will probably send another command at once.
+    /// Tracks the clients that were just answered and will probably send another command at once.
     private var returning: GroupCommitDelay
 
-    init(patience: TimeSpan) { returning = GroupCommitDelay(patience: patience) }
+    init(timeout: TimeSpan) { returning = GroupCommitDelay(timeout: timeout) }
 
     var isEmpty: Bool { commands.isEmpty }
     var count: Int { commands.count }
@@ -28,16 +29,18 @@ struct GatheredCommands: Sendable {
         weight += command.command.weight
     }
 
-    /// Adds the leader's own command that lets log time pass.
+    /// Adds a tick: a command of the leader that does nothing but put the current time into the log, so that leases and
+    /// delays can expire.
     mutating func addTick() {
         commands.append(
             ClientCommand(session: SessionID(high: 0, low: 0), sequence: 0, firstOutstanding: 0, command: .tick))
     }
 
-    /// The time at which the next entry may leave. While an entry is uncommitted, commands gather for the next one. It
-    /// leaves when the earlier entry is committed, when `pause` has passed since that entry left, or when many bytes
-    /// have gathered. On a fast network only one entry is under way at a time, which saves messages, syncs and wake-ups.
-    /// On a slow network no command waits for two rounds.
+    /// The time at which the next entry may be proposed. While an entry is uncommitted, commands gather for the next
+    /// one. That entry is proposed when the earlier entry is committed, when `pause` has passed since the earlier entry
+    /// was proposed, or when many bytes have gathered. On a fast network only one entry is under way at a time, which
+    /// saves messages, syncs and wake-ups. On a slow network, `pause` keeps a command from waiting for the commit of
+    /// the earlier entry as well as its own.
     func nextEntryAt(isOneUncommitted: Bool, pause: TimeSpan) -> MonotonicTime {
         guard weight < GatheredCommands.limit else { return .zero }
         return isOneUncommitted ? lastLeftAt + pause : returning.awaitedUntil
@@ -67,9 +70,9 @@ struct GatheredCommands: Sendable {
         return entries
     }
 
-    /// A client got its answer, from this node or another.
+    /// Records that a client got its answer, from this node or another.
     mutating func answered(now: MonotonicTime) { returning.answered(now: now) }
 
-    /// A client keeps waiting for a job or lease, so it will not return soon.
+    /// Records that a client keeps waiting for a job or lease, so it will not return soon.
     mutating func stays(_ session: SessionID) { returning.stays(session) }
 }

@@ -4,7 +4,12 @@
 //                                   ▲                         │
 //                                   └──── woken ── parked ◀───┘ found nothing and may wait
 //
-// Everything here is in memory only. A leader that steps down forgets it, and the owners send their commands again.
+// Everything here is in memory only. A leader that steps down forgets it, and the nodes at which the commands entered
+// send them again.
+//
+// A new leader is *ready* once it has committed an entry of its own term; commands that arrive before that are *early*.
+// *Gathered* commands wait for the next log entry. A *parked* command is a reserve that waits for a job, or an acquire
+// that waits for a lease.
 import Model
 import Protocol
 import Queues
@@ -21,7 +26,7 @@ struct LeaderCommands: Sendable {
         var stage: Stage
         /// See ``StateCommand/addedBytes``.
         var addedBytes = 0
-        /// Since when the holder of an acquire has waited, over all its requests.
+        /// For an acquire: since when its client has waited for the lease, counted over all its requests.
         var since = MonotonicTime.zero
     }
 
@@ -49,13 +54,13 @@ struct LeaderCommands: Sendable {
     private(set) var parked = ParkedCommands()
     private(set) var leaseWaiters = LeaseWaiters()
     /// Commands that other nodes forwarded before this leader had committed an entry of its term, oldest first.
-    /// Commands that may wait stay here until then; the others join the leader's first entry.
+    /// Commands that may wait for a job or lease stay here until that commit. The others are proposed at once.
     private var early: [Forwarded] = []
-    private let patience: TimeSpan
+    private let timeout: TimeSpan
 
-    init(patience: TimeSpan) {
-        self.patience = patience
-        gathered = GatheredCommands(patience: patience)
+    init(timeout: TimeSpan) {
+        self.timeout = timeout
+        gathered = GatheredCommands(timeout: timeout)
     }
 
     /// Number of commands that are gathered or in the log.
@@ -78,7 +83,8 @@ struct LeaderCommands: Sendable {
         return true
     }
 
-    /// The early commands that can be taken now. Until the leader is ready, those that may wait stay.
+    /// Removes and returns the early commands that can be taken now. Commands that may wait for a job or lease stay in
+    /// the list until the leader is ready.
     mutating func takeEarly(isReady: Bool) -> [Forwarded] {
         guard !early.isEmpty else { return [] }
         let all = early
@@ -86,9 +92,10 @@ struct LeaderCommands: Sendable {
         return isReady ? all : all.filter { $0.waitUntil == nil }
     }
 
-    /// Accepts a command, for the first time or sent again. Returns an answer if the command needs no log entry.
-    /// `isBehindAnswers`: this state may lag behind results that clients have already seen, so "nothing found" could be
-    /// wrong. Then the command goes through the log instead. `queueMemory` limits the bytes of all jobs.
+    /// Accepts a command, for the first time or sent again. Returns an answer if the command needs no log entry. If
+    /// `isBehindAnswers` is true, a command is never answered with "nothing found" from `state`, but goes through the
+    /// log. Set it when `state` may lag behind results that clients have already seen. `queueMemory` limits the bytes
+    /// of all jobs.
     mutating func take(
         _ command: ClientCommand, from origin: LeaderOrigin, waitUntil: MonotonicTime?, _ state: ReplicatedState,
         isBehindAnswers: Bool, queueMemory: Int?, putRefusal: CoterieError? = nil, now: MonotonicTime
@@ -132,7 +139,8 @@ struct LeaderCommands: Sendable {
         return nil
     }
 
-    /// A command that this leader has already came again, perhaps with less time left to wait.
+    /// Handles a repetition of a command that this leader already holds. The repetition may have less time left to
+    /// wait.
     private mutating func takeAgain(
         _ key: CommandKey, from origin: LeaderOrigin, waitUntil: MonotonicTime?, endsWait: Bool,
         _ state: ReplicatedState, now: MonotonicTime
@@ -152,7 +160,8 @@ struct LeaderCommands: Sendable {
         return nil
     }
 
-    /// Nobody waits for this command at that origin any more. What is in the log still takes effect.
+    /// Removes an origin that no longer waits for this command. A command that is already in the log still takes
+    /// effect.
     mutating func cancel(_ key: CommandKey, _ origin: LeaderOrigin) {
         early.removeAll { CommandKey($0.command) == key && .peer($0.from, $0.id) == origin }
         guard var known = held[key] else { return }
@@ -173,8 +182,9 @@ struct LeaderCommands: Sendable {
         return gathered.takeEntries(now: now)
     }
 
-    /// Forgets a command that the log has refused. Returns who waits for it. The command may have been parked meanwhile,
-    /// because an earlier leader had logged a copy: then nothing changes.
+    /// Forgets a command that Raft has refused to append, and returns the parties that wait for it. Does nothing if the
+    /// command is parked. That happens if a copy logged by an earlier leader was applied meanwhile and found no job or
+    /// lease.
     mutating func refused(_ command: ClientCommand) -> [LeaderOrigin] {
         let key = CommandKey(command)
         guard hasProposed(key), let gone = held.removeValue(forKey: key) else { return [] }
@@ -182,8 +192,9 @@ struct LeaderCommands: Sendable {
         return gone.origins
     }
 
-    /// A command of a committed entry was applied. Returns who gets the result: nobody if the list is empty, and nil if
-    /// this leader does not hold the command, or if the client goes on waiting.
+    /// Handles an applied command, and returns the parties that get its result. An empty list means that all of them
+    /// have stopped waiting. Nil means that there is nothing to answer: this leader does not hold the command, or the
+    /// command goes on waiting for a job or lease.
     mutating func applied(_ applied: ReplicatedState.Applied, _ state: ReplicatedState, now: MonotonicTime)
         -> [LeaderOrigin]?
     {
@@ -191,12 +202,14 @@ struct LeaderCommands: Sendable {
         guard !held.isEmpty, var known = held.removeValue(forKey: key) else { return nil }
         bodyBytes -= known.addedBytes
         known.addedBytes = 0
-        // The turn of an acquire that its session had given up passes to the next waiter.
+        // The result `stale` means that the client's session had already given up this acquire, so it was not executed.
+        // The lease is still free, so wake the next waiter.
         if case .stale = applied.result, let lease = applied.command.command.waitedLease, state.leases.isFree(lease) {
             leaseFreed(lease, now: now)
         }
         guard case .proposed(let waitUntil) = known.stage else {
-            // An earlier leader has logged this command. If it found something, the wait here is over.
+            // An earlier leader has logged this command. If the command got a job or lease, it no longer needs to be
+            // parked here.
             if case .parked(let id) = known.stage, !applied.result.isEmptyHanded {
                 _ = parked.remove(id)
                 return known.origins
@@ -210,7 +223,8 @@ struct LeaderCommands: Sendable {
         }
         guard waitUntil > now else { return known.origins }
         gathered.stays(key.session)
-        // A job or lease that became free since the command was proposed has already sent its wake-up: check again.
+        // Check the state again before parking. A job or lease may have become free since the command was proposed, and
+        // its wake-up has missed this command.
         if state.mustWait(applied.command.command) {
             known.stage = .parked(parked.add(applied.command, until: waitUntil))
             held[key] = known
@@ -236,7 +250,8 @@ struct LeaderCommands: Sendable {
         for id in parked.first(count, forTube: tube) { wake(id) }
     }
 
-    /// Proposes the acquire whose holder has waited longest, unless that holder is between two requests.
+    /// Proposes the parked acquire whose client has waited longest. If a client that has waited even longer is between
+    /// two requests, the lease is kept free for that client instead.
     mutating func leaseFreed(_ lease: String, now: MonotonicTime) {
         let waiters = parked.all(forLease: lease).map { (since: held[$0.key]?.since ?? now, id: $0.id) }
         guard let first = waiters.min(by: { $0 < $1 }) else { return }
@@ -250,7 +265,7 @@ struct LeaderCommands: Sendable {
         gathered.add(item.command)
     }
 
-    /// Ends the waits whose time is over.
+    /// Ends the parked commands whose wait time has run out, and returns their answers.
     mutating func endWaits(_ state: ReplicatedState, isBehindAnswers: Bool, now: MonotonicTime) -> [Answer] {
         guard now >= parked.nextDeadline else { return [] }
         guard !isBehindAnswers else {
@@ -260,7 +275,8 @@ struct LeaderCommands: Sendable {
         for lease in leaseWaiters.expire(now: now) where state.leases.isFree(lease) { leaseFreed(lease, now: now) }
         defer { parked.look(by: leaseWaiters.nextDeadline) }
         return parked.expired(now: now).compactMap { id in
-            // "Held" would be a wrong answer while the lease is only kept for another waiter.
+            // The wait has run out while the lease is free, but kept for another waiter. Answering that the lease is
+            // held would be wrong, so let the acquire go through the log.
             if let command = parked.command(id), state.isFreeLease(command) {
                 wake(id)
                 return nil
@@ -281,11 +297,11 @@ struct LeaderCommands: Sendable {
         let neverLogged =
             early.map { LeaderOrigin.peer($0.from, $0.id) } + proposed
             + waiting.filter { if case .here = $0 { true } else { false } }
-        self = LeaderCommands(patience: patience)
+        self = LeaderCommands(timeout: timeout)
         return neverLogged
     }
 
-    /// Checks the whole of this state, for simulations and tests.
+    /// Checks all invariants of the leader's commands, for simulations and tests.
     func checkInvariants() {
         var parkedIDs: Set<ParkedCommands.ID> = []
         for command in held.values {

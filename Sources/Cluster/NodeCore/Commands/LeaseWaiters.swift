@@ -1,8 +1,10 @@
-// Keeps the waiters for a lease in order, although each of them waits with a series of short requests.
+// Serves the clients that wait for a lease in order of arrival, although each of them waits with a series of short
+// requests.
 //
-// The leader serves the holder that has waited longest. It remembers a waiter for a moment between two requests, and
-// keeps a free lease for it meanwhile. A new leader remembers nothing, so requests also state how long their holder has
-// waited (``LeaseHolder/waitedKey``). The order never affects safety: the log alone decides who holds a lease.
+// The leader serves the client (the future holder) that has waited longest. The leader remembers a waiter for a moment
+// between two requests, and meanwhile keeps a free lease for that waiter. A new leader remembers nothing, so requests
+// also state how long their holder has waited (``LeaseHolder/waitedKey``). The order never affects safety: the log
+// alone decides who holds a lease.
 import Leases
 import Model
 import Protocol
@@ -39,13 +41,14 @@ struct LeaseWaiters: Sendable {
         return min(known ?? now, now - .milliseconds(Int64(waited)))
     }
 
-    /// A request has ended without the lease, and its holder will probably ask again.
+    /// Records that a request has ended without the lease. Its holder will probably ask again.
     mutating func waitEnded(_ command: StateCommand, since: MonotonicTime, now: MonotonicTime) {
         guard case .lease(.acquire(let lease, let holder, _, _)) = command else { return }
         absent[lease, default: [:]][holder] = Absent(since: since, until: now + LeaseWaiters.gap)
     }
 
-    /// Whether the free lease is kept for an absent waiter that came before `since`.
+    /// Keeps the free lease for any waiter that is between two requests and began to wait before `since`. Returns
+    /// whether there is such a waiter.
     mutating func keep(_ lease: String, from since: MonotonicTime, now: MonotonicTime) -> Bool {
         kept[lease] = absent[lease]?.values.filter { $0.since < since && $0.until > now }.map(\.until).max()
         return kept[lease] != nil

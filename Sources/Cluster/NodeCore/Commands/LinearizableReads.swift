@@ -12,13 +12,13 @@ struct LinearizableReads: Sendable {
         case query(RequestID, Query)
         /// A query of the queue protocol. The driver reads the state itself after `localReadReady`.
         case local(UInt64)
-        /// A request of ``HeldRequests``, by its number there.
+        /// A request whose permission check waits for this read, identified by its number in ``HeldRequests``.
         case permission(UInt64)
     }
 
     enum Origin: Hashable, Sendable {
         case here(Reader)
-        /// Another node asks this one as leader, with its own number of the read.
+        /// A read that another node asks this leader to confirm, with that node's id for the read.
         case peer(NodeID, UInt64)
     }
 
@@ -27,7 +27,7 @@ struct LinearizableReads: Sendable {
         case confirm(UInt64)
         /// Ask the leader, another node, to confirm the read.
         case ask(UInt64)
-        /// Tell another node the index of its read; nil: this node can not confirm the read.
+        /// Tell another node the index of its read; nil: this node cannot confirm the read.
         case reply(NodeID, UInt64, index: UInt64?)
         /// Answer from the state of this node, or with the error.
         case serve(Reader, CoterieError?)
@@ -35,7 +35,7 @@ struct LinearizableReads: Sendable {
 
     private struct Read: Sendable {
         enum Stage: Sendable {
-            /// No leader has confirmed the read yet. Asks (again) at this time.
+            /// No leader has confirmed the read yet. The leader is asked, or asked again, at this time.
             case asking(at: MonotonicTime)
             case confirmed(index: UInt64)
         }
@@ -98,7 +98,7 @@ struct LinearizableReads: Sendable {
         return effects
     }
 
-    /// No leader could confirm the reads. They ask again soon.
+    /// Handles reads that no leader could confirm. This node's reads are retried soon, and other nodes get a refusal.
     mutating func refused(_ ids: [UInt64], now: MonotonicTime) -> [Effect] {
         var effects: [Effect] = []
         let again = now + .milliseconds(50)
@@ -129,7 +129,8 @@ struct LinearizableReads: Sendable {
         return effects
     }
 
-    /// Frames to or from the leader may be lost, or there is a new leader: ask again.
+    /// Asks again for all unconfirmed reads, because there is a new leader, or frames to or from the leader may be
+    /// lost.
     mutating func leaderChanged() {
         for id in reads.keys.sorted() {
             if case .asking = reads[id]?.stage { reads[id]?.stage = .asking(at: .zero) }
@@ -137,7 +138,7 @@ struct LinearizableReads: Sendable {
         nextSweep = .zero
     }
 
-    /// Other nodes repeat their reads at the new leader.
+    /// Drops the reads of other nodes, which repeat them at the new leader.
     mutating func stopLeading() {
         reads = reads.filter { if case .here = $0.value.origin { true } else { false } }
     }
@@ -148,7 +149,7 @@ struct LinearizableReads: Sendable {
         nextSweep = now + LinearizableReads.askAgainAfter / 2
         for (id, read) in reads.sorted(by: { $0.key < $1.key }) {
             guard case .asking(let time) = read.stage else { continue }
-            if isLeaderless, now - read.askedAt >= OwnedCommands.leaderPatience {
+            if isLeaderless, now - read.askedAt >= OwnedCommands.leaderTimeout {
                 reads[id] = nil
                 if case .here(let reader) = read.origin { effects.append(.serve(reader, .noLeader)) }
             } else if isLeading, now >= time {

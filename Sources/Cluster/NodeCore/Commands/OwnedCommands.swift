@@ -30,22 +30,23 @@ struct OwnedCommands: Sendable {
     }
 
     static let resendAfter = TimeSpan.seconds(1)
-    /// For commands that wait at the leader. A long silence is normal for them; sending again only guards against a
-    /// lost frame.
+    /// The resend interval of commands that wait at the leader for a job or lease. A long silence is normal for such
+    /// commands; sending again only guards against a lost frame.
     static let resendWaitingAfter = TimeSpan.seconds(3)
     /// After this time without a leader, commands that never left this node fail with `noLeader`.
-    static let leaderPatience = TimeSpan.seconds(2)
+    static let leaderTimeout = TimeSpan.seconds(2)
     static let limit = 200_000
     private static let emptiedLimit = 1_024
 
     private var session: OwnSession
-    /// Size of the job bodies in all commands here, and how much of them is accepted. Without a leader clients could
-    /// otherwise fill the memory.
+    /// The total size of the job bodies in all owned commands, and the limit for that size. Without the limit, clients
+    /// could fill the memory while there is no leader.
     private var bodyBytes = 0
     private let bodyLimit: Int
     private var commands: [UInt64: Owned] = [:]
-    /// Forwarded commands that do not wait, by identity. The log entry answers them as soon as this node applies it,
-    /// often before the leader's reply arrives.
+    /// The ids of forwarded commands, by the commands' identity. Excludes commands that may wait for a job or lease.
+    /// This node answers the listed commands as soon as it applies their log entry, often before the leader's reply
+    /// arrives.
     private var forwarded: [CommandKey: UInt64] = [:]
     /// Commands to send as soon as there is a leader, oldest first. May still name commands that are gone.
     private var unsent: [UInt64] = []
@@ -54,7 +55,7 @@ struct OwnedCommands: Sendable {
     private var emptied: [UInt64] = []
     /// The earliest time at which ``sweep(isLeaderless:now:)`` has something to do.
     private(set) var nextSweep = MonotonicTime.distantFuture
-    private(set) var measures = CommandMeasures()
+    private(set) var metrics = CommandMetrics()
 
     init(session: SessionID, bodyLimit: Int) {
         self.session = OwnSession(id: session)
@@ -65,7 +66,7 @@ struct OwnedCommands: Sendable {
     var isEmpty: Bool { commands.isEmpty }
     /// Number of commands that the node itself has submitted.
     var ownCount: Int { commands.values.count { $0.origin.isNode } }
-    /// Whether an applied entry may answer a command that another node leads.
+    /// Whether an applied entry may answer a command that was forwarded to the leader.
     var hasForwarded: Bool { !forwarded.isEmpty }
 
     // MARK: - From the client, and back
@@ -75,7 +76,8 @@ struct OwnedCommands: Sendable {
 
     /// Returns false if too many commands are under way.
     mutating func add(_ command: ClientCommand, from origin: CommandOrigin, id: UInt64, now: MonotonicTime) -> Bool {
-        // The node's own commands pass any limit: they are few, and no client would repeat them.
+        // The node's own commands are exempt from the limit on the number of commands: they are few, and no client
+        // would repeat them.
         guard origin.isNode || commands.count < OwnedCommands.limit else { return false }
         let added = command.command.addedBytes
         guard added == 0 || bodyBytes == 0 || bodyBytes + added <= bodyLimit else { return false }
@@ -98,11 +100,11 @@ struct OwnedCommands: Sendable {
             return nil
         }
         let ended = forget(place)
-        if !ended.origin.isNode { measures.ended(ended.command, after: now - ended.askedAt, result) }
+        if !ended.origin.isNode { metrics.ended(ended.command, after: now - ended.askedAt, result) }
         return ended.origin
     }
 
-    /// The owned command with this identity, if another node was asked to lead it through the log.
+    /// The owned command with this identity, if it was forwarded to the leader.
     func forwardedID(of key: CommandKey) -> UInt64? { forwarded.isEmpty ? nil : forwarded[key] }
 
     @discardableResult
@@ -114,8 +116,8 @@ struct OwnedCommands: Sendable {
         return gone
     }
 
-    /// Forgets the commands whose origin matches, because nobody waits for them. `mayBeLogged` tells that a leader may
-    /// have them.
+    /// Forgets the commands whose origin matches, because nobody waits for them. `mayBeLogged` says whether a leader
+    /// may already have the command.
     mutating func cancel(_ matches: (CommandOrigin) -> Bool) -> [(id: UInt64, key: CommandKey, mayBeLogged: Bool)] {
         commands.filter { matches($0.value.origin) }.keys.sorted().compactMap { id in
             guard let place = commands.index(forKey: id) else { return nil }
@@ -145,7 +147,8 @@ struct OwnedCommands: Sendable {
         unsent.filter { id in commands[id].map { !$0.mayBeLogged && !$0.origin.isNode } ?? false }
     }
 
-    /// Hands a command over to this node as leader. Until the leader is ready, commands that may wait stay unsent.
+    /// Hands a command to this node in its role as leader. Until the leader has committed an entry of its term
+    /// (`isReady`), commands that may wait for a job or lease stay unsent.
     mutating func give(_ id: UInt64, isReady: Bool) -> (command: ClientCommand, waitUntil: MonotonicTime?)? {
         guard let place = commands.index(forKey: id) else { return nil }
         let waitUntil = commands.values[place].waitUntil
@@ -164,8 +167,8 @@ struct OwnedCommands: Sendable {
         var command = commands.values[place].command
         let waitUntil = commands.values[place].waitUntil
         let isWaiting = waitUntil.map { $0 > now } ?? false
-        let patience = isWaiting ? OwnedCommands.resendWaitingAfter : OwnedCommands.resendAfter
-        commands.values[place].stage = .sent(resendAt: now + patience)
+        let timeout = isWaiting ? OwnedCommands.resendWaitingAfter : OwnedCommands.resendAfter
+        commands.values[place].stage = .sent(resendAt: now + timeout)
         commands.values[place].openSends += 1
         if command.wait == nil { forwarded[CommandKey(command)] = id }
         // A timeout counts from the client's request, however often the command is sent.
@@ -184,10 +187,12 @@ struct OwnedCommands: Sendable {
         sendAgain(place, at: now + pause)
     }
 
-    /// Whether a refusal decides nothing: this attempt did not reach a log, but an earlier one may have.
+    /// Whether a command must be retried despite a refusal: this attempt did not reach a log, but an earlier attempt
+    /// may have.
     func outlivesRefusal(_ id: UInt64) -> Bool { commands[id].map { $0.openSends > 1 } ?? false }
 
-    /// Whether the leader's result comes after the client was told that there is nothing. True once for each command.
+    /// Whether this result brings a job or lease for a command that was already answered with an empty result. The
+    /// caller must then release the jobs. Returns true at most once for each command.
     mutating func isTooLate(_ result: StateResult, for id: UInt64) -> Bool {
         if let owned = commands[id] {
             if result.isEmptyHanded, owned.waitUntil != nil {
@@ -201,7 +206,7 @@ struct OwnedCommands: Sendable {
         return true
     }
 
-    // MARK: - Again
+    // MARK: - Sending again
 
     private mutating func sendAgain(_ place: Dictionary<UInt64, Owned>.Index, at time: MonotonicTime) {
         if case .sent = commands.values[place].stage { commands.values[place].stage = .sent(resendAt: time) }
@@ -225,12 +230,13 @@ struct OwnedCommands: Sendable {
     }
 
     mutating func leaderVanished(now: MonotonicTime) {
-        // Includes commands already sent. If this node becomes the next leader, they all join its first entry.
+        // Mark commands that were already sent as unsent too. If this node becomes the next leader, it can then propose
+        // all of them at once.
         markAllUnsent()
-        nextSweep = min(nextSweep, now + OwnedCommands.leaderPatience)
+        nextSweep = min(nextSweep, now + OwnedCommands.leaderTimeout)
     }
 
-    /// Frames to or from the leader may be lost: send everything again.
+    /// The stream to the leader broke, so frames in either direction may be lost. Sends all commands again.
     mutating func leaderStreamBroke() {
         for id in commands.keys.sorted() {
             if case .sent = commands[id]?.stage { commands[id]?.stage = .sent(resendAt: .zero) }
@@ -238,8 +244,9 @@ struct OwnedCommands: Sendable {
         nextSweep = .zero
     }
 
-    /// Finds the commands that have waited too long for a leader, and the sent ones whose answer is overdue. The latter
-    /// go back to ``unsent`` with ``sendAgain(_:)``, unless this node still has them as leader.
+    /// Finds the commands that have waited too long for a leader (`hopeless`), and the sent ones whose answer is
+    /// `overdue`. The caller passes the overdue ones to ``sendAgain(_:)``, unless this node is the leader and still
+    /// holds them.
     mutating func sweep(isLeaderless: Bool, now: MonotonicTime) -> (
         hopeless: [UInt64], overdue: [(id: UInt64, key: CommandKey)]
     ) {
@@ -247,7 +254,7 @@ struct OwnedCommands: Sendable {
         var overdue: [(id: UInt64, key: CommandKey)] = []
         nextSweep = now + OwnedCommands.resendAfter / 2
         for (id, owned) in commands.sorted(by: { $0.key < $1.key }) {
-            if isLeaderless && !owned.mayBeLogged && now - owned.askedAt >= OwnedCommands.leaderPatience
+            if isLeaderless && !owned.mayBeLogged && now - owned.askedAt >= OwnedCommands.leaderTimeout
                 && !owned.origin.isNode
             {
                 hopeless.append(id)
@@ -263,12 +270,12 @@ struct OwnedCommands: Sendable {
     }
 
     mutating func sendAgain(_ ids: [UInt64]) {
-        measures.resent += UInt64(ids.count)
+        metrics.resent += UInt64(ids.count)
         for id in ids { markUnsent(id) }
         unsent.sort()
     }
 
-    /// Checks the whole of this state, for simulations and tests.
+    /// Checks all invariants of the owned commands, for simulations and tests.
     func checkInvariants() {
         let listed = Set(unsent)
         for (id, owned) in commands {
@@ -297,7 +304,7 @@ private struct OwnSession: Sendable {
         return ClientCommand(session: id, sequence: last, firstOutstanding: outstanding[0], command: command)
     }
 
-    /// Harmless for commands of other sessions.
+    /// Records that a command needs no reply any more. Commands of other sessions are ignored.
     mutating func ended(_ command: ClientCommand) {
         guard command.session == id else { return }
         let position = outstanding.partitioningIndex { $0 >= command.sequence }

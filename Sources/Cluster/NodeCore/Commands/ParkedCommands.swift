@@ -1,9 +1,10 @@
-// Reserves and acquires that wait at the leader until there is a job or a lease for them.
+// Commands that wait in the leader's memory: reserves until there is a job for them, and acquires until their lease is
+// free.
 import Model
 import Protocol
 
 struct ParkedCommands: Sendable {
-    /// Rises with each command, so it is also the order of arrival.
+    /// Identifies a parked command. The ids increase, so they also give the order of arrival.
     typealias ID = UInt64
 
     struct Parked: Sendable {
@@ -24,7 +25,7 @@ struct ParkedCommands: Sendable {
     var hasLeaseWaiters: Bool { !leases.isEmpty }
     /// Number of waiting reserves by tube, for `queue list`.
     var countsByTube: [String: Int] { tubes.counts }
-    /// Number of places in all lists of waiters.
+    /// Total number of entries in the lists of waiters for tubes and leases.
     var waiterCount: Int { tubes.total + leases.total }
     /// All parked commands, oldest first.
     var all: [ClientCommand] { commands.sorted { $0.key < $1.key }.map(\.value.command) }
@@ -66,13 +67,13 @@ struct ParkedCommands: Sendable {
         return commands.filter { $0.value.until <= now }.keys.sorted()
     }
 
-    /// Looks for the end of waits at this time at the latest.
+    /// Makes sure that the next check for expired waits happens no later than this time.
     mutating func look(by time: MonotonicTime) { nextDeadline = min(nextDeadline, time) }
 
-    /// Looks for the end of waits again at this time.
+    /// Moves the next check for expired waits to this time.
     mutating func postpone(until time: MonotonicTime) { nextDeadline = time }
 
-    /// Checks the whole of this state, for simulations and tests.
+    /// Checks all invariants of the parked commands, for simulations and tests.
     func checkInvariants() {
         var mentions = 0
         for (id, item) in commands {
@@ -95,7 +96,7 @@ struct ParkedCommands: Sendable {
 
 /// The parked commands that wait for each tube, or for each lease, by its name.
 private struct Waiters: Sendable {
-    /// Ascending, so the oldest command comes first. No list is empty.
+    /// The ids in each list are ascending, so the oldest command comes first. No list is empty.
     private var lists: [String: [ParkedCommands.ID]] = [:]
 
     var isEmpty: Bool { lists.isEmpty }

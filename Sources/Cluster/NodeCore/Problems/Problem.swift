@@ -4,38 +4,43 @@ import Protocol
 import Wire
 
 struct Problem: Sendable {
-    /// In the order of the list: a cause comes before what it may cause.
+    /// The kinds are declared in the order in which problems are listed: a cause comes before its possible effects.
     enum Kind: String, CaseIterable, Sendable {
         case nodeDown, nodeUnreachable, nodeUnhealthy, noNftables, lostClaim, lostData, fewCopies
         case outOfMemory, crashLoop, failingRequests, failingProbe, cannotStart, podFailed, jobFailed, cannotShip
-        case unsentLogs, cannotConvert, noMaster, cannotCampaign, emptyService, outdatedImage
+        case unsentLogs, cannotConvert, noMaster, cannotCampaign, notDelivering, losingInput, emptyService
+        case outdatedImage
         case scatterFailed, scatterWaiting, cannotWork, noWorkers, failingJobs, buriedJobs
-        case throttled, partialAnswers, slowShard, slowJob, queueBehind
+        case throttled, partialAnswers, slowShard, slowJob, queueBehind, growingBacklog, skippedRuns
 
-        /// The work is merely slow, and may be as its owner wants it.
-        var isNotice: Bool { [.throttled, .partialAnswers, .slowShard, .slowJob, .queueBehind].contains(self) }
+        /// Whether the kind is only a notice: the work is merely slow, which its owner may have intended.
+        var isNotice: Bool {
+            [.throttled, .partialAnswers, .slowShard, .slowJob, .queueBehind, .growingBacklog, .skippedRuns].contains(
+                self)
+        }
     }
 
     var kind: Kind
-    /// As in a manifest, or `Node`, `Queue` or `Gather`.
+    /// The affected object. Its kind is spelled as in a manifest, or is `Node`, `Queue` or `Gather`.
     var object: (kind: String, name: String)
-    /// The query that shows the object. The problem is for those who may make it.
+    /// The query that shows the object. Only clients that may make this query see the problem.
     var source: Query
     var message: String
-    /// In milliseconds since 1970; nil if unknown.
+    /// When the problem began, in milliseconds since 1970; nil if unknown.
     var since: UInt64?
     var lastError: String?
-    /// What the error's program wrote last, for those who may make this query.
+    /// The output of the failing program, of which the last line is shown. Only clients that may make the query
+    /// `output.source` see it.
     var output: (text: String, source: Query)?
     var remedy: String
-    /// The arguments of a `coterie` command.
+    /// The arguments of a `coterie` command that helps to inspect or fix the problem.
     var command: [String]
 
     func document(mayRead: (Query) -> Bool) -> JSONValue {
         let line: String? = output.flatMap { mayRead($0.source) ? Problem.lastLine(of: $0.text) : nil }
         let error: String = [lastError, line].compactMap { $0?.clipped(ContainerNotice.textBytes) }
             .filter { !$0.isEmpty }.joined(separator: ": ")
-        // Nodes report times, and a time after the year 2100 may not fit the format.
+        // Clamp the time to the year 2100, because it was reported by a node and a later time may not fit the format.
         let time: String? = since.map { LogTime.seconds(milliseconds: min($0, 4_102_444_800_000)) }
         return [
             "kind": .string(kind.rawValue), "object": ["kind": .string(object.kind), "name": .string(object.name)],
@@ -50,5 +55,5 @@ struct Problem: Sendable {
     }
 }
 
-/// `1 job`, `2 jobs`.
+/// A count with its noun in singular or plural, such as `1 job` or `2 jobs`.
 func counted(_ count: Int, _ noun: String) -> String { "\(count) \(noun)" + (count == 1 ? "" : "s") }

@@ -7,7 +7,7 @@ extension ProblemList {
     struct Stores {
         /// The nodes that run, or have not been down for long enough to have their copies replaced.
         var living: Set<NodeID>
-        /// Those that may return.
+        /// The nodes that have been down for longer, but were not removed and so may return.
         var absent: Set<NodeID>
         var members: Int
     }
@@ -18,7 +18,9 @@ extension ProblemList {
             let wanted: Int = ContentPlan.copies(of: job.spec, members: stores.members)
             var fewest: Int = wanted
             var isLost: Bool = false
-            // A blob that has never had more holders is about to be copied to a new member.
+            // A blob is a stored part of the job's data, and its holders are the nodes with a copy. Check only blobs
+            // that have lost a holder. If all holders are alive but too few, a member has just joined and is about to
+            // get a copy.
             for blob in job.blobs where !blob.holders.allSatisfy(stores.living.contains) {
                 let count: Int = blob.holders.count(where: stores.living.contains)
                 fewest = min(fewest, count)
@@ -40,10 +42,12 @@ extension ProblemList {
 }
 
 extension NodeCore {
-    /// A restart, and the repair that follows a loss, should be over by then.
-    private static let copyPatience: TimeSpan = .seconds(30)
+    /// How long a node may be down before its copies count as missing. Within this time, the node should have
+    /// restarted, or its data should have been copied to other nodes.
+    private static let copyTimeout: TimeSpan = .seconds(30)
 
-    /// Nil while this node cannot tell: it has just started, or nodes may still return after a restore.
+    /// Which nodes still hold their copies. Nil while this node cannot tell, because it has just started, or because
+    /// nodes may still return after a restore.
     var stores: ProblemList.Stores? {
         guard isCurrent, state.scheduling.volumeClaims.awaited == nil else { return nil }
         let roster: Roster = roster
@@ -51,7 +55,7 @@ extension NodeCore {
             .filter { !state.scheduling.isRetired($0) }
         let living: Set<NodeID> = known.filter { id in
             membership.member(id)?.state.isPresent == true
-                || reconciler.downSince[id].map { now - $0 < NodeCore.copyPatience } ?? false
+                || reconciler.downSince[id].map { now - $0 < NodeCore.copyTimeout } ?? false
         }
         return ProblemList.Stores(living: living, absent: known.subtracting(living), members: roster.fullMemberCount)
     }

@@ -16,7 +16,7 @@ struct NodeFault: Sendable {
     var id: NodeID
     var name: String
     var cause: Cause
-    /// In milliseconds since 1970.
+    /// When the fault began, in milliseconds since 1970.
     var since: UInt64
 }
 
@@ -42,7 +42,7 @@ struct NodeFaultTimes: Sendable {
 
 extension Member {
     fileprivate func faults(_ scheduling: SchedulingMachine) -> [NodeFault.Cause] {
-        // The log forgets a worker that stays away, long before gossip does.
+        // Check the gossiped role too, because the log forgets an absent worker node long before gossip does.
         let isWorker: Bool = scheduling.has(.worker, id) || GossipMeta(decoding: meta)?.role == .worker
         if state == .dead { return isWorker ? [] : [.down] }
         if state.isPresent, scheduling.has(.unreached, id) { return [.unreached(address)] }
@@ -52,7 +52,7 @@ extension Member {
 }
 
 extension NodeCore {
-    /// Leaves out a dead node that was removed, or whose name a live node has taken.
+    /// The faults of all members. Leaves out a dead node that was removed, or whose name a live node has taken.
     func nodeFaults(_ time: ProblemList.Time) -> [NodeFault] {
         let members: [Member] = membership.members
         let present = Set(members.filter(\.state.isPresent).map(\.name))
@@ -96,9 +96,14 @@ extension ProblemList {
             }
             switch node.cause {
             case .down:
+                let cluster: String? = state.listedNode(node.name).flatMap { _ in
+                    state.hostList?["cluster"]?.stringValue
+                }
+                let start: String =
+                    cluster.map { "run coterie up --detach --name \(shellQuoted($0))" } ?? "start its agent"
                 return problem(
                     .nodeDown, "is down", "it does not answer",
-                    "start its agent, or if it is lost for good: coterie remove \(shellQuoted(node.name))",
+                    "\(start), or if it is lost for good: coterie remove \(shellQuoted(node.name))",
                     ["describe", "node", node.name])
             case .unreached(let address):
                 return problem(

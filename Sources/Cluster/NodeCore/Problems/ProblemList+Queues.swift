@@ -4,14 +4,15 @@ import Queues
 import Scheduling
 
 extension ProblemList {
-    /// A job that is tried again is a problem from this attempt on.
+    /// A job that keeps failing counts as a problem once it has had this many attempts.
     private static let attemptLimit: UInt32 = 3
     /// A job is slow once it has run this many times as long as the slowest of its queue's recent jobs.
     private static let slowJobFactor: UInt64 = 4
-    /// But not before this time, nor before the second if none has finished. In milliseconds.
+    /// A job never counts as slow before `slowJobFloor`, nor before `firstJobLimit` if no job of its queue has finished
+    /// yet. Both are in milliseconds.
     private static let slowJobFloor: UInt64 = 120_000
     private static let firstJobLimit: UInt64 = 180_000
-    /// How long a queue may wait behind others, in milliseconds.
+    /// How long a queue's jobs may wait while its workers are busy with other queues, in milliseconds.
     private static let behindLimit: UInt64 = 60_000
 
     var queueProblems: [Problem] {
@@ -20,8 +21,9 @@ extension ProblemList {
         return tubes.flatMap { problems(of: $0, sharingWith: shared[$0.name] ?? []) }
     }
 
-    /// For each tube, the other tubes of its WorkQueues that have a running pod. In strict order, a busy worker does not name the
-    /// later tubes in its requests, so only its pod tells that it serves them.
+    /// For each tube, the other tubes that its WorkQueue pods also serve. The tubes are taken from the pods'
+    /// permissions, not from their reserve requests: a worker that serves tubes in strict order of priority does not
+    /// ask for the later tubes while the first has jobs.
     private var tubesSharingWorkers: [String: Set<String>] {
         var shared: [String: Set<String>] = [:]
         for pod in state.scheduling.pods where pod.status.phase == .running {
@@ -34,7 +36,7 @@ extension ProblemList {
         return shared
     }
 
-    /// The tubes whose jobs occupy the workers of this one, or did a moment ago.
+    /// The other tubes whose jobs keep the workers of `tube` busy, or did so a moment ago.
     private func tubes(aheadOf tube: TubeHealth, sharingWith shared: Set<String>) -> [String] {
         let lately: UInt64 = time.queue - min(ProblemList.grace, time.queue)
         var ahead: Set<String> = tube.tubesAhead.union(shared.filter { state.queues.isServed($0, since: lately) })
@@ -42,7 +44,7 @@ extension ProblemList {
         return ahead.sorted()
     }
 
-    /// Why the job counts as slow; nil if it does not. Its own TTR says how long it may take without a notice.
+    /// Why the job counts as slow; nil if it does not. A job is never slow within its own time to run (TTR).
     private func slowness(of job: TubeHealth.RunningJob, longestRun: UInt64?) -> String? {
         let usual: UInt64 =
             longestRun.map { max(ProblemList.slowJobFloor, min($0, .max >> 8) * ProblemList.slowJobFactor) }
@@ -61,7 +63,7 @@ extension ProblemList {
                 kind: kind, object: ("Queue", tube.name), source: .queue(tube.name),
                 message: "queue \(tube.name) has \(what)", since: time.wall(ofQueue: since),
                 lastError: job?.failure?.reason,
-                // Standard error often quotes the job's body.
+                // Standard error often quotes the job's body, so only clients that may read the queue's jobs see it.
                 output: job?.failure.map { ($0.standardError, .nextJob(tube.name, state: nil)) }, remedy: remedy,
                 command: ["queue"] + command)
         }

@@ -6,7 +6,8 @@ import Scheduling
 extension ProblemList {
     var scatterProblems: [Problem] {
         let jobs: [ScatterJob] = state.scatter.jobs { $0.state == .running || $0.state == .failed }
-        // A job with running shards does not wait, even if more leaves would like a node.
+        // Find the jobs that may be waiting: those that run no shard, or whose root reports that it waits. A job with
+        // running shards is not listed merely because some of its leaf pods cannot be placed.
         let stalled: [ScatterJob] = jobs.filter {
             $0.state == .running && time.hasLasted(since: time.wall(ofLog: $0.startedAt))
                 && ($0.status.running == 0 || !$0.status.waiting.isEmpty)
@@ -18,9 +19,11 @@ extension ProblemList {
             + jobs.compactMap(slowShard)
     }
 
-    /// Only the root knows how long shards take.
+    /// The problem of a shard that runs far longer than the others. It comes from a notice of the job's root pod,
+    /// because only the root knows how long shards take.
     private func slowShard(of job: ScatterJob) -> Problem? {
-        // While the root cannot store or fetch data, shards wait for it, and the job is listed for that.
+        // Skip a job whose root cannot store or fetch data: its shards wait for the root, and the job is already listed
+        // as waiting.
         guard job.state == .running, job.status.waiting.isEmpty,
             let root = state.scheduling.pod(named: ScatterPods.rootName(job.id)),
             !root.isDoubted,
@@ -36,7 +39,8 @@ extension ProblemList {
 
     private func failure(of job: ScatterJob) -> Problem {
         let progress: GatherProgress = job.progress(now: time.log)
-        let (failed, cause): (Int, GatherFailure?) = (progress.failed + progress.timedOut, progress.failures.first)
+        let failed: Int = progress.failed + progress.timedOut
+        let cause: GatherFailure? = progress.failures.first
         let shards: String = failed == 0 ? "" : " in \(failed) of \(counted(progress.total, "shard"))"
         let canRetry: Bool = job.retryRefusal == nil && job.isSubmitted
         return Problem(
@@ -51,14 +55,15 @@ extension ProblemList {
     }
 
     private func wait(of job: ScatterJob, pods: [PodRecord]) -> Problem? {
-        // A job that is fed from a stream has idle leaves.
+        // A running, ready leaf pod means that the job does not wait for pods, even if no shard runs: a job that is fed
+        // from a stream has idle leaves.
         let hasLeaf: Bool = pods.contains {
             $0.name != ScatterPods.rootName(job.id) && $0.status.phase == .running
                 && $0.status.containers.allSatisfy { $0.ready || $0.isInit }
         }
-        var obstacles: [String] = hasLeaf ? [] : state.scheduling.obstacles(ofPods: pods.map(\.name))
-        if !hasLeaf { obstacles += census?.waits(of: job.id, now: time.log).filter { !obstacles.contains($0) } ?? [] }
-        let reasons: [String] = (obstacles + [job.status.waiting]).filter { !$0.isEmpty }
+        var blockers: [String] = hasLeaf ? [] : state.scheduling.blockers(ofPods: pods.map(\.name))
+        if !hasLeaf { blockers += census?.waits(of: job.id, now: time.log).filter { !blockers.contains($0) } ?? [] }
+        let reasons: [String] = (blockers + [job.status.waiting]).filter { !$0.isEmpty }
         guard !reasons.isEmpty else { return nil }
         return Problem(
             kind: .scatterWaiting, object: ("Gather", job.id), source: .gather(job.id),

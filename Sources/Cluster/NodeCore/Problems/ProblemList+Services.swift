@@ -1,9 +1,11 @@
-// Services whose selector matches nothing. If it matches pods that are not ready, their workload has the problem.
+// Services whose selector matches nothing. If a selector matches pods that are not ready, their workload has the
+// problem.
 import Model
 import Scheduling
 
 extension ProblemList {
-    /// A Service is often applied before its workload. In milliseconds.
+    /// How long a new Service may select no pod before that is a problem, in milliseconds. A Service is often applied
+    /// before its workload.
     private static let serviceGrace: UInt64 = 60_000
 
     var serviceProblems: [Problem] {
@@ -11,8 +13,9 @@ extension ProblemList {
             !$0.spec.selector.isEmpty && time.hasLasted(since: $0.createdMilliseconds, ProblemList.serviceGrace)
         }
         guard !services.isEmpty else { return [] }
-        // A template counts as a pod: its workload may be scaled to zero, or between two pods.
-        let specs: [PodSpec] = state.scheduling.workloads.map(\.seed.template) + state.scheduling.pods.map(\.spec)
+        // A workload's template counts as a pod, because the workload may be scaled to zero, or be replacing its only
+        // pod.
+        let specs: [PodSpec] = state.scheduling.workloads.map(\.definition.template) + state.scheduling.pods.map(\.spec)
         var byLabel: [[String]: [PodSpec]] = [:]
         for spec in specs { for (key, value) in spec.labels { byLabel[[key, value], default: []].append(spec) } }
         return services.compactMap { service in
@@ -38,6 +41,6 @@ extension ProblemList {
 }
 
 extension ServiceRecord {
-    /// The time comes from a client, so it may be anything.
+    /// The creation time in milliseconds. The value is clamped, because it comes from a client and may be arbitrary.
     fileprivate var createdMilliseconds: UInt64 { min(seconds, UInt64(UInt32.max)) * 1_000 }
 }

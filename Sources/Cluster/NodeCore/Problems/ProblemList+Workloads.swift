@@ -6,13 +6,14 @@ import Scheduling
 extension ProblemList {
     /// How long a pod may stay pending on its node, as for a slow init container, in milliseconds.
     private static let startLimit: UInt64 = 300_000
-    /// How long a workload has a problem after one of its pods has stopped with unsent logs, in milliseconds.
+    /// How long the problem "unsent logs" stays listed after a pod has stopped before all its logs were sent, in
+    /// milliseconds.
     private static let unsentLogsLife: UInt64 = 3_600_000
 
     /// What is wrong with one pod.
     struct Fault {
         var kind: Problem.Kind
-        /// Completes the name of the workload.
+        /// The text that follows the workload's name in the message.
         var what: String
         var since: UInt64?
         var error: String
@@ -29,7 +30,7 @@ extension ProblemList {
             case nil: pods[WorkloadID(kind: "Pod", name: pod.name)] = [pod]
             }
         }
-        // Of a CronJob, only the last Job to end counts.
+        // For a CronJob, only the Job that ended last counts.
         var ended: [WorkloadID: WorkloadRecord] = [:]
         var problems: [Problem] = state.scheduling.workloads.compactMap(unsentLogs)
         for record in state.scheduling.workloads {
@@ -43,7 +44,7 @@ extension ProblemList {
         for (id, pods) in pods {
             let job: JobProgress? = state.scheduling.workload(id)?.job
             guard job?.state ?? .running == .running else { continue }
-            // A Job is expected to retry.
+            // Crashed or failed pods of a running Job are no problem, because a Job is expected to retry.
             let faults: [Fault] = pods.flatMap(faults).filter {
                 job == nil || ![.crashLoop, .podFailed].contains($0.kind)
             }
@@ -91,10 +92,10 @@ extension ProblemList {
         let notices: [ContainerNotice] = pod.status.findings.notices
         let faults: [Fault] = pod.status.containers.flatMap { container in
             let own: [ContainerNotice] = notices.filter { $0.container == container.name }
-            return [fault(of: container, in: pod, own)].compactMap { $0 } + hindrances(of: container, in: pod, own)
+            return [fault(of: container, in: pod, own)].compactMap { $0 } + activeNotices(of: container, in: pod, own)
         }
         guard pod.isDoubted || faults.allSatisfy(\.kind.isNotice) else { return faults }
-        return [obstacle(of: pod) ?? outdatedImage(of: pod)].compactMap { $0 } + (pod.isDoubted ? [] : faults)
+        return [blocker(of: pod) ?? outdatedImage(of: pod)].compactMap { $0 } + (pod.isDoubted ? [] : faults)
     }
 
     private func outdatedImage(of pod: PodRecord) -> Fault? {
@@ -132,7 +133,7 @@ extension ProblemList {
         }
         let logs: [String] = ["logs", pod.name, "-c", container.name]
         let crash: ContainerNotice? = notice(.crashLoop, .outOfMemory)
-        // Older nodes write no notices.
+        // Check the container's state too, because nodes of older releases write no notices.
         if let exit = container.lastExit, crash != nil || container.state == .waiting(reason: "CrashLoopBackOff") {
             let since: UInt64 = crash?.since ?? exit.startedAt
             let error: String = "container \(container.name): " + (crash?.text ?? "exit code \(exit.code)")
@@ -142,7 +143,8 @@ extension ProblemList {
                     kind: .outOfMemory, what: "runs out of memory", since: since, error: error,
                     remedy: "raise the container's memory limit", command: lastRun)
             }
-            // The notice of a probe outlasts the run that it ended, so it counts only if a signal may have ended this one.
+            // Blame a failing probe only if the exit code shows that a signal may have ended the last run. The probe's
+            // notice alone is no proof, because it may be left over from an earlier run of the container.
             if let killer = notice(.livenessProbe, .startupProbe), [0, 137, 143].contains(exit.code) {
                 return probe(killer, "is restarted by a failing probe", since: since)
             }
@@ -150,16 +152,17 @@ extension ProblemList {
                 kind: .crashLoop, what: "is in a crash loop", since: since, error: error,
                 remedy: "correct the cause that its log shows", command: lastRun)
         }
-        // Failing requests are listed with their cause, which explains a failing probe too.
+        // If the container reports failing requests, that problem is listed with its cause. Do not list the failing
+        // readiness probe as well.
         if container.state == .running, notice(.failed) != nil { return nil }
         guard let failed = notice(.readinessProbe), let since = failed.since, time.hasLasted(since: since),
-            !pod.isStandingBy || pod.spec.leads(state.leases.podThatHolds)
+            !pod.isStandby || pod.spec.leads(state.leases.podThatHolds)
         else { return nil }
         return probe(failed, "is not ready", since: since)
     }
 
     /// Why a pod does not start.
-    private func obstacle(of pod: PodRecord) -> Fault? {
+    private func blocker(of pod: PodRecord) -> Fault? {
         func fault(_ what: String, since: UInt64?, _ error: String, _ remedy: String) -> Fault {
             Fault(
                 kind: .cannotStart, what: what, since: since, error: error, remedy: remedy,
@@ -192,11 +195,12 @@ extension ProblemList {
             "provide what it waits for")
     }
 
-    /// Nodes that the cluster has already come first. The reasons are those of the scheduler.
+    /// The remedy for a pod that the scheduler could not place for these reasons. Remedies that use the cluster's
+    /// existing nodes come first.
     static func remedy(forUnplaced reasons: [WaitReason]) -> String {
         func has(_ cause: Cause) -> Bool { reasons.contains { $0.cause == cause } }
         if has(.claimLost) { return "delete the lost claim, and apply it again" }
-        // A claim ties the pod to one node.
+        // A volume claim ties the pod to one node.
         if has(.tiedToNode) {
             if has(.nodeDown) { return "start that node" }
             return has(.nodeCordoned)
@@ -206,7 +210,8 @@ extension ProblemList {
             + (has(.nodeDown) ? "start a node that is down, " : "") + "add a node, or ask for less"
     }
 
-    /// Nil for a pod that has changed its node, because its present state may be much younger than the pod.
+    /// The pod's creation time. Nil for a pod that has moved to another node, because its present state may be much
+    /// younger than the pod.
     private func creation(of pod: PodRecord) -> UInt64? {
         pod.generation == 1 ? time.wall(ofLog: pod.createdMilliseconds) : nil
     }

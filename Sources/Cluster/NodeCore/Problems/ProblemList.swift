@@ -1,19 +1,21 @@
 // The list of problems that `coterie status`, the HTTP API and the console show. It is a pure function of the replicated state,
-// the members and the time, so a problem is gone as soon as its cause is.
+// the members, the flows and the time, so a problem is gone as soon as its cause is.
 import Model
 import Protocol
 import ScatterJobs
 import Wire
 
 struct ProblemList {
-    /// How long a state that is also normal during a start must last before it is a problem, in milliseconds.
+    /// How long a condition must last before it counts as a problem, in milliseconds. Applies to conditions that are
+    /// normal during a start, such as a pod that is not ready.
     static let grace: UInt64 = 20_000
-    /// The most entries of one kind, so that many alike do not hide the others.
+    /// The maximum number of listed problems of one kind, so that many similar problems do not hide other kinds.
     static let limitPerKind: Int = 20
 
-    /// The present by three clocks, in milliseconds.
+    /// The current time in milliseconds on three clocks: the wall clock, log time (which passes only while there is a
+    /// leader), and the clock of the queues.
     struct Time {
-        /// Since 1970.
+        /// Milliseconds since 1970.
         var wall: UInt64
         var log: UInt64
         var queue: UInt64
@@ -30,38 +32,47 @@ struct ProblemList {
     let time: Time
     let census: LeafCensus?
     var stores: Stores?
+    /// The flows of all nodes that are in trouble.
+    var flows: [FlowReport] = []
+    var shippers: LogShippers = LogShippers()
 
-    /// `{"total","items":[…],"notices":{"total","items":[…]}}`. The notices are apart, because programs alert on `total`.
+    /// `{"total","items":[…],"notices":{"total","items":[…]}}`. Notices are counted separately, because monitoring
+    /// programs raise alerts on the outer `total`.
     func document(mayRead: (Query) -> Bool) -> JSONValue {
-        let all: [Problem] = [
+        let fromState: [Problem] = [
             nodeProblems, claimProblems, copyProblems, workloadProblems, serviceProblems, scatterProblems,
-            queueProblems,
-        ].joined().filter { mayRead($0.source) }
-        let notices: [JSONValue.Member] = ProblemList.list(all.filter(\.kind.isNotice), mayRead: mayRead)
+            queueProblems, strandedLogs, skippedRuns,
+        ].flatMap { $0 }
+        let all: [Problem] = (fromState + flowProblems(beside: fromState)).filter { mayRead($0.source) }
+        let notices: JSONMembers = ProblemList.list(all.filter(\.kind.isNotice), mayRead: mayRead)
         return .object(
-            ProblemList.list(all.filter { !$0.kind.isNotice }, mayRead: mayRead) + [.init("notices", .object(notices))])
+            ProblemList.list(all.filter { !$0.kind.isNotice }, mayRead: mayRead)
+                + JSONMembers.pairs(["notices": .object(notices)])
+        )
     }
 
-    /// The entries come by kind, and then the newest first.
-    private static func list(_ all: [Problem], mayRead: (Query) -> Bool) -> [JSONValue.Member] {
+    /// Lists the problems sorted by kind, and within a kind the newest first.
+    private static func list(_ all: [Problem], mayRead: (Query) -> Bool) -> JSONMembers {
         let byKind: [Problem.Kind: [Problem]] = Dictionary(grouping: all, by: \.kind)
         let items: [Problem] = Problem.Kind.allCases.flatMap { kind in
             byKind[kind, default: []].sorted { ($1.since ?? 0, $0.message) < ($0.since ?? 0, $1.message) }
                 .prefix(ProblemList.limitPerKind)
         }
-        return [
-            .init("total", JSONValue(all.count)), .init("items", .array(items.map { $0.document(mayRead: mayRead) })),
-        ]
+        return .pairs(["total": JSONValue(all.count), "items": .array(items.map { $0.document(mayRead: mayRead) })])
     }
 }
 
 extension NodeCore {
     /// The problems that this client may see, as far as this node knows them. Needs no leader.
     /// - Parameter wallClock: milliseconds since 1970.
-    public func problems(for authority: Authority, wallClock: UInt64) -> Result<JSONValue, CoterieError> {
+    public func problems(for authority: Authority, wallClock: UInt64, flows: [FlowReport], shippers: LogShippers)
+        -> Result<JSONValue, CoterieError>
+    {
         if let fenceError { return .failure(fenceError) }
         let time = ProblemList.Time(wall: wallClock, log: presentLogTime, queue: queueTime)
-        let list = ProblemList(state: state, nodes: nodeFaults(time), time: time, census: leafCensus, stores: stores)
+        let list = ProblemList(
+            state: state, nodes: nodeFaults(time), time: time, census: leafCensus, stores: stores, flows: flows,
+            shippers: shippers)
         return .success(list.document { AccessTable.verdict(on: .query($0), by: authority, state) == .allowed })
     }
 }

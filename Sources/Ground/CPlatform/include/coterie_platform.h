@@ -76,8 +76,8 @@ ssize_t coterie_write_durably(int descriptor, const void *_Nullable bytes, size_
 /// Creates a pipe with both ends close-on-exec; the reading end comes first. Returns -1 and sets `errno` on failure.
 int coterie_pipe(int *_Nonnull pair);
 
-/// Opens a new terminal of the devpts file system with this `ptmx`: first the side that a program such as this one drives, then
-/// that of the programs in the terminal. Returns a negated errno on failure.
+/// Opens a new pseudo-terminal through this `ptmx` of a devpts file system. `pair` receives the master, then the slave.
+/// Returns a negated errno on failure.
 int coterie_open_terminal(const char *_Nonnull ptmx, int *_Nonnull pair, unsigned short rows, unsigned short columns);
 
 /// Tells the programs in a terminal its new size.
@@ -90,7 +90,7 @@ void coterie_reuse_large_buffers(void);
 /// Returns free pages to the system.
 void coterie_trim_heap(void);
 
-/// Lets a pipe hold 1 MiB, if the descriptor is one and the system allows it.
+/// Raises the capacity of a pipe to 1 MiB. Does nothing if the descriptor is not a pipe or the system refuses.
 void coterie_widen_pipe(int descriptor);
 
 /// The commit that this program was built from, if scripts/build-release has linked it in; else empty.

@@ -40,6 +40,8 @@ public enum JobOption: Sendable {
     case fromJob
     case fromFiles
     case fileFrom
+    case each
+    case after
     case grid
     case csv
     case header
@@ -104,6 +106,8 @@ public enum JobOption: Sendable {
         case .fromJob: ["--from", "fromJob", "fromJob", "scatter(leaf, from:)"]
         case .fromFiles: ["--files", "fromFiles", "fromFiles", "scatter(leaf, from:, files:)"]
         case .fileFrom: ["--file-from", "fileFrom", "fileFrom", "fileFrom"]
+        case .each: ["--each", "each", "each", "scatter(leaf, each:)"]
+        case .after: ["--after", "after", "after", "after"]
         case .grid: ["--grid", "grid", "grid", "scatter(leaf, grid:)"]
         case .csv: ["--csv", "csv", "records=csv", "format: .csv"]
         case .header: ["--header", "header", "header=N", "header"]
@@ -171,6 +175,8 @@ public struct JobOptions: Sendable {
     public var fromJob: String? = nil
     public var fromFiles: [String] = []
     public var fileFrom: [String] = []
+    public var each: [String] = []
+    public var after: [String] = []
     public var grid: [String] = []
     public var csv: Bool = false
     public var header: Int? = nil
@@ -237,6 +243,8 @@ public struct JobOptions: Sendable {
         if let fromJob { spec.fromJob = fromJob }
         spec.fromFiles = fromFiles
         spec.fileFrom = fileFrom
+        spec.eachJobs = each
+        spec.afterJobs = after
         spec.grid = grid
         spec.csv = csv
         if let header { spec.header = header }
@@ -361,13 +369,22 @@ public struct JobOptions: Sendable {
         if fileFrom.contains("") {
             report(.fileFrom, "needs the id of a job", nil, isWarning: false)
         }
+        if each.contains("") {
+            report(.each, "needs the id of a job", nil, isWarning: false)
+        }
+        if after.contains("") {
+            report(.after, "needs the id of a job", nil, isWarning: false)
+        }
+        if !each.isEmpty && !grid.isEmpty {
+            report(.each, "does not go with \(names([.grid]))", "give the grid to the first job, whose variables this one gets", isWarning: false)
+        }
         if fromJob != nil && hasInput {
             report(.fromJob, "does not go with \(names([.input]))", "give only one", isWarning: false)
         }
         if fromJob != nil && !takesRecords && fromFiles.isEmpty {
             report(.fromJob, "does not go with \(names(sharders))", "to give every shard that job's files, use \(names([.fileFrom]))", isWarning: false)
         }
-        if here != nil && !(fromFiles + fileFrom).isEmpty {
+        if here != nil && !(fromFiles + fileFrom + each).isEmpty {
             report(.here, "ships nothing, so it cannot take the files of another job", nil, isWarning: false)
         }
         if frames && !streamLeaf {

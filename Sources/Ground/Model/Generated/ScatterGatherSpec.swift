@@ -87,6 +87,10 @@ public struct ScatterGatherSpec: Hashable, Sendable {
     public var fromFiles: [String]
     /// Jobs whose returned files every shard and the merge get. This job waits until they have succeeded.
     public var fileFrom: [String]
+    /// One shard for each shard of these jobs, with its variables, argument, returned files and output.
+    public var eachJobs: [String]
+    /// Jobs that must succeed before this one starts. It gets none of their data.
+    public var afterJobs: [String]
     /// Records are rows of CSV or TSV, and every shard gets the header.
     public var csv: Bool
     /// Number of header lines, which every shard gets.
@@ -146,6 +150,8 @@ public struct ScatterGatherSpec: Hashable, Sendable {
         fromJob: String? = nil,
         fromFiles: [String] = [],
         fileFrom: [String] = [],
+        eachJobs: [String] = [],
+        afterJobs: [String] = [],
         csv: Bool = false,
         header: Int? = nil,
         recordStart: String? = nil,
@@ -195,6 +201,8 @@ public struct ScatterGatherSpec: Hashable, Sendable {
         self.fromJob = fromJob
         self.fromFiles = fromFiles
         self.fileFrom = fileFrom
+        self.eachJobs = eachJobs
+        self.afterJobs = afterJobs
         self.csv = csv
         self.header = header
         self.recordStart = recordStart
@@ -208,6 +216,8 @@ public struct ScatterGatherSpec: Hashable, Sendable {
 
     /// The lowest feature level that has all options of this job.
     public var neededLevel: Int {
+        if eachJobs != [] { return 5 }
+        if afterJobs != [] { return 5 }
         if streamTagged != false { return 4 }
         if strict != false { return 4 }
         if refresh != false { return 4 }

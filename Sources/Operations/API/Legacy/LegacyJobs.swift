@@ -1,26 +1,28 @@
-// Jobs that are not replicated, as a cluster below feature level 2 runs them.
+// Applies scatter jobs in the form that a cluster below feature level 2 runs. The input and results of such a legacy
+// job are not replicated.
 import Client
 import Model
 import ScatterJobs
 import Scheduling
 
 extension ClusterAPI {
-    /// - Parameter pods: the expansion of `spec`.
+    /// - Parameter pods: the root and leaf pods that `spec` expands to.
     func applyLegacyJob(_ spec: ScatterGatherSpec, hasTemplate: Bool, pods: [PodSpec]) async throws(CoterieError)
         -> ApplyResponse.Outcome
     {
         try spec.requireOnlyLegacyOptions(needsMore: hasTemplate)
-        let seed: GatherSeed = GatherSeeds.seed(of: spec, id: spec.name, caller: caller)
-        return try await client.schedule(.createGather(seed, pods: pods), key: key) == .unchanged
+        let definition: GatherDefinition = GatherDefinitions.definition(of: spec, id: spec.name, caller: caller)
+        return try await client.schedule(.createGather(definition, pods: pods), key: key) == .unchanged
             ? .unchanged : .created
     }
 }
 
 extension ScatterGatherSpec {
-    /// Throws if the job needs more than a cluster below feature level 2 offers.
+    /// Throws if the job needs more than a cluster below feature level 2 offers. The caller sets `needsMore` if the job
+    /// uses a newer feature that is not part of the specification, such as a pod template.
     package func requireOnlyLegacyOptions(needsMore: Bool) throws(CoterieError) {
         var spec: ScatterGatherSpec = self
-        // Plain lines have no header anyway.
+        // `header: 0` needs no newer feature level, because plain lines have no header anyway.
         if header == 0 { spec.header = nil }
         guard needsMore || spec.neededLevel >= 2 else { return }
         throw CoterieError(
@@ -30,9 +32,9 @@ extension ScatterGatherSpec {
 }
 
 /// Builds the description that the cluster stores of a job that is not replicated.
-public enum GatherSeeds {
-    public static func seed(of spec: ScatterGatherSpec, id: String, caller: String) -> GatherSeed {
-        return GatherSeed(
+public enum GatherDefinitions {
+    public static func definition(of spec: ScatterGatherSpec, id: String, caller: String) -> GatherDefinition {
+        return GatherDefinition(
             id: id, client: caller, leaf: clipped(spec.leaf), merge: spec.merge.map(clipped),
             sharder: spec.sharder.text,
             parallel: spec.parallel,

@@ -58,6 +58,8 @@ public struct ScatterOptions: Hashable, Sendable {
     public var refresh: Bool = false
     /// Jobs whose returned files every shard and the merge get. This job waits until they have succeeded.
     public var fileFrom: [String] = []
+    /// Jobs that must succeed before this one starts. It gets none of their data.
+    public var after: [String] = []
     /// Number of header lines, which every shard gets.
     public var header: Int? = nil
     /// A record begins at a line with this prefix, as > in FASTA.
@@ -142,6 +144,7 @@ public struct ScatterOptions: Hashable, Sendable {
         options.cache = cache
         options.refresh = refresh
         options.fileFrom = fileFrom
+        options.after = after
         options.header = header
         options.recordStart = recordStart
         options.recordLines = recordLines

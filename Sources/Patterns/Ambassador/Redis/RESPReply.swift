@@ -16,7 +16,8 @@ struct RESPReplyScanner {
     private var remaining = 0
     /// Bytes of a bulk string, with its CR LF, that are still to be skipped.
     private var bulk = 0
-    /// The line being read: its type, its number so far, and its length without the type.
+    /// The state of the line being read: its type byte, the value of the digits read so far, and its length without the
+    /// type byte.
     private var type: UInt8 = 0
     private var number = 0
     private var negative = false

@@ -7,9 +7,10 @@ import Model
 struct RESPRequestParser {
     /// A command, or the beginning of a large one.
     struct Command: Equatable {
-        /// The command's bytes in the batch; all of them if `isWhole`.
+        /// Where the command's bytes lie in the parser's buffer, `batch`. Unless `isWhole`, this is only the command's
+        /// beginning.
         var range: Range<Int>
-        /// The complete arguments as ranges in the batch; all of them if `isWhole`.
+        /// Where the arguments lie in `batch`. Unless `isWhole`, these are only the first arguments.
         var arguments: [Range<Int>]
         /// False if the command is larger than `wholeLimit`. The other bytes follow as ``Item/body``.
         var isWhole: Bool
@@ -41,8 +42,8 @@ struct RESPRequestParser {
     private var count = -1
     private var arguments: [Range<Int>] = []
     private var scanned = 0
-    /// While a large command is streamed: the arguments still to come, including the present one, and the bytes still
-    /// to come of the present string.
+    /// Whether a large command is being streamed. `streamArguments` counts its remaining arguments, including the
+    /// current one, and `streamBulk` counts the remaining bytes of the current argument.
     private var streaming = false
     private var streamArguments = 0
     private var streamBulk = 0

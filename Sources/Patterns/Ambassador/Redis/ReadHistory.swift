@@ -1,23 +1,25 @@
-// What one client of the Redis ambassador has seen, so that it never reads an older state afterwards. No I/O.
+// Tracks what one client of the Redis ambassador has read, so that it never reads an older state afterwards. No I/O.
 //
-// The replica that gave the last answer needs no proof. Any other must have reached a position that was measured after that answer,
-// on that replica or on the master. Measuring costs a round trip, so a client stays with a replica for a number of reads.
+// The replica that answered the last read can safely answer the next. Any other replica must first reach a replication
+// position that was measured after that answer, on the answering replica or on the master. Measuring costs a round
+// trip, so a client sends a number of reads to one replica (a "stay") before it moves to another.
 
 struct ReadHistory {
-    /// Stays double in length, so that few reads are spread too, and many cost little.
+    /// The number of reads in the first and the longest stay. Stays double in length, so that a client with few reads
+    /// still uses several replicas, and a client with many reads rarely pays for a move.
     private static let firstStay: Int = 4
     private static let longestStay: Int = 256
 
     /// The number that ``ReplicationClock`` gave to the last answer; nil before the first.
     private(set) var lastRead: UInt64?
-    /// The connection that gave it; nil for the master's.
+    /// The replica connection that gave the last answer; nil if the master gave it.
     private(set) weak var replica: RedisUpstream?
-    /// Where that replica was afterwards, if it has been asked.
+    /// The replication position of that replica after the last answer, if the replica has been asked for it.
     var replicaPosition: ReplicationPosition?
-    /// The next read prefers another replica.
+    /// True if the client's stay has ended, so that its next read should go to another replica if possible.
     private(set) var isMoving: Bool = false
     private var stay: Int = ReadHistory.firstStay
-    /// A pipeline counts once.
+    /// The number of reads in the current stay. A pipeline of reads counts as one.
     private var readsInStay: Int = 0
 
     var isStayOver: Bool { readsInStay >= stay }
@@ -39,7 +41,8 @@ struct ReadHistory {
         stay = min(stay * 2, ReadHistory.longestStay)
     }
 
-    /// The position that a replica needs for the next read. Nil if it is not known, so that the replica must not serve it.
+    /// The replication position that `server` must have reached to serve the next read. Nil if that position is
+    /// unknown, in which case the replica must not serve the read.
     func required(on server: RedisServer, clock: ReplicationClock) -> ReplicationPosition? {
         guard let written = clock.required else { return nil }
         guard let lastRead else { return written }

@@ -5,6 +5,7 @@
 import PatternKit
 import EventLoop
 import Model
+import Protocol
 
 public final class RedisAmbassador: ProgressSource {
     private let loop: EventLoop
@@ -17,6 +18,7 @@ public final class RedisAmbassador: ProgressSource {
     private var sessions: [UInt64: RedisSession] = [:]
     private var nextSession: UInt64 = 0
     var generator: SeededGenerator
+    var flow: RedisFlow = RedisFlow()
     private var hasReportedCheck: Bool = false
 
     public init(loop: EventLoop, options: RedisAmbassadorOptions, report: @escaping Report = reportToStandardError) {
@@ -61,10 +63,11 @@ public final class RedisAmbassador: ProgressSource {
     public var fitReplicas: [Endpoint] {
         topology.servers.filter { $0.isFit && $0 !== topology.master }.map(\.endpoint)
     }
-    /// Number of commands learnt from the master; 0 until it has answered.
+    /// The number of commands that the master listed in its reply to `COMMAND`; 0 until it has answered.
     public var knownCommands: Int { topology.table.learnt }
 
-    public var hindrances: Hindrances { topology.masterObstacle.map { [.noMaster: $0] } ?? [:] }
+    public var activeNotices: ActiveNotices { topology.masterBlocker.map { [.noMaster: $0] } ?? [:] }
+    public var flows: [FlowAccount] { [flow.account] }
 
     /// Closes the listener and every connection.
     public func stop() {
@@ -91,7 +94,8 @@ public final class RedisAmbassador: ProgressSource {
         session.start()
     }
 
-    /// Makes later reads wait for what the master has now. With `askSoon` false, the next read or health check asks for the offset.
+    /// Records a write, so that replicas serve later reads only after reaching the master's current replication offset.
+    /// If `askSoon` is false, the offset is not requested until the next read or health check.
     func noteWrite(askSoon: Bool) {
         guard options.readYourWrites else { return }
         topology.probe.clock.noteWrite()

@@ -11,7 +11,8 @@ public struct RedisAmbassadorOptions: Sendable {
     public enum Servers: Hashable, Sendable {
         /// `--master` and `--replica`.
         case fixed(master: Endpoint, replicas: [Endpoint])
-        /// `--discover`: any one of the servers. Its replication section leads to the others.
+        /// `--discover`: the address of any one server. The other servers are found through this server's
+        /// `INFO replication` reply.
         case discover(Endpoint)
         /// `--sentinel` and `--master-name`.
         case sentinel([Endpoint], masterName: String)

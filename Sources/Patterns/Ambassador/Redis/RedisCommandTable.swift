@@ -43,14 +43,15 @@ struct RedisCommandTable {
         var isBlocking = false
         /// The command may change data.
         var mayWrite = false
-        /// The command may keep the server from answering anybody for long, as a script or KEYS does.
+        /// The command may block the whole server for a long time, as a script or KEYS does.
         var isSlow: Bool = false
         /// The entries of subcommands, for commands such as OBJECT and XINFO.
         var subcommands: [CommandName: Entry] = [:]
     }
 
     private(set) var entries: [CommandName: Entry] = [:]
-    /// Number of commands in the server's reply. It is 0 until then, and everything goes to the master.
+    /// Number of commands in the server's reply to `COMMAND`. Until that reply, it is 0 and all commands go to the
+    /// master.
     private(set) var learnt = 0
 
     static let builtIn: [(String, Special)] = [

@@ -61,6 +61,7 @@ final class RedisControl {
 
     private func connected(_ stream: SecureStream) {
         self.stream = stream
+        stream.watchPeer()
         stream.receive { [weak self] bytes in self?.received(bytes) }
         stream.onEnd = { [weak self] in
             guard let self else { return }

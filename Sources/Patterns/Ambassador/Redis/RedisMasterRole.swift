@@ -1,11 +1,14 @@
-// Makes sure that a session's connection to `--master` leads to a master. That address may be a Service's or a name, which a
-// switchover points at another server while open connections stay with the old one.
+// Makes sure that a client session's connection to the `--master` address leads to a master. That address may belong to
+// a Service or be a DNS name. A switchover then points the address at another server, while open connections stay with
+// the old one.
 import Model
 
 extension RedisSession {
-    /// Called when the address may lead to another master than before.
+    /// Called when the `--master` address may lead to another server than before. `wasDemoted` is true if the address
+    /// has led to a replica in the meantime.
     func masterMoved(wasDemoted: Bool) {
-        // Nothing can be asked through a tunnel. Its client reconnects.
+        // The client's connection is a raw tunnel (after SUBSCRIBE, for example), so no role query can be sent on it.
+        // Close it, and the client reconnects.
         if wasDemoted, tunnelServer != nil { return close() }
         guard master != nil else { return }
         isRoleInDoubt = true
@@ -27,12 +30,14 @@ extension RedisSession {
         isRoleUnknown = info == nil
         guard let info else { return }
         if info.role == .master { return topology.noteMaster(at: info.position) }
-        // If the address leads to no master at all, a new connection would be no better.
+        // The connection leads to a replica. Close it only if the ambassador has found a master at the address, because
+        // otherwise a new connection would be no better.
         guard topology.isFixedMasterFound else { return }
         upstream.fail(CoterieError(.unavailable, "the connection to \(upstream.server.endpoint) leads to a replica"))
     }
 
-    /// Closes the connection once it is idle, so that the next command makes a new one. This also works for a client that may not ask for roles.
+    /// Closes the connection to a master that has refused a write, once it is idle, so that the next command
+    /// reconnects. This also works for a client whose Redis user may not query the server's role.
     func leaveReadOnlyMaster() {
         guard topology.hasFixedMaster, master?.isIdle == true, !router.isPinned, bodyTarget == nil else { return }
         hasFoundMasterReadOnly = false

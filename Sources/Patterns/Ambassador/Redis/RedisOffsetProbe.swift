@@ -4,7 +4,8 @@ import EventLoop
 import Model
 
 final class RedisOffsetProbe {
-    /// Writes cause at most one request in this time, and so do reads. In between, reads go to the master.
+    /// The minimum time between two offset requests caused by writes, and separately between two caused by reads. While
+    /// the offset is unknown, reads go to the master.
     private static let gap: TimeSpan = .milliseconds(10)
 
     private let loop: EventLoop
@@ -17,7 +18,9 @@ final class RedisOffsetProbe {
     private var nextForWrite: MonotonicTime = .zero
     private var nextForRead: MonotonicTime = .zero
     private var waiters: [() -> Void] = []
-    /// Sessions that want to return to a replica. One request at a time serves all that came before it.
+    /// Sessions that want to go back to reading from a replica. Each needs a master offset that was measured after its
+    /// last read, so that the replica cannot show it older data. Only one request is open for these sessions at a time,
+    /// and its reply serves every session whose last read preceded the request.
     private var returning = FIFO<(read: UInt64, resume: () -> Void)>()
 
     init(loop: EventLoop, maxLag: TimeSpan) {
@@ -42,7 +45,8 @@ final class RedisOffsetProbe {
         for session in resumed { session.resume() }
     }
 
-    /// Asks without waiting for a read, so that reads can continue if the master fails afterwards.
+    /// Requests the offset after a write, without waiting for a read to need it. If the master fails afterwards, the
+    /// offset is then already known, and replicas can keep serving reads.
     func askSoon() {
         guard master != nil, !timer.isActive, clock.required == nil, askedAfter != clock.writes else { return }
         guard loop.now >= nextForWrite else {
@@ -51,7 +55,8 @@ final class RedisOffsetProbe {
         askAfterWrite()
     }
 
-    /// For a read that finds the offset unknown. If true, `resume` is called when the master has answered or failed.
+    /// Requests the master's offset for a read that needs it. If this returns true, `resume` is called when the master
+    /// has answered or failed. False means that the master is down or was asked too recently.
     func waitForOffset(_ resume: @escaping () -> Void) -> Bool {
         guard master != nil else { return false }
         if askedAfter != clock.writes {
@@ -63,7 +68,7 @@ final class RedisOffsetProbe {
         return true
     }
 
-    /// The same for a session that needs an offset from after its last read.
+    /// Like ``waitForOffset(_:)``, but waits for an offset that was measured after the session's last read.
     func waitForOffset(afterRead read: UInt64, _ resume: @escaping () -> Void) -> Bool {
         guard master != nil else { return false }
         returning.append((read, resume))

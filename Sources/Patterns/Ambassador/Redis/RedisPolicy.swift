@@ -4,7 +4,8 @@ import Model
 public struct RedisPolicy: Equatable, Sendable {
     /// Commands such as `flushall` and subcommands such as `config|set`, in lower case.
     public private(set) var denied: Set<String> = []
-    /// A script can run any command, so scripts and functions are refused too as soon as anything is, unless this is set.
+    /// Permits scripts and functions although commands are denied. By default they are refused as soon as any command
+    /// is denied, because a script can run any command.
     public var allowsScripts = false
     /// Where reads go: `--reads`.
     public var reads = RedisAmbassadorOptions.Reads.replicas
@@ -33,7 +34,8 @@ public struct RedisPolicy: Equatable, Sendable {
     /// Why a command is refused; nil if it may pass.
     func refusal(of arguments: RedisArguments) -> String? {
         guard !denied.isEmpty else { return nil }
-        // Of a large command, only the first arguments are known. What cannot be examined does not pass.
+        // Only the first arguments of a large command are available. If its name or subcommand is not among them, the
+        // command cannot be checked and is refused.
         let unexamined = "coterie: the ambassador denies a command whose name is too long"
         guard let name = arguments[0].map(RedisPolicy.word) else { return unexamined }
         if arguments.count > 1, arguments[1] == nil, denied.contains(where: { $0.hasPrefix(name + "|") }) {
@@ -53,8 +55,8 @@ public struct RedisPolicy: Equatable, Sendable {
         String(decoding: bytes.prefix(65).prefix { $0 != 0 }.map { $0 >= 65 && $0 <= 90 ? $0 | 32 : $0 }, as: UTF8.self)
     }
 
-    /// What a server gets in place of a refused command whose reply must come from it. It answers with an error that
-    /// quotes the reason, and fails an open transaction.
+    /// An invalid command to send to the server in place of a refused one, when the reply must come from the server.
+    /// The server answers with an error that quotes `refusal`, and fails any open transaction.
     static func substitute(for refusal: String) -> [UInt8] { RESP.command([Array(refusal.utf8)]) }
 
     /// The denied names that the server does not have. They are probably misspelt.

@@ -1,5 +1,5 @@
-// Follows the file of `coterie ambassador redis --config`. It is polled, because a mounted ConfigMap changes by a swap of
-// symbolic links that no event names.
+// Follows the file of `coterie ambassador redis --config`. It is polled, because a mounted ConfigMap changes by a swap
+// of symbolic links that causes no file event for the file's own name.
 import PatternKit
 import EventLoop
 import Model
@@ -9,7 +9,7 @@ final class RedisPolicyFile {
     private let source: RedisAmbassadorOptions.PolicyFile
     private let report: Report
     private let timer: LoopTimer
-    /// The content at the last poll, and the one that was last acted on.
+    /// The file's content at the last poll (`seen`), and the content that was last applied or rejected (`handled`).
     private var seen: Result<[UInt8], CoterieError>
     private var handled: Result<[UInt8], CoterieError>
 
@@ -39,7 +39,8 @@ final class RedisPolicyFile {
         } catch {
             seen = .failure(error)
         }
-        // A file that is half written may be valid and deny less, so it must be the same twice.
+        // A half-written file may be valid but deny fewer commands, so apply it only when two polls read the same
+        // content.
         guard seen == before, seen != handled else { return }
         handled = seen
         do throws(CoterieError) {

@@ -2,26 +2,29 @@
 //
 //     write ──▶ master ──▶ RedisOffsetProbe: the master's offset ──▶ ReplicaCheck: has this connection's replica reached it?
 //
-// Otherwise another replica is tried, and then the master. The replica must also have what this client has seen (``ReadHistory``).
-// So the open reads of a client are all on one server, which answers them in order.
+// Otherwise another replica is tried, and then the master. A replica must also have all data that this client has
+// already read (``ReadHistory``). To ensure that, all unanswered reads of a client are on one server, which answers
+// them in order.
 import EventLoop
 import Model
 
 extension RedisSession {
-    /// After one connection has found a replica behind, other connections leave it alone for this long.
+    /// After one connection has found a replica lagging, other connections do not try that replica for this long.
     private static let checkPause: TimeSpan = .milliseconds(4)
 
-    /// False while the order of this client's commands, or the policy, keeps reads on the master.
+    /// False if reads must go to the master: because the policy says so, or because the client has a transaction, a
+    /// watched key or an unanswered command that later reads must not overtake.
     private var mayUseReplicas: Bool {
         owner.policy.reads == .replicas && slots.barriers == 0 && !router.isPinned
             && !(owner.options.readYourWrites && slots.writes > 0)
     }
 
-    /// True if the next read has to wait, for at most a few round trips. The session resumes by itself.
+    /// True if the next read has to wait before a server can be chosen for it. The wait lasts at most a few round
+    /// trips, and the session then resumes by itself.
     func readMustWait() -> Bool {
         guard owner.options.readYourWrites else { return false }
         if !batchHasRead, history.isStayOver { prepareMove() }
-        if let last = history.replica, !last.closed, last.openQuestions > 0 { return true }
+        if let last = history.replica, !last.closed, last.openOwnRequests > 0 { return true }
         if slots.replicaReads > 0 { return currentReplica() == nil }
         guard !hasWaitedForOffset, mayUseReplicas else { return false }
         let probe: RedisOffsetProbe = topology.probe
@@ -30,7 +33,8 @@ extension RedisSession {
         }
         if let last = history.replica, !last.closed, mayServe(last.server) { return false }
         guard !batchHasRead, topology.hasReplica(where: isDue) else { return false }
-        // A client that always has a request open would otherwise never leave the master.
+        // Wait until the master has answered this client's open requests, because reads cannot move to a replica before
+        // that. Without the wait, a client that always has a request open would stay on the master forever.
         if isMasterAnswering { return true }
         guard let read = history.lastRead, history.replicaPosition == nil, probe.clock.position(afterRead: read) == nil
         else { return false }
@@ -43,7 +47,8 @@ extension RedisSession {
         hasWaitedForOffset = false
     }
 
-    /// Asks the client's replica how far it is, if there is another one to move to.
+    /// If another replica is available, asks the client's current replica for its position, which the other replica
+    /// must reach before it can take over.
     private func prepareMove() {
         guard let last = history.replica, !last.closed, mayUseReplicas, topology.probe.clock.required != nil,
             topology.hasReplica(where: { $0 !== last.server && isDue($0) })
@@ -54,7 +59,7 @@ extension RedisSession {
 
     private var isMasterAnswering: Bool { master?.openRequests ?? 0 > 0 }
 
-    /// False for a while after the replica was found behind.
+    /// Whether the replica may be checked again. False for a while after it was found lagging.
     private func isDue(_ server: RedisServer) -> Bool {
         loop.now >= server.nextCheck && replicas.first { $0.server === server }?.check.isDue(now: loop.now) ?? true
     }
@@ -66,7 +71,8 @@ extension RedisSession {
         return replicas.first { $0.server === server }?.check.confirms(required) == true || isDue(server)
     }
 
-    /// A replica that may have the application's writes, and what this client has seen.
+    /// Chooses a replica that is likely to have the application's writes and all that this client has read. Nil if the
+    /// read must go to the master.
     private func currentReplica() -> RedisServer? {
         guard mayUseReplicas, !isMasterAnswering else { return nil }
         if let busy = replicas.first(where: { $0.openRequests > 0 }) {
@@ -92,8 +98,10 @@ extension RedisSession {
         return (upstream, required)
     }
 
-    /// While the master is down, the replica that answers a command with which clients open or test a connection. The master gets the
-    /// resulting state before its next command, so no earlier command may still wait for it.
+    /// While the master is down, chooses a replica to answer a command with which clients open or test a connection,
+    /// such as HELLO or PING. Such a command may change the connection's state, and the change is later replayed to the
+    /// master before any other command. It would thus overtake earlier commands that still wait for the master, so a
+    /// state change is accepted only if there are none.
     func replicaForHandshake(_ arguments: RedisArguments, route: RedisRoute) -> RedisUpstream? {
         guard topology.isMasterDown, mayUseReplicas, arguments.isWhole else { return nil }
         switch route {
@@ -104,7 +112,8 @@ extension RedisSession {
         return topology.pickReplica { _ in true }.map(replicaConnection)
     }
 
-    /// Sends a read that has got no usable reply to a replica. False if none may serve it.
+    /// Resends a read to a replica after an attempt gave no usable reply. Returns false if no replica may serve the
+    /// read.
     func sendToReplica(_ number: UInt64) -> Bool {
         guard let (upstream, required) = replicaForRead() else { return false }
         slots[number].required = required
@@ -121,7 +130,8 @@ extension RedisSession {
         if error.hasPrefix("NOPERM") { owner.noteRefusedCheck(by: upstream.server, error) }
     }
 
-    /// Closes an idle connection that no longer leads to a replica of the master. If its address is a Service's, a new one may.
+    /// Closes an idle connection that no longer leads to a replica of the master. If the address belongs to a Service,
+    /// a new connection may reach a proper replica.
     func leaveIfAstray(_ upstream: RedisUpstream) {
         guard upstream.check.isAstray, upstream.isIdle, topology.hasFixedMaster else { return }
         replicas.removeAll { $0 === upstream }
@@ -137,7 +147,8 @@ extension RedisSession {
         if known == nil { replicas.append(upstream) }
         let isOutdated = upstream.stateVersion != state.version
         if isOutdated { upstream.replay(state) }
-        // The client's state may include READWRITE, or the login that READONLY needs.
+        // Send READONLY again after replaying the client's state. That state may include READWRITE, which undoes
+        // READONLY, or the login without which READONLY failed.
         if server.isInCluster == true, known == nil || isOutdated { upstream.allowClusterReads() }
         return upstream
     }

@@ -61,12 +61,14 @@ struct RedisReplicationInfo: Equatable {
         }
     }
 
-    /// True for a master, and for a replica of another stream. Unlike a replica that is behind, it will not catch up.
+    /// True if the server is a master, or a replica of another replication stream. Unlike a lagging replica, such a
+    /// server will never catch up.
     func isAstray(from stream: ReplicationPosition?) -> Bool {
         role == .master || (stream.map { $0.id != position.id } ?? false)
     }
 
-    /// Why this server must not serve reads; nil if it may. While the master is down, no replica has a link to it.
+    /// Why this server must not serve reads; nil if it may. A broken link to the master is tolerated while the master
+    /// is down, because no replica can have a working link then.
     func unfitness(by clock: ReplicationClock, masterIsUp: Bool) -> String? {
         guard case .replica(_, let linkUp, let syncing) = role else { return "it is no replica" }
         if syncing { return "it is still copying the master's data" }
@@ -87,8 +89,8 @@ func infoFields(_ text: String) -> [Substring: Substring] {
     return fields
 }
 
-/// Relates the master's replication offsets to the application's writes and to our own clock, and so tells how far a replica
-/// must be to serve a read.
+/// Tells which replication offset a replica must have reached to serve a read. For that, it records the master's
+/// offsets together with the application's writes and reads, and with the local time.
 struct ReplicationClock {
     /// The longest time between two samples.
     static let interval: TimeSpan = .milliseconds(250)
@@ -96,14 +98,18 @@ struct ReplicationClock {
     let maxLag: TimeSpan
     /// Counts the acknowledged writes of the application.
     private(set) var writes: UInt64 = 0
-    /// The first offset seen after that many writes. The first one of a stream covers the writes from before the ambassador started.
+    /// The first master offset that was measured after the application's write number `writes`. That offset includes
+    /// this write and all earlier ones. The first offset measured in a replication stream also includes the writes from
+    /// before the ambassador started.
     private var measured: (writes: UInt64, offset: Int64)?
-    /// The offsets that are not overdue yet, with the times at which they were requested.
+    /// The master's recently sampled offsets, each with the time of its request. A sample becomes ``overdue`` when it
+    /// is about `maxLag` old.
     private var samples = FIFO<(sent: MonotonicTime, offset: Int64)>()
     private var highest: Int64 = 0
     /// Counts the replies that have shown data to a client.
     private(set) var reads: UInt64 = 0
-    /// The master's latest offsets, oldest first, each with the number of reads that it is known to cover.
+    /// The master's latest offsets, oldest first, each with the value of `reads` when it was requested. The reads up to
+    /// that number were answered before the offset was measured, so none of them can have seen newer data.
     private var covers = FIFO<(reads: UInt64, offset: Int64)>()
     private static let coverLimit: Int = 64
     /// A replica before this position is more than `maxLag` behind. Nil until the master has answered.
@@ -111,7 +117,8 @@ struct ReplicationClock {
 
     init(maxLag: TimeSpan) { self.maxLag = maxLag }
 
-    /// The position that has all writes of the application and is not overdue. Nil while it is unknown.
+    /// The position that a replica must have reached to serve a read: it includes all writes of the application, and is
+    /// at most `maxLag` behind the master. Nil while it is unknown.
     var required: ReplicationPosition? {
         guard let overdue, let measured, measured.writes == writes else { return nil }
         return ReplicationPosition(id: overdue.id, offset: max(overdue.offset, measured.offset))
@@ -123,13 +130,14 @@ struct ReplicationClock {
 
     mutating func noteWrite() { writes += 1 }
 
-    /// Returns the number of the read.
+    /// Counts a reply that showed data to a client, and returns the sequence number of that read.
     mutating func noteRead() -> UInt64 {
         reads += 1
         return reads
     }
 
-    /// A position that no server had passed when it answered this read. Nil until the master has been asked after it.
+    /// A position that includes all data that the read with this number can have seen. Nil until the master's offset
+    /// has been measured after that read.
     func position(afterRead number: UInt64) -> ReplicationPosition? {
         guard let overdue, let index = (0..<covers.count).first(where: { covers[$0].reads >= number }) else {
             return nil
@@ -137,7 +145,8 @@ struct ReplicationClock {
         return ReplicationPosition(id: overdue.id, offset: covers[index].offset)
     }
 
-    /// Takes the master's reply to a request that was sent when `count` writes had been acknowledged, and `afterReads` reads answered.
+    /// Records the master's position from a reply. `count` and `afterReads` are the values that `writes` and `reads`
+    /// had when the request was sent.
     mutating func master(at position: ReplicationPosition, afterWrites count: UInt64, afterReads: UInt64 = 0) {
         if position.id != overdue?.id {
             reset()
@@ -152,15 +161,16 @@ struct ReplicationClock {
         }
     }
 
-    /// Notes that the stream had reached `position` at `sent`. Without such calls nothing becomes overdue, so replicas keep
-    /// serving while the master is down.
+    /// Records that the master had reached `position` at the time `sent`, and advances ``overdue``. Only these calls
+    /// advance it, so replicas keep serving while the master is down.
     mutating func sample(_ position: ReplicationPosition, sent: MonotonicTime) {
         guard position.id == overdue?.id else { return }
         if position.offset > highest {
             highest = position.offset
             samples.append((sent, position.offset))
         }
-        // A write is sampled up to one interval late, and a replica is asked up to one interval after that.
+        // Subtract two intervals from the allowed lag: a write is sampled up to one interval late, and a replica is
+        // checked up to one interval after that.
         while let oldest = samples.first, sent - oldest.sent >= maxLag - ReplicationClock.interval * 2 {
             overdue?.offset = oldest.offset
             samples.popFirst()

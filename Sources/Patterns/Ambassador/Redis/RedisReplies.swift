@@ -1,11 +1,12 @@
-// The way back of a Redis session: replies, failures of servers, and the wait for a master. If a server fails before a
-// read's reply has begun to go out, the read is sent to another server.
+// The reply path of a Redis session: handles replies and server failures, and waits for a master. If a server fails
+// before a read's reply has begun to go out, the read is sent to another server.
 import EventLoop
 import Model
+import Transport
 
 extension RedisSession: RedisUpstreamOwner {
     private static let attemptLimit = 6
-    /// After this many replicas that were behind, a read goes to the master.
+    /// A read goes to the master once this many replicas have turned out to lag too far for it.
     private static let staleLimit: Int = 3
 
     func reply(to number: UInt64, from upstream: RedisUpstream, bytes: UnsafeRawBufferPointer, isLast: Bool) {
@@ -33,6 +34,7 @@ extension RedisSession: RedisUpstreamOwner {
             return release()
         }
         slots.complete(number)
+        owner.flow.answered(slot)
         if slot.mayWrite { owner.noteWrite(askSoon: true) }
         if slot.showsData, owner.options.readYourWrites {
             history.answered(by: upstream === master ? nil : upstream, read: topology.probe.clock.noteRead())
@@ -80,7 +82,7 @@ extension RedisSession: RedisUpstreamOwner {
             }
     }
 
-    /// Moves the complete replies at the head to the client's output.
+    /// Moves the complete replies at the front of the request queue to the client's output.
     func release() {
         if slots.release(into: &outgoing) { return }
         flushOutgoing()
@@ -121,7 +123,8 @@ extension RedisSession: RedisUpstreamOwner {
         let isBroken = wasMaster && wasConnected && router.isPinned
         if isBroken && failed.isEmpty { return close() }
         let isGivenUp: Bool = wasMaster && wasConnected && why.code == .deadline
-        // Reads before the first other command can be repeated.
+        // Only the reads before the first non-read command can be repeated. From that command on, the outcome is
+        // unknown.
         var isUnknown: Bool = false
         for number in failed where slots.contains(number) {
             slots[number].upstream = nil
@@ -152,6 +155,9 @@ extension RedisSession: RedisUpstreamOwner {
                 complete(number, with: unreachable(why))
             }
         }
+        // Only a client that waits in a blocking command gets the reset. Others may still be reading earlier replies,
+        // which a reset would drop.
+        if upstream.wasReset, let head = slots.first, head.isFatal, head.isBarrier { client.resetOnClose() }
         lastFailure = why
         flushAll()
     }
@@ -167,13 +173,16 @@ extension RedisSession: RedisUpstreamOwner {
 
     /// Answers a request that no server will answer.
     func complete(_ number: UInt64, with reply: [UInt8]) {
+        owner.flow.failed(reply)
         if case .exec = slots[number].kind { _ = router.takeQueued() }
-        // A client that ignores the error must not go on in the wrong database, or with half a transaction.
+        // End the connection if a lost command selected a database, logged in or belonged to a transaction. A client
+        // that ignores the error would otherwise go on in the wrong database, or with half a transaction.
         if slots[number].isEssential || router.isPinned { endRequests() }
         slots.complete(number, with: reply)
     }
 
-    /// Sends a read again, with the later reads on its replica. Otherwise they could show an older state than it does.
+    /// Resends a read to another server, together with the later reads that are open on the same replica. Otherwise
+    /// those later reads could show an older state than the resent one.
     private func move(_ number: UInt64, from upstream: RedisUpstream, toMaster: Bool) {
         let later: [UInt64] = owner.options.readYourWrites ? upstream.abandonRequests().filter(slots.contains) : []
         for other in later { slots.leaveReplica(other) }
@@ -215,7 +224,8 @@ extension RedisSession: RedisUpstreamOwner {
 
     /// Called when the topology has found the first master or a new one.
     func masterChanged() {
-        // A subscriber reconnects, and so follows the master.
+        // Close a connection that is tunnelled to the old master, such as a subscriber's. The client then reconnects
+        // and reaches the new master.
         if let tunnelServer, tunnelServer !== topology.master { return close() }
         if let old = master, old.server !== topology.master {
             old.fail(CoterieError(.unavailable, "the master is another server now"))

@@ -2,7 +2,8 @@
 // The router tracks the state that a connection to Redis would have (transaction, watched keys). So WATCH and MULTI pin
 // the client to the master until EXEC, DISCARD or UNWATCH.
 
-/// The arguments of a command, as ranges in a batch. Of a streamed command, only the first ones.
+/// The arguments of a command, as ranges in `bytes`. For a large command that is streamed instead of buffered, only the
+/// first arguments are present.
 struct RedisArguments {
     var bytes: [UInt8]
     var ranges: [Range<Int>]
@@ -48,12 +49,13 @@ extension RedisArguments {
 }
 
 enum RedisRoute: Equatable {
-    /// Any fit replica, or the master if there is none.
+    /// Any replica that is fit to serve reads, or the master if there is none.
     case read
     case master(mayWrite: Bool)
     /// The master. No other command of this client may run elsewhere until the reply has come.
     case blocking(mayWrite: Bool)
-    /// Like `blocking`. If the reply is not an error, the change also applies to all later connections of this client.
+    /// A command that changes the connection's state, such as SELECT. It is routed like `blocking`. If the reply is not
+    /// an error, the change is repeated on every other server connection that this client uses later.
     case state(RedisStateChange)
     /// The master; ends a transaction. If the reply is neither an error nor nil, the state changes queued in the
     /// transaction take effect.
@@ -185,7 +187,8 @@ struct RedisRouter {
             if !inMulti { isWatching = true }
             return .master(mayWrite: false)
         case .unwatch:
-            // No need to wait for the reply: earlier commands went to the master's connection, which keeps their order.
+            // Unpin the client without waiting for the reply. The earlier commands went to the master's connection,
+            // which keeps their order.
             if !inMulti { isWatching = false }
             return .master(mayWrite: false)
         case .stream: return .tunnel
@@ -257,7 +260,8 @@ struct RedisConnectionState: Equatable {
         }
     }
 
-    /// After RESET: forgets everything. No existing connection counts as up to date.
+    /// Forgets all state, as RESET does. The version still increases, so that no existing connection counts as up to
+    /// date.
     mutating func clear() {
         let version = self.version + 1
         self = RedisConnectionState()

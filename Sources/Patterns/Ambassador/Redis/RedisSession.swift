@@ -1,5 +1,6 @@
-// Serves one client of the Redis ambassador: takes its requests and sends each to a server. RedisReplies.swift has the
-// way back, and RedisReads.swift the choice of replicas.
+// Serves one client of the Redis ambassador: takes its requests and sends each to a server. Each request has a slot in
+// a queue, which keeps the replies in order. RedisReplies.swift handles the replies, and RedisReads.swift the choice of
+// replicas.
 //
 //     client ── requests ──▶ slots ──▶ master connection (writes, transactions, blocking, state)
 //        ▲                     │  └──▶ replica connections (reads)
@@ -10,7 +11,8 @@ import Model
 final class RedisSession {
     enum Mode {
         case commands
-        /// The connection will become a pipe to the master. These bytes go first, when all slots have been answered.
+        /// The connection will become a tunnel (a raw pipe) to the master once all earlier requests have been answered.
+        /// The value holds the client's bytes to send through the tunnel first.
         case draining([UInt8])
         case tunnel(RedisTunnel)
         /// No more requests are read. The connection closes when all slots have been answered.
@@ -22,7 +24,7 @@ final class RedisSession {
     let loop: EventLoop
     let topology: RedisTopology
     let id: UInt64
-    private let client: ByteStream
+    let client: ByteStream
     var mode = Mode.commands
     private var parser = RESPRequestParser()
     var router = RedisRouter()
@@ -32,7 +34,7 @@ final class RedisSession {
     /// The server that the tunnel leads to.
     private(set) var tunnelServer: RedisServer?
     var masterRetry: LoopTimer?
-    /// Runs while a silent master owes a reply.
+    /// A timer that runs while the master fails its health checks and has not answered a request of this client.
     var masterDeadline: LoopTimer?
     var masterBackOff = BackOff(first: .milliseconds(20), longest: .milliseconds(500))
     /// Since when a request has been waiting for a master that cannot be reached.
@@ -42,25 +44,31 @@ final class RedisSession {
     var outgoing: [UInt8] = []
     /// The connection that gets the body of a streamed command. Nil: the body is dropped.
     var bodyTarget: RedisUpstream?
-    /// The replica for the reads in this batch of requests. A pipeline goes to one replica, so that it stays one
-    /// packet.
+    /// The replica for the reads in the current batch (the requests that arrived together). All reads of a pipeline go
+    /// to one replica, so that they can be sent in one packet.
     var batchReplica: RedisServer?
     private(set) var batchHasRead: Bool = false
-    /// The verified replica of this batch's last read. It serves the next one too, because any command that would change that waits.
+    /// The replica that was chosen for this batch's last read, with the replication position that it must have reached.
+    /// The batch's next read reuses the choice. That is safe, because any command that could invalidate the choice
+    /// waits until the replica has answered.
     private var batchTarget: (upstream: RedisUpstream, required: ReplicationPosition?)?
     var history = ReadHistory()
-    /// The server behind the master's connection must be asked for its role, as soon as a command may be put in.
+    /// True if the server behind the master connection must be asked for its role, as soon as a query can be inserted
+    /// between the client's commands.
     var isRoleInDoubt: Bool = false
-    /// That server has not told its role. It may do so once the client has logged in.
+    /// True if the server behind the master connection has not reported its role. It may do so once the client has
+    /// logged in.
     var isRoleUnknown: Bool = false
-    /// That server has refused a write, as a replica does.
+    /// True if the server behind the master connection has refused a write, as a replica does.
     var hasFoundMasterReadOnly: Bool = false
     private var inTurn = false
-    /// True while the next command waits. A read waits for the master's offset. A write or a change of the connection's state waits
-    /// until replicas have answered all reads, which could otherwise see that write, or be repeated in the wrong database or inside a
+    /// True while the client's next command has to wait (a stall). A read may wait for the master's replication offset.
+    /// A write or a change of the connection's state waits until replicas have answered all earlier reads. Otherwise
+    /// such a read could see the later write or, if it has to be resent, run in the wrong database or inside a
     /// transaction.
     private var isStalled = false
-    /// A read waits only once: other clients may have written again meanwhile, and may go on doing so.
+    /// Ensures that a read waits for the master's offset only once. Other clients may keep writing, and the read would
+    /// otherwise never proceed.
     var hasWaitedForOffset: Bool = false
     /// What the client sent during a stall, and whether it then closed its side.
     private var backlog: [UInt8] = []
@@ -176,6 +184,7 @@ final class RedisSession {
     private func handle(_ arguments: RedisArguments, bytes: ArraySlice<UInt8>) -> Bool {
         if let refusal = owner.policy.refusal(of: arguments) {
             refuse(refusal, code: "NOPERM")
+            owner.flow.denied()
             return true
         }
         var next = router
@@ -186,7 +195,9 @@ final class RedisSession {
         }
         let showsData: Bool = route == .read || route == .master(mayWrite: false) && !arguments.isStatelessHandshake
         if slots.replicaReads > 0 {
-            // A barrier on a replica is a change of the connection's state.
+            // Replicas have open reads, so stall if the connection's state is changing or this command would change it.
+            // A barrier is an unanswered command that later commands must not overtake. While replicas have open reads,
+            // the only possible barrier is a state change that was sent to a replica.
             if slots.barriers > 0 || route.changesContext || next.inMulti != router.inMulti { return false }
             if owner.options.readYourWrites, route.mayWrite || showsData && route != .read { return false }
         }
@@ -243,7 +254,9 @@ final class RedisSession {
             slots.append(answer: RESP.ok)
             end()
         case .tunnel:
-            // A subscriber may read next what was published before its subscription, which takes a moment to reach the master.
+            // Count the start of a tunnel as a write, so that later reads need a fresh offset from the master. A
+            // subscription takes a moment to reach the master. The subscriber misses what is published in that moment,
+            // so its later reads must see the data written until then.
             if topology.probe.master != nil { owner.noteWrite(askSoon: false) }
             mode = .draining(Array(bytes) + parser.takePending() + backlog)
             backlog = []
@@ -259,7 +272,7 @@ final class RedisSession {
         return topology.table.entries[name]?.isSlow ?? true
     }
 
-    /// Takes a slot, and sends the command to a replica or, if that is nil, to the master.
+    /// Appends a slot for the reply, and sends the command to a replica or, if that is nil, to the master.
     private func append(_ slot: RedisSlot, _ bytes: ArraySlice<UInt8>, to replica: RedisUpstream?, isWhole: Bool = true)
     {
         var slot = slot
@@ -283,7 +296,8 @@ final class RedisSession {
 
     func masterConnection() -> RedisUpstream? {
         if master == nil, masterRetry == nil, let server = topology.master {
-            // The kernel of a frozen server still accepts connections.
+            // Do not connect to a master that fails its health checks: the kernel of a frozen server still accepts
+            // connections.
             guard !server.isSilent else {
                 lastFailure = CoterieError(.unavailable, "\(server.endpoint) does not answer")
                 return nil
@@ -311,7 +325,8 @@ final class RedisSession {
         master = nil
         for replica in replicas { replica.close() }
         replicas = []
-        // A tunnel may carry writes, and a message often announces a write of another application.
+        // Count all tunnel traffic as writes: requests may be writes, and a published message often announces a write
+        // of another application.
         let tunnel = RedisTunnel(
             client: client, server: server, policy: { [unowned owner] in owner.policy },
             onTraffic: { [unowned owner] in owner.noteWrite(askSoon: false) })
@@ -333,7 +348,7 @@ final class RedisSession {
         }
     }
 
-    /// Takes no more requests. False if the connection has none anyway.
+    /// Stops accepting requests. Returns false if the connection is already closed or has become a tunnel.
     @discardableResult
     func endRequests() -> Bool {
         switch mode {
@@ -387,8 +402,8 @@ final class RedisSession {
         finishIfDone()
     }
 
-    /// Stops reading replies while the client does not take them. If too many replies are held back, only the
-    /// connection that the head of the queue waits for is read.
+    /// Applies back pressure to the servers: stops reading replies while the client does not accept them. If too many
+    /// replies are waiting for an earlier one, only the connection that owes the oldest reply is read.
     func updateUpstreamReading() {
         guard !replicas.isEmpty || master != nil else { return }
         let clientTakes = !client.isCongested
@@ -402,7 +417,8 @@ final class RedisSession {
     /// write a long pipeline before it reads the first reply, and both sides would wait forever.
     func updateClientReading() {
         guard case .commands = mode else { return }
-        // For the same reason a stall stops it only while the client takes the replies that end the stall.
+        // To avoid the same deadlock, a stall pauses reading only while the client is accepting replies, or once the
+        // backlog is full.
         let waits = isStalled && (!client.isCongested || backlog.count >= RedisSession.backlogLimit)
         let isFull =
             waits || slots.count >= RedisSession.slotLimit || (master?.isCongested ?? false)

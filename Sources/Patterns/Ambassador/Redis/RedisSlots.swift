@@ -9,27 +9,28 @@ struct RedisSlot {
         case state(RedisStateChange)
         case exec
         case reset
-        /// The server got a substitute, and the client gets this reply.
+        /// The policy refused the command. The server got an invalid command in its place, and the client gets this
+        /// reply.
         case refused([UInt8])
     }
 
     var kind = Kind.plain
-    /// The connection that will bring the reply. Nil if the reply is complete or our own, or if the request waits
-    /// for a master.
+    /// The server connection on which the reply will arrive. Nil if the reply is complete, if the ambassador answers
+    /// the request itself, or if the request waits for a master.
     var upstream: RedisUpstream?
     /// The whole command, so that it can be sent again or later. Empty if the command was streamed.
     var request: ArraySlice<UInt8> = []
     var isRead = false
-    /// The reply may show data, so the client must not get an older state afterwards.
+    /// True if the reply may contain stored data. The client's later reads must then not return an older state.
     var showsData: Bool = false
-    /// The reply of a replica counts only if the replica had reached this position.
+    /// The replication position that a replica must have reached for its reply to be accepted.
     var required: ReplicationPosition?
     fileprivate(set) var isOnReplica = false
     var attempts = 0
     /// No other command of this client may run elsewhere until the reply has come.
     var isBarrier = false
     var mayWrite = false
-    /// The command may itself be the reason for a late reply, so it has no deadline.
+    /// The command may legitimately take long, so its reply has no deadline.
     var mayTakeLong: Bool = false
     /// Reply bytes that the client has not got yet.
     fileprivate(set) var held: [UInt8] = []
@@ -45,7 +46,8 @@ struct RedisSlot {
 
     var isError: Bool { firstByte == 0x2D }
 
-    /// If the command is lost, later ones would run in another database, as another user or in another protocol.
+    /// True if the client's connection must end when this command is lost. Later commands would otherwise run in
+    /// another database, as another user or in another protocol.
     var isEssential: Bool {
         switch kind {
         case .state(.select), .state(.auth), .state(.hello), .reset: true
@@ -116,7 +118,7 @@ struct RedisSlots {
         if isReplica { replicaReads += 1 }
     }
 
-    /// The replica has answered the request, or has failed.
+    /// Records that the replica has answered the request or has failed.
     mutating func leaveReplica(_ number: UInt64) {
         guard self[number].isOnReplica else { return }
         self[number].isOnReplica = false
@@ -167,7 +169,7 @@ struct RedisSlots {
         self[number].secondByte = 0
     }
 
-    /// The reply is complete.
+    /// Marks the request's reply as complete.
     mutating func complete(_ number: UInt64) {
         if self[number].isBarrier { barriers -= 1 }
         if self[number].mayWrite { writes -= 1 }
@@ -183,7 +185,8 @@ struct RedisSlots {
         heldBytes += reply.count
     }
 
-    /// Moves the complete replies at the head to `outgoing`. False if the connection has to end at the head.
+    /// Moves the complete replies at the front of the queue to `outgoing`. Returns false if it reaches a slot with
+    /// `isFatal`, where the client's connection has to end.
     mutating func release(into outgoing: inout [UInt8]) -> Bool {
         while let head = slots.first {
             if head.isFatal { return false }
@@ -209,6 +212,9 @@ struct RedisSlots {
     mutating func removeAll() {
         firstNumber += UInt64(slots.count)
         slots = FIFO()
-        (barriers, writes, heldBytes, replicaReads) = (0, 0, 0, 0)
+        barriers = 0
+        writes = 0
+        heldBytes = 0
+        replicaReads = 0
     }
 }

@@ -1,6 +1,6 @@
 // Knows which Redis server is the master, which replicas may serve reads, and what the commands do. Each known server
-// has a control connection, over which it is asked for its replication section at every interval. A server that does
-// not answer in time gets no reads. New servers are found through the reports of the known ones, or through Sentinel.
+// has a control connection, over which it is asked for `INFO replication` at every interval. A server that does not
+// answer in time gets no reads. New servers are found through the reports of the known ones, or through Sentinel.
 import PatternKit
 import EventLoop
 import Model
@@ -15,7 +15,7 @@ final class RedisServer {
     fileprivate(set) var isInCluster: Bool?
     /// The server has left a health check unanswered, and has not replied since. It may be frozen, cut off or busy.
     fileprivate(set) var isSilent: Bool = false
-    /// A connection has found this server behind. Others do not check it again before this time.
+    /// The earliest time at which client connections check this replica again, after one of them found it lagging.
     var nextCheck: MonotonicTime = .zero
     fileprivate var control: RedisControl?
     fileprivate var loginError: String?
@@ -44,7 +44,7 @@ final class RedisTopology {
     private(set) var servers: [RedisServer] = []
     private(set) var master: RedisServer?
     let probe: RedisOffsetProbe
-    /// Why no command may touch data; nil if the servers are supported.
+    /// Why the Redis deployment is not supported, in which case all data commands are refused. Nil if it is supported.
     private(set) var unsupported: String?
     private var tableFrom: RedisServer?
     private var credentials: [String]
@@ -53,7 +53,8 @@ final class RedisTopology {
     private var sentinelAsked: MonotonicTime?
     private var subscription: RedisControl?
     private var nextSentinel = 0
-    /// What was reported since a Sentinel last named the master, and since the master last answered.
+    /// The problems that were already logged, so that each is logged only once. `sentinelProblems` is cleared when a
+    /// Sentinel names the master, and `masterProblems` when the master answers.
     private var sentinelProblems = Set<String>()
     private var masterProblems = Set<String>()
     /// While the address of `--master` leads to a replica: when to connect to it again.
@@ -66,9 +67,10 @@ final class RedisTopology {
     var onMasterChange: (() -> Void)?
     /// Called when a server has failed or does not answer, so that sessions give up their connections to it.
     var onServerFailed: ((RedisServer) -> Void)?
-    /// Called when the address of `--master` may lead to another master than before. `wasDemoted`: it led to a replica in between.
+    /// Called when the address of `--master` may lead to another master than before. `wasDemoted` is true if the
+    /// address has led to a replica in the meantime.
     var onMasterMoved: ((_ wasDemoted: Bool) -> Void)?
-    /// Called when the master has told its commands.
+    /// Called when the command table has been loaded from the master.
     var onTableChange: (() -> Void)?
 
     init(loop: EventLoop, options: RedisAmbassadorOptions, seed: UInt64, report: @escaping Report) {
@@ -111,9 +113,9 @@ final class RedisTopology {
     var isMasterDown: Bool { master?.info == nil }
 
     /// Why writes cannot succeed; nil if they may.
-    var masterObstacle: String? {
+    var masterBlocker: String? {
         if let unsupported { return unsupported }
-        // A server may refuse our questions and still serve clients, who bring their own credentials.
+        // A server may refuse the ambassador's own queries and still serve clients, who bring their own credentials.
         func mayServe(_ server: RedisServer) -> Bool {
             guard let info = server.info else {
                 return server.control?.hasReplied == true && (options.password == nil || server.loginError == nil)
@@ -130,13 +132,17 @@ final class RedisTopology {
             .joined(separator: ", ")
     }
 
-    /// True with `--master`. That address may be a Service's or a name, and lead each connection to another server.
+    /// True if the master's address was given with `--master`. That address may belong to a Service or be a DNS name,
+    /// so two connections to it may reach different servers.
     var hasFixedMaster: Bool { if case .fixed = options.servers { true } else { false } }
 
-    /// True if the address of `--master` is known to lead to a master, so that a connection to a replica is worth replacing.
+    /// True if the address of `--master` is known to lead to a master. Only then does it help to reopen a connection
+    /// that has reached a replica through that address.
     var isFixedMasterFound: Bool { hasFixedMaster && master?.info?.role == .master }
 
-    /// Called when a session's connection has reached a master. If it is not the one that we ask, our offsets say nothing about it.
+    /// Called when a client session's connection has reached a master. If that master is not the server behind the
+    /// control connection, the known replication offsets belong to another server. The control connection is then
+    /// reopened.
     func noteMaster(at position: ReplicationPosition) {
         guard let master, master.control?.hasReplied == true, position.id != masterID else { return }
         redial(master)
@@ -157,12 +163,12 @@ final class RedisTopology {
 
     var hasFitReplica: Bool { hasReplica { _ in true } }
 
-    /// Whether `accepts` takes one of the replicas that may serve reads.
+    /// Whether any replica that may serve reads satisfies `accepts`.
     func hasReplica(where accepts: (RedisServer) -> Bool) -> Bool {
         servers.contains { $0.isFit && $0 !== master && accepts($0) }
     }
 
-    /// A random one of the replicas that may serve reads and that `accepts` takes.
+    /// A random replica that may serve reads and satisfies `accepts`.
     func pickReplica(where accepts: (RedisServer) -> Bool) -> RedisServer? {
         servers.filter { $0.isFit && $0 !== master && accepts($0) }.randomElement(using: &generator)
     }
@@ -242,7 +248,8 @@ final class RedisTopology {
         let reads: UInt64 = probe.clock.reads
         server.control?.ask(RedisReplicationInfo.request) { [weak self, weak server] result in
             guard let self, let server, case .success(let value) = result else { return }
-            (server.asked, server.isSilent) = (nil, false)
+            server.asked = nil
+            server.isSilent = false
             answered(server, value, sent: now, afterWrites: writes, afterReads: reads)
         }
     }
@@ -264,7 +271,8 @@ final class RedisTopology {
         }
     }
 
-    /// With several masters, each has only a part of the keys. Serving that part would look like a working Redis.
+    /// Refuses data commands if the server belongs to a Redis Cluster with several masters. Each master has only some
+    /// of the keys, and serving those alone would wrongly look like a working Redis.
     private func note(masters: Int, of server: RedisServer) {
         var why: String?
         if masters > 1 {
@@ -299,7 +307,8 @@ final class RedisTopology {
             if tableFrom !== server { learnTable(server) }
             if hasFixedMaster { followRole(of: server, info) }
         } else if master?.info == nil, case .replica(_, linkUp: true, _) = info.role {
-            // The master may be out of reach only for us. Then the replica that is furthest ahead sets the pace.
+            // The master may be unreachable only from this ambassador. Lag is then measured against the replica that is
+            // furthest ahead.
             probe.clock.sample(info.position, sent: sent)
         }
         chooseMaster()
@@ -374,8 +383,8 @@ final class RedisTopology {
         }
     }
 
-    /// With `--discover`, the master is the server that says so. If several do, the one with the most online replicas
-    /// is chosen; if they have equally many, the present master stays.
+    /// With `--discover`, the master is the server that reports the master role. If several do, the one with the most
+    /// online replicas is chosen. In a tie, the present master stays.
     private func chooseMaster() {
         guard case .discover = options.servers else { return }
         let candidates = servers.filter { $0.info?.role == .master }

@@ -11,7 +11,7 @@ struct RedisRequestFilter {
 
     init(wholeLimit: Int = 65_536) { parser = RESPRequestParser(wholeLimit: wholeLimit) }
 
-    /// Appends what the server gets for these bytes of the client.
+    /// Parses more bytes from the client, and appends to `out` the bytes to send to the server.
     mutating func pass(_ bytes: UnsafeRawBufferPointer, policy: RedisPolicy, to out: inout [UInt8]) throws(RESPError) {
         parser.feed(bytes)
         while true {
@@ -66,14 +66,15 @@ final class RedisTunnel {
             client.write(bytes)
             if client.isCongested { server.pauseReading() }
         }
-        let ended: () -> Void = { [weak self] in
+        let ended: (_ wasReset: Bool) -> Void = { [weak self] wasReset in
             guard let self else { return }
+            if wasReset { client.resetOnClose() }
             guard client.queuedBytes > 0 else { return done() }
             client.lowWater = 0
             client.onDrain = done
         }
-        server.onEnd = ended
-        server.onClose = { _ in ended() }
+        server.onEnd = { [weak server] in ended(server?.wasReset ?? false) }
+        server.onClose = { ended($0 != nil) }
         client.resumeReading()
         server.resumeReading()
         pending.withUnsafeBytes { forward($0) }

@@ -9,14 +9,15 @@ import Transport
 /// What a connection reports to its client's session. All calls are made on the event loop, none after
 /// ``RedisUpstream/close()``.
 protocol RedisUpstreamOwner: AnyObject {
-    /// A part of the reply to `slot` has come.
+    /// A part of the reply to the client's request number `slot` has arrived.
     func reply(to slot: UInt64, from upstream: RedisUpstream, bytes: UnsafeRawBufferPointer, isLast: Bool)
     /// All replies from one read of the socket have been reported.
     func repliesEnded(from upstream: RedisUpstream)
     func upstreamConnected(_ upstream: RedisUpstream)
     /// The requests in `slots` got no complete reply. If `wasConnected` is false, none of them has reached the server.
     func upstreamFailed(_ upstream: RedisUpstream, slots: [UInt64], wasConnected: Bool, why: CoterieError)
-    /// The replica is behind the position that a read needs, or has answered the check with `error`.
+    /// A check of the replica's replication position has failed: the replica is behind the position that a read needs,
+    /// or it has answered with `error`.
     func checkFailed(on upstream: RedisUpstream, error: String?)
     /// The server has answered ``RedisUpstream/askAboutReplication()``; nil if it refused.
     func upstream(_ upstream: RedisUpstream, told info: RedisReplicationInfo?)
@@ -29,7 +30,8 @@ final class RedisUpstream {
         case slot(UInt64)
         /// The reply to a command that restores the client's state. The client does not get it.
         case hidden
-        /// The reply to an abandoned read, or to READONLY. If that fails, the reads fail too, and are sent to the master.
+        /// The reply to an abandoned read or to READONLY, which is dropped. If READONLY fails, the following reads fail
+        /// too and are resent to the master.
         case ignored
         case check(ReplicationPosition)
         case replication
@@ -45,17 +47,21 @@ final class RedisUpstream {
     /// Bytes that are sent at the end of this turn of the event loop, or when the connection is open.
     private var outgoing: [UInt8] = []
     private(set) var closed = false
+    /// The connection was reset or timed out, and not closed in an orderly way.
+    private(set) var wasReset: Bool = false
     private let isEncrypted: Bool
     private var hiddenReply: [UInt8] = []
     private var wantsReading = true
     /// The version of the client's ``RedisConnectionState`` that this connection has.
     var stateVersion = 0
     private(set) var check = ReplicaCheck()
-    /// The client's requests, and the calls of ``askAboutReplication()``, that have no complete reply.
+    /// `openRequests` counts the client's requests that have no complete reply yet. `openOwnRequests` counts the same
+    /// for ``askAboutReplication()``.
     private(set) var openRequests: Int = 0
-    private(set) var openQuestions: Int = 0
+    private(set) var openOwnRequests: Int = 0
 
-    /// The reply to a check lists the server's own replicas, with about 80 bytes each.
+    /// The size limit of a reply to the ambassador's own commands. The reply to `INFO replication` lists the server's
+    /// replicas, with about 80 bytes each.
     private static let hiddenLimit: Int = 65_536
     private static let checkCommand: [UInt8] = RESP.command(RedisReplicationInfo.request.map { Array($0.utf8) })
 
@@ -105,11 +111,11 @@ final class RedisUpstream {
         return slots
     }
 
-    /// Queues a question for the server's role and position. Call this only between two commands, outside a transaction.
+    /// Queues a query for the server's role and position. Call this only between two commands, outside a transaction.
     func askAboutReplication() {
         outgoing.append(contentsOf: RedisUpstream.checkCommand)
         expected.append(.replication)
-        openQuestions += 1
+        openOwnRequests += 1
     }
 
     /// Queues more bytes of the command queued last.
@@ -152,7 +158,8 @@ final class RedisUpstream {
     }
 
     private func checked(_ required: ReplicationPosition) {
-        // The fields are found among the lines of the raw reply, which is a bulk string in RESP2 and a verbatim one in RESP3.
+        // Parse the raw reply line by line without decoding it. That works for both its forms: a bulk string in RESP2,
+        // and a verbatim string in RESP3.
         let text = String(decoding: hiddenReply, as: UTF8.self)
         let error = hiddenReply.first == 0x2D ? String(text.dropFirst().prefix { !$0.isNewline }) : nil
         hiddenReply = []
@@ -212,13 +219,16 @@ final class RedisUpstream {
 
     private func connected(_ stream: SecureStream) {
         self.stream = stream
+        stream.watchPeer()
         stream.receive { [weak self] bytes in self?.received(bytes) }
         stream.onEnd = { [weak self] in
             guard let self else { return }
+            wasReset = self.stream?.wasReset ?? false
             fail(CoterieError(.unavailable, "\(server.endpoint) closed the connection"))
         }
         stream.onClose = { [weak self] error in
             guard let self else { return }
+            wasReset = error != nil
             fail(
                 CoterieError(
                     .unavailable, "connection to \(server.endpoint) lost: \(error?.message ?? "closed")"))
@@ -259,7 +269,7 @@ final class RedisUpstream {
                     guard isLast else { break }
                     let info = RedisReplicationInfo(String(decoding: hiddenReply, as: UTF8.self))
                     hiddenReply = []
-                    openQuestions -= 1
+                    openOwnRequests -= 1
                     owner?.upstream(self, told: info)
                 case .ignored: break
                 case .check(let required):

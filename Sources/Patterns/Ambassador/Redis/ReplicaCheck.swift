@@ -1,6 +1,6 @@
-// What one connection knows about the replica behind it. An address may lead to several servers, as that of a Service does, so
-// each connection checks for itself: it sends `INFO replication` ahead of a read, in the same packet, and the read's reply counts
-// only if the replica was far enough. No I/O.
+// Tracks the replication position of the replica behind one connection. An address may lead to several servers, as that
+// of a Service does, so each connection checks for itself. It sends `INFO replication` ahead of a read, in the same
+// packet. The read's reply is used only if the replica had reached the position that the read requires. No I/O.
 import Model
 
 struct ReplicaCheck {
@@ -12,16 +12,17 @@ struct ReplicaCheck {
     /// The result of the last check; nil if it gave none.
     private var position: ReplicationPosition?
     private var checked: MonotonicTime = .zero
-    /// What the latest open check is for.
+    /// The replication position that the latest unanswered check is meant to confirm.
     private var awaited: ReplicationPosition?
     private var pause: TimeSpan = .zero
     /// The last check has found a master or another master's replica, as after a switchover.
     private(set) var isAstray: Bool = false
 
-    /// Whether the replica had this position at the last check, and so at all replies that follow it.
+    /// Whether the replica had reached `required` at the last check. If so, all replies after that check are recent
+    /// enough.
     func confirms(_ required: ReplicationPosition) -> Bool { position?.includes(required) ?? false }
 
-    /// False for a while after the replica was found behind.
+    /// Whether the replica may be checked again. False for a while after it was found lagging.
     func isDue(now: MonotonicTime) -> Bool { now >= checked + pause }
 
     /// Returns whether a check must be sent ahead of a read that needs this position.

@@ -1,10 +1,11 @@
-// The records of cluster.local, by the rules of Kubernetes' DNS specification, from a node's document of the Services.
+// The records of cluster.local, by the rules of Kubernetes' DNS specification, built from the JSON list of Services
+// that a node provides.
 import Model
 import Wire
 
 struct ClusterZone {
     private static let domain = ".cluster.local"
-    /// Configurations name this as their resolver.
+    /// The usual name of Kubernetes' DNS server. Applications' configuration files refer to it, so it must resolve.
     private static let server = "kube-dns.kube-system.svc.cluster.local"
 
     private var records: [String: [DNSRecord]] = [server: [DNSRecord(address: PodNetwork.resolver)]]
@@ -14,7 +15,8 @@ struct ClusterZone {
         podNetwork = document["podNetwork"]?.stringValue.flatMap { CIDR(text: $0) }
         for item in document["items"]?.arrayValue ?? [] {
             let name = ServiceName(address: "", object: item["metadata"]?["name"]?.stringValue ?? "").fullName
-            let (spec, status) = (item["spec"], item["status"])
+            let spec = item["spec"]
+            let status = item["status"]
             let ports = spec?["ports"]?.arrayValue ?? []
             if let host = spec?["externalName"]?.stringValue {
                 records[name] = [Self.address(host).map(DNSRecord.init(address:)) ?? .alias(host)]
@@ -63,7 +65,8 @@ struct ClusterZone {
 
     private static func address(_ text: String?) -> UInt32? { text.flatMap { CIDR(text: $0 + "/32")?.address } }
 
-    /// All records of a name. Empty if the name would be the cluster's but does not exist, and nil if other servers are responsible.
+    /// All records of a name. Empty if the name lies in the cluster's zone but does not exist. Nil if the name lies
+    /// outside the zone, so that other servers must answer.
     subscript(name: String) -> [DNSRecord]? {
         let name = name.lowercased()
         if let found = records[name] { return found }
@@ -73,7 +76,7 @@ struct ClusterZone {
             return address.flatMap { podNetwork?.contains($0) } == true ? [] : nil
         }
         guard ("." + name).hasSuffix(Self.domain) else { return nil }
-        // 10-87-1-2.NAMESPACE.pod.cluster.local
+        // A name of the form 10-87-1-2.NAMESPACE.pod.cluster.local resolves to the address in its first label.
         guard labels.count == 5, labels[2] == "pod",
             let address = Self.address(labels[0].split(separator: "-").joined(separator: "."))
         else { return [] }

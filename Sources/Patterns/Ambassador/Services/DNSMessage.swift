@@ -32,7 +32,8 @@ struct DNSMessage {
         case noSuchName = 3
         case notImplemented = 4
         case refused = 5
-        /// An unknown version of EDNS. The bits above the lowest four are in the OPT record.
+        /// An unknown version of EDNS. The header has only four bits for the code, so the higher bits go into the OPT
+        /// record.
         case badVersion = 16
     }
 
@@ -48,12 +49,12 @@ struct DNSMessage {
 
     var id: UInt16
     private var flags: UInt16
-    /// Without the final dot, and in the case in which it was asked.
+    /// The queried name, without the final dot, and with its original upper and lower case.
     var name: String
     var type: UInt16
     /// The longest reply that the sender takes over UDP.
     private(set) var datagramBytes = 512
-    /// Nil without EDNS.
+    /// The EDNS version of the message; nil if it does not use EDNS.
     private(set) var extensionVersion: UInt8?
     /// The A and AAAA records among the answers.
     private(set) var addresses: [DNSRecord] = []
@@ -65,13 +66,17 @@ struct DNSMessage {
     /// Reads only the header, because a truncated message may end within a record.
     static func isTruncated(_ bytes: [UInt8]) -> Bool { bytes.count > 2 && UInt16(bytes[2]) << 8 & truncated != 0 }
 
-    /// Whether this is how a server without EDNS answers a query that has it. Such a reply may lack the question.
+    /// Whether a reply is the error with which a server without EDNS answers an EDNS query. Such a reply may lack the
+    /// question section.
     static func rejectsFormat(_ bytes: [UInt8]) -> Bool {
         bytes.count > 3 && [.formatError, .notImplemented].contains(Code(rawValue: UInt16(bytes[3] & 15)))
     }
 
     init?(_ bytes: [UInt8]) {
-        (id, flags, name, type) = (0, 0, "", 0)
+        id = 0
+        flags = 0
+        name = ""
+        type = 0
         let isValid = bytes.withUnsafeBufferPointer { buffer in
             var (message, record) = (ns_msg(), ns_rr())
             guard !buffer.isEmpty, ns_initparse(buffer.baseAddress, Int32(clamping: buffer.count), &message) == 0,
@@ -103,8 +108,9 @@ struct DNSMessage {
         return query.encoded(flags: Self.recursionDesired, .success, [], limit: 512)
     }
 
-    /// Has as many answers as fit into `limit` bytes, and is marked as truncated if those are not all.
-    /// - Parameter isPartial: there are more answers than these.
+    /// Encodes a reply to this query with as many answers as fit into `limit` bytes. The reply is marked as truncated
+    /// if some do not fit.
+    /// - Parameter isPartial: marks the reply as truncated in any case, because `answers` is already incomplete.
     func reply(_ code: Code, _ answers: [Answer] = [], limit: Int = 512, isPartial: Bool = false) -> [UInt8] {
         let own: UInt16 =
             Self.response | Self.authoritative | Self.recursionAvailable | (isPartial ? Self.truncated : 0)
@@ -114,7 +120,8 @@ struct DNSMessage {
     private func encoded(flags: UInt16, _ code: Code, _ answers: [Answer], limit: Int) -> [UInt8] {
         let flags: UInt16 = flags | code.rawValue & 15
         let room: Int = limit - (extensionVersion == nil ? 0 : Self.optionRecordBytes)
-        // A record with two names takes less than 1,024 bytes, so the one that passes the limit still fits.
+        // A record with two names takes less than 1,024 bytes, so the buffer can hold the first record that exceeds the
+        // limit.
         let writer = Writer(capacity: limit + 1_024)
         writer.append(id, flags, 1, 0, 0, 0)
         _ = writer.append(name: name)
@@ -170,7 +177,7 @@ struct DNSMessage {
             }
         }
 
-        /// False if it is not a valid name.
+        /// Appends a domain name. Returns false if the name is invalid.
         func append(name: String, isCompressed: Bool = true) -> Bool {
             let length = dn_comp(
                 name, bytes + count, Int32(capacity - count), isCompressed ? names : nil, names + Self.nameLimit)

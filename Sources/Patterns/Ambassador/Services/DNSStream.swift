@@ -17,7 +17,7 @@ final class DNSStream {
         self.idleTime = idleTime
         timer = LoopTimer(loop: loop)
         stream.onBytes = { [weak self] in self?.received($0) }
-        // A peer that has sent all it has may still wait for answers.
+        // Keep the stream open when the peer half-closes it, because the peer may still wait for answers.
         stream.onEnd = {}
         stream.onClose = { [weak self] _ in self?.close() }
         stream.resumeReading()

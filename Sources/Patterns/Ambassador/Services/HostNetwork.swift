@@ -1,4 +1,5 @@
-// The network of the node itself: where its published ports listen, and how pods with `hostNetwork` are reached.
+// The node's host network: the addresses on which NodePorts and hostPorts listen, and connections to pods with
+// `hostNetwork`.
 import EventLoop
 import Model
 
@@ -17,7 +18,8 @@ struct HostNetwork {
         SocketAddress(host: isIPv6 ? .v6(high: 0, low: 0) : .v4(0), port: port)
     }
 
-    /// Only a node with an IPv6 address publishes on IPv6 too: the firewall of an IPv4 cluster may not cover it.
+    /// The addresses on which to publish a port. IPv6 is included only if the node advertises an IPv6 address, because
+    /// the firewall of an IPv4 cluster may not cover IPv6.
     func addresses(publishing port: UInt16) -> [SocketAddress] {
         (advertised.isIPv6 ? [false, true] : [false]).map { HostNetwork.wildcard(port: port, isIPv6: $0) }
     }

@@ -6,7 +6,7 @@ import Transport
 struct HostResolvers {
     /// Short enough to try a second server before the pod's resolver gives up, which by default takes 5 s.
     private static let timeout = TimeSpan.seconds(2)
-    /// The last server has no successor to make way for.
+    /// The timeout for the last server. It can be longer, because no other server remains to be tried.
     private static let lastTimeout = TimeSpan.seconds(10)
 
     let loop: EventLoop
@@ -23,8 +23,8 @@ struct HostResolvers {
         return servers.isEmpty ? [.loopback(port: 53)] : servers
     }
 
-    /// Asks the question of `query` about another name. Asks again without EDNS if the server does not know it, and over
-    /// TCP if the reply does not fit into a datagram. The reply is truncated only if TCP fails.
+    /// Sends a query like `query`, but for `name`. Asks again without EDNS if the server does not support EDNS, and
+    /// over TCP if the reply does not fit into a datagram. The reply is truncated only if TCP fails.
     static func resolve(_ name: String, like query: DNSMessage, on loop: EventLoop, then: @escaping ([UInt8]?) -> Void)
     {
         func ask(usesEDNS: Bool, overTCP: Bool, then: @escaping ([UInt8]?) -> Void) {
@@ -79,7 +79,7 @@ struct HostResolvers {
             guard let stream = try? result.get() else { return then(nil) }
             let connection = DNSStream(loop: loop, stream, idleTime: timeout)
             var reply: [UInt8]?
-            // This keeps the connection alive until it is closed.
+            // This closure holds a strong reference, which keeps `connection` alive until it is closed.
             connection.onMessage = {
                 reply = $0
                 connection.close()

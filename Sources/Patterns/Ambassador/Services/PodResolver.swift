@@ -13,7 +13,7 @@ final class PodResolver {
     private let hasEgress: Bool
     private var zone: (() -> ClusterZone?)?
     private var forwarded = 0
-    /// Accepted before ``start(zone:)``.
+    /// TCP connections that were accepted before ``start(zone:)`` and are served after it.
     private var waiting: [ByteStream] = []
     private var connections: [ObjectIdentifier: DNSStream] = [:]
 
@@ -26,7 +26,7 @@ final class PodResolver {
 
     var descriptor: Int32? { socket.descriptor }
 
-    /// Until the first call, queries wait in the kernel.
+    /// Starts answering queries. Until the first call, UDP queries wait in the socket's buffer.
     func start(zone: @escaping () -> ClusterZone?) {
         guard self.zone == nil else { return }
         self.zone = zone
@@ -81,15 +81,17 @@ final class PodResolver {
         }
         guard !answers.isEmpty else {
             return HostResolvers(loop: loop, query: bytes, overTCP: overTCP).ask { reply in
-                // The pod would cut off a longer datagram unnoticed. The flag makes it ask again over TCP.
+                // The pod would silently truncate a datagram above its limit. Reply with the truncation flag instead,
+                // which makes the pod ask again over TCP.
                 finish(reply.map { $0.count <= limit ? $0 : query.reply(.success, isPartial: true) })
             }
         }
-        // The resolvers of programs do not follow an alias themselves.
+        // The alias leads outside the cluster. Resolve its target here, because applications' resolvers do not follow
+        // aliases.
         HostResolvers.resolve(name, like: query, on: loop) { [name, answers] reply in
             guard let reply else { return finish(nil) }
             let (found, isPartial): (DNSMessage?, Bool) = (DNSMessage(reply), DNSMessage.isTruncated(reply))
-            // Over TCP, nothing would make the pod ask for the rest.
+            // A truncated reply is a failure over TCP, because the pod has no other way to get the missing records.
             guard let found, let code = found.code, !(isPartial && overTCP) else { return finish(nil) }
             finish(query.reply(code, answers + found.addresses.map { (name, $0) }, limit: limit, isPartial: isPartial))
         }

@@ -1,5 +1,5 @@
-// A NodePort or hostPort, in one address family. While nothing is behind it, the port is bound but does not listen: the kernel refuses
-// connections, and no other program can take it.
+// A NodePort or hostPort, in one address family. While no pod serves it, the port is bound but does not listen: the
+// kernel refuses connections, and no other program can take it.
 import PatternKit
 import EventLoop
 import Glibc
@@ -15,7 +15,8 @@ final class PublishedPort {
     private var reservation: TCPSocket?
     private var lastError: UVError?
 
-    /// Takes ownership of `inherited`, the listening socket of the previous ambassador. `owner` names the Service or pod in messages.
+    /// `inherited` is the port's listening socket from the previous Service proxy (ambassador) process, if there is
+    /// one. This object takes ownership of it. `owner` names the Service or pod in messages.
     init(loop: EventLoop, address: SocketAddress, owner: String, inherited: Int32?, report: @escaping Report) {
         self.loop = loop
         self.address = address
@@ -25,7 +26,7 @@ final class PublishedPort {
         listener = inherited.flatMap { try? Listener(loop: loop, adopting: $0) }
     }
 
-    /// The listening socket, for the next ambassador.
+    /// The listening socket, to hand over to the ambassador process that replaces this one.
     var descriptor: Int32? { listener?.descriptor }
 
     /// Accepts or refuses connections from now on. If the port is in use, tries again until it is free.

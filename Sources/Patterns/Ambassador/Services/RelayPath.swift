@@ -1,5 +1,6 @@
-// The addresses of the last leg of a relayed connection, from the ambassador to the server. Many servers skip authentication for loopback
-// peers, so the source is never a loopback address. Some judge by their own end instead, so loopback is also the last destination tried.
+// The source and destination addresses for the last leg of a relayed connection, from the node's Service proxy to the
+// server in a pod. Many servers skip authentication for loopback peers, so the source is never a loopback address. Some
+// servers check the connection's local address instead, so a loopback destination is tried only as a last resort.
 import EventLoop
 import Glibc
 import Model
@@ -14,8 +15,8 @@ struct RelayPath {
     /// The source for clients without a pod address: 192.0.0.8, a dummy address that no real host has.
     private static let outsider = SocketAddress.Host.v4(0xC000_0008)
 
-    /// The paths from a client to a pod, each with its address if it has one. Over IPv6 the source is always the dummy 100:0:0:1::8.
-    /// `coterie-init/service_network.c` adds the routes for these addresses.
+    /// The paths from a client to a pod. `pod` and `client` are their pod addresses, if they have any. Over IPv6 the
+    /// source is always the dummy 100:0:0:1::8. `coterie-init/service_network.c` adds the routes for these addresses.
     static func intoPod(_ pod: CIDR?, from client: CIDR?) -> [RelayPath] {
         paths(from: client.map { .v4($0.address) } ?? outsider, to: .v4(pod?.address ?? 0xC000_0002))
             + paths(from: .v6(high: 0x0100 << 48 | 1, low: 8), to: .v6(high: 0x0100 << 48, low: 2))
@@ -74,7 +75,8 @@ struct RelayPath {
         // For IPv6, a local route alone does not permit the bind.
         if source.isIPv6 { try socket.setOption(IPPROTO_IP, IP_FREEBIND, to: 1) }
         do throws(UVError) { try socket.bind(to: address(source, 0)) } catch {
-            // After a change of the pod network, a pod may lack the route for an older client.
+            // After the cluster's pod network has changed, the client may still have an address from the old range, for
+            // which the server's pod has no route. Use the dummy source then.
             guard !source.isIPv6, error == UVError(errno: EADDRNOTAVAIL) else { throw error }
             try socket.bind(to: address(Self.outsider, 0))
         }

@@ -1,7 +1,7 @@
-// The ambassador of all Services (`coterie ambassador services`), one on each node. Programs in pods connect to the address of a Service on
-// their own localhost; the kernel leads these connections to one port of the pod, whose socket the agent hands to this process. From here
-// they go to a pod of this node, or to the ambassador of another one. So the bytes of pods pass through no agent, and their connections
-// outlive it.
+// The Service proxy (`coterie ambassador services`), called the ambassador. One runs on each node. When a program in a
+// pod connects to a Service's address, the kernel redirects the connection to a listening socket inside that pod. The
+// agent hands that socket to this process, which forwards each connection to a pod of this node or to the ambassador of
+// another node. So pod traffic passes through no agent, and connections survive an agent's restart.
 import PatternKit
 import Client
 import EventLoop
@@ -13,8 +13,8 @@ import Transport
 import Wire
 
 public final class ServiceAmbassador: SuppliedContainer {
-    /// How long the ports of the node stay open without an agent, if no pod is left that needs the ambassador.
-    private static let patience = TimeSpan.seconds(30)
+    /// How long node ports stay open after the agent has gone, if no pod is left that needs the ambassador.
+    private static let timeout = TimeSpan.seconds(30)
     /// An accepted connection waits this long for a pod that does not listen yet, or whose agent is restarting.
     private let limits = ForwardedConnections.Limits(
         connectTimeout: .seconds(3), retries: 100, retryDelay: .milliseconds(100), connections: 50_000)
@@ -26,37 +26,42 @@ public final class ServiceAmbassador: SuppliedContainer {
     private let client: ClusterClient
     private let agents: Listener
     private lazy var connections = ForwardedConnections(loop: loop, limits: limits) { [weak self] in self?.report($0) }
+    private lazy var flows: ServiceFlows = ServiceFlows(loop: loop) { [weak self] in
+        self?.agent?.send(AmbassadorMessage.flow(service: $0, $1).line)
+    }
     private let timer: LoopTimer
     private let watchTimer: LoopTimer
-    /// The conversation with the agent; nil while there is none.
+    /// The connection to the agent; nil while there is none.
     private var agent: DescriptorLines?
     private var keys: Keyring?
     private var table = ServiceTable()
-    /// The document behind the table, and its DNS records, which are made for the first query.
+    /// The JSON list of Services from which `table` was built. `zone` holds its DNS records, built at the first query.
     private var document = JSONValue.null
     private var zone: ClusterZone?
     /// The Service addresses that accept connections. Nil before the first table.
     private var openAddresses: Set<SocketAddress>?
     private var watch: WatchHandle?
     private var isRetired = false
-    /// The networks of this node's pods by the pods' keys.
-    private var doors: [String: PodDoor] = [:]
-    /// The same for pods that reach Services from the host's network.
+    /// The listener in the network namespace of each pod of this node, by the pod's key.
+    private var podListeners: [String: PodListener] = [:]
+    /// The pods that reach Services from the host network, by the pods' keys.
     private var hostPods: [String: ServiceRequests] = [:]
     private var nodePorts: [SocketAddress: PublishedPort] = [:]
-    /// The previous ambassador's listening sockets. Connections wait in their backlogs until it is known where they lead.
+    /// The previous ambassador's listening sockets. Connections wait in their backlogs until the table of Services has
+    /// arrived.
     private var inheritedPorts: [SocketAddress: Int32] = [:]
-    /// The connections from other nodes.
-    private var passages = 0
+    /// The number of open connections from other nodes.
+    private var tunnels = 0
     /// The number of connections to each pod.
     private var load: [String: Int] = [:]
-    /// Pods that did not answer, and until when others are preferred.
+    /// Pods that did not answer, each with the time until which other pods are preferred.
     private var doubted: [String: MonotonicTime] = [:]
 
     public var onExit: ((Int32) -> Void)?
 
-    /// Takes ownership of two sockets: `agent` is the conversation with the agent that starts this process, and later agents connect to
-    /// `agents`. `node` is the address that the node advertises, and `initPath` the path of `coterie-init`.
+    /// Takes ownership of two sockets: `agent` is the connection to the agent that starts this process, and later
+    /// agents connect to `agents`. `node` is the address that the node advertises, and `initPath` the path of
+    /// `coterie-init`.
     public init(
         loop: EventLoop, version: String, client: ClusterClient, agent: Int32, agents: Int32,
         node: SocketAddress.Host = .v4(0), initPath: String = "coterie-init"
@@ -81,7 +86,8 @@ public final class ServiceAmbassador: SuppliedContainer {
 
     public func start() {
         agents.onConnection = { [weak self] stream in
-            // The descriptor is needed without the stream around it.
+            // Duplicate the descriptor, because `DescriptorLines` needs to own it and closing the stream closes the
+            // original.
             let copy = stream.descriptor.map { fcntl($0, F_DUPFD_CLOEXEC, 3) } ?? -1
             stream.close()
             guard let self, copy >= 0, let next = try? DescriptorLines(loop: loop, adopting: copy) else { return }
@@ -95,6 +101,7 @@ public final class ServiceAmbassador: SuppliedContainer {
     public func stop(_ done: @escaping () -> Void) {
         timer.close()
         watchTimer.close()
+        flows.close()
         watch?.cancel()
         agent?.close()
         agents.close()
@@ -105,11 +112,12 @@ public final class ServiceAmbassador: SuppliedContainer {
     }
 
     private func closeListeners() {
-        for door in doors.values { door.close() }
+        for podListener in podListeners.values { podListener.close() }
         for port in nodePorts.values { port.close() }
-        // The pods keep these sockets, and give them to the next ambassador.
+        // These pods keep their own ends of the sockets, and pass them to the next ambassador.
         for pod in hostPods.values { pod.close() }
-        (doors, nodePorts) = ([:], [:])
+        podListeners = [:]
+        nodePorts = [:]
         closeInheritedPorts()
     }
 
@@ -135,7 +143,7 @@ public final class ServiceAmbassador: SuppliedContainer {
             self?.agent = nil
             self?.endIfUnused()
         }
-        agent?.send(AmbassadorMessage.greeting(version: version, pods: doors.keys.sorted()).line)
+        agent?.send(AmbassadorMessage.greeting(version: version, pods: podListeners.keys.sorted()).line)
     }
 
     private func received(_ message: AmbassadorMessage, _ descriptors: [Int32]) {
@@ -151,8 +159,8 @@ public final class ServiceAmbassador: SuppliedContainer {
                 guard let self else { return }
                 agent?.send(AmbassadorMessage.drained(key: key).line)
             }
-            if let door = doors[key] { door.drain(then: answer) } else { answer() }
-        case .reopen(let key): doors[key]?.reopen()
+            if let podListener = podListeners[key] { podListener.drain(then: answer) } else { answer() }
+        case .reopen(let key): podListeners[key]?.reopen()
         case .connection(let bytes) where descriptors.count == 1: serve(descriptors[0], bytes)
         case .port(let port) where descriptors.count == 1:
             let isIPv6 = TCPSocket(descriptor: descriptors[0]).isIPv6
@@ -163,22 +171,23 @@ public final class ServiceAmbassador: SuppliedContainer {
         }
     }
 
-    /// Gives all sockets on which new connections come to the agent, for another ambassador.
+    /// Hands all sockets that receive new connections over to the agent, which passes them to the next ambassador.
     private func retire() {
         isRetired = true
-        // Ports go first, because the next ambassador opens a pod's hostPorts as soon as it has the pod.
-        let published = doors.values.flatMap(\.publishedPorts) + nodePorts.values
+        // Send the ports before the pods. The next ambassador opens a pod's hostPorts as soon as it receives the pod,
+        // and needs their sockets by then.
+        let published = podListeners.values.flatMap(\.publishedPorts) + nodePorts.values
         var ports = inheritedPorts
         for port in published where port.descriptor != nil { ports[port.address] = port.descriptor }
         for (address, descriptor) in ports {
             agent?.send(AmbassadorMessage.port(address.port).line, descriptors: [descriptor])
         }
-        for (key, door) in doors.sorted(by: { $0.key < $1.key }) {
-            if let descriptors = door.descriptors {
+        for (key, podListener) in podListeners.sorted(by: { $0.key < $1.key }) {
+            if let descriptors = podListener.descriptors {
                 agent?.send(
                     AmbassadorMessage.pod(
-                        key: key, name: door.name, ports: door.hostPorts, address: door.address,
-                        hasEgress: door.hasEgress
+                        key: key, name: podListener.name, ports: podListener.hostPorts, address: podListener.address,
+                        hasEgress: podListener.hasEgress
                     ).line,
                     descriptors: descriptors)
             }
@@ -188,13 +197,14 @@ public final class ServiceAmbassador: SuppliedContainer {
         agent?.send(AmbassadorMessage.retire.line)
     }
 
-    /// Without an agent, ends as soon as nobody needs this process.
+    /// Exits if no agent is connected and no pod or connection needs this process. Open node ports delay the exit.
     private func endIfUnused() {
-        guard agent == nil, doors.isEmpty, isRetired || hostPods.isEmpty, connections.count == 0, passages == 0 else {
+        guard agent == nil, podListeners.isEmpty, isRetired || hostPods.isEmpty, connections.count == 0, tunnels == 0
+        else {
             return
         }
         if isRetired || nodePorts.isEmpty { return end() }
-        timer.start(after: ServiceAmbassador.patience) { [weak self] in self?.end() }
+        timer.start(after: ServiceAmbassador.timeout) { [weak self] in self?.end() }
     }
 
     private func end() {
@@ -205,13 +215,14 @@ public final class ServiceAmbassador: SuppliedContainer {
 
     // MARK: - Services
 
-    /// The agent knows the present state. What an agent tells that has just started may be old.
+    /// Starts watching the Services. The agent requests this once its state is current, because an agent that has just
+    /// started may have an outdated list.
     private func follow() {
         watch?.cancel()
         watch = client.startWatch(.services) { [weak self] in
             self?.update($0)
         } onEnd: { [weak self] _ in
-            // The next agent says when it knows enough.
+            // Retry only while an agent is connected. A new agent sends `follow` itself once its state is current.
             guard let self, agent != nil, !isRetired else { return }
             watchTimer.start(after: .milliseconds(200)) { [weak self] in if self?.agent != nil { self?.follow() } }
         }
@@ -220,12 +231,14 @@ public final class ServiceAmbassador: SuppliedContainer {
     private func update(_ document: JSONValue) {
         guard !isRetired else { return }
         table = ServiceTable(document)
-        (self.document, zone) = (document, nil)
-        for door in doors.values { connectToCluster(door) }
+        self.document = document
+        flows.follow(document)
+        zone = nil
+        for podListener in podListeners.values { connectToCluster(podListener) }
         let open = table.openAddresses
         if open != openAddresses {
             openAddresses = open
-            for door in doors.values { door.filter?.open = open }
+            for podListener in podListeners.values { podListener.filter?.open = open }
             for pod in hostPods.values { pod.open = open }
         }
         for address in nodePorts.keys where table.nodePorts[address.port] == nil {
@@ -244,10 +257,11 @@ public final class ServiceAmbassador: SuppliedContainer {
         closeInheritedPorts()
     }
 
-    /// To be called once the table is known.
-    private func connectToCluster(_ door: PodDoor) {
-        door.filter?.follow(table.podNetwork)
-        door.resolver?.start { [weak self] in
+    /// Gives a pod the routes to the pod network and starts its DNS server. Call this only once the table of Services
+    /// is known.
+    private func connectToCluster(_ podListener: PodListener) {
+        podListener.filter?.follow(table.podNetwork)
+        podListener.resolver?.start { [weak self] in
             guard let self else { return nil }
             zone = zone ?? ClusterZone(document)
             return zone
@@ -266,27 +280,30 @@ public final class ServiceAmbassador: SuppliedContainer {
     private func add(
         _ key: String, _ name: String, _ ports: [UInt16: UInt16], _ own: CIDR?, hasEgress: Bool, _ sockets: [Int32]
     ) {
-        let (listener, maker, netfilter) = (sockets[0], sockets[1], sockets.dropFirst(own == nil ? 2 : 3).first)
+        let listener = sockets[0]
+        let maker = sockets[1]
+        let netfilter = sockets.dropFirst(own == nil ? 2 : 3).first
         let resolver = own == nil ? nil : try? PodResolver(loop: loop, socket: sockets[2], hasEgress: hasEgress)
         remove(key)
-        let made = try? PodDoor(
+        let made = try? PodListener(
             loop: loop, key: key, name: name, hostPorts: ports, address: own, hasEgress: hasEgress, listener: listener,
             maker: maker)
-        guard let door = made else {
+        guard let podListener = made else {
             if let netfilter { Glibc.close(netfilter) }
             resolver?.close()
             return report("the network of the pod \(name) cannot be used")
         }
-        doors[key] = door
-        door.resolver = resolver
-        door.filter = ServiceFilter(loop: loop, initPath: initPath, listener: listener, socket: netfilter, address: own)
-        {
+        podListeners[key] = podListener
+        podListener.resolver = resolver
+        podListener.filter = ServiceFilter(
+            loop: loop, initPath: initPath, listener: listener, socket: netfilter, address: own
+        ) {
             [weak self] in
             self?.report("cannot set up Services for the pod \(name): \($0); recreate the pod if this persists")
         }
-        door.filter?.open = openAddresses
-        if openAddresses != nil { connectToCluster(door) }
-        door.onConnection = { [weak self] stream in
+        podListener.filter?.open = openAddresses
+        if openAddresses != nil { connectToCluster(podListener) }
+        podListener.onConnection = { [weak self] stream in
             guard let address = stream.originalDestination, case .v4(let host) = address.host else {
                 return stream.close()
             }
@@ -296,15 +313,15 @@ public final class ServiceAmbassador: SuppliedContainer {
         for (number, target) in ports {
             for address in host.addresses(publishing: number) {
                 let port = publish(address, for: "the pod \(name)")
-                door.publishedPorts.append(port)
-                port.update(isOpen: true) { [weak self, weak door] stream in
-                    guard let self, let door else { return stream.close() }
-                    connections.add(stream, by: DoorRoute(door, target, loop))
+                podListener.publishedPorts.append(port)
+                port.update(isOpen: true) { [weak self, weak podListener] stream in
+                    guard let self, let podListener else { return stream.close() }
+                    connections.add(stream, by: HostPortRoute(podListener, target, loop))
                 }
             }
         }
-        door.onEnd = { [weak self] in
-            self?.doors[key] = nil
+        podListener.onEnd = { [weak self] in
+            self?.podListeners[key] = nil
             self?.endIfUnused()
         }
     }
@@ -325,14 +342,15 @@ public final class ServiceAmbassador: SuppliedContainer {
     }
 
     private func remove(_ key: String) {
-        doors.removeValue(forKey: key)?.close()
+        podListeners.removeValue(forKey: key)?.close()
         hostPods.removeValue(forKey: key)?.close()
     }
 
-    /// A pod that is about to end is not found, because a node whose agent is away still takes it for ready. Only a pod of a headless
-    /// Service stays in reach, for peers that take over its work.
-    private func door(of pod: String) -> PodDoor? {
-        doors.values.first { $0.name == pod && (!$0.isDraining || table.addressedPods.contains(pod)) }
+    /// The listener of a pod of this node; nil if the pod is draining. This check is needed because a node whose agent
+    /// is down has an outdated list of ready pods, and may still send connections. A draining pod of a headless Service
+    /// is returned nevertheless, so that it stays reachable for the peers that take over its work.
+    private func podListener(of pod: String) -> PodListener? {
+        podListeners.values.first { $0.name == pod && (!$0.isDraining || table.addressedPods.contains(pod)) }
     }
 
     /// Connects to a pod of this node. `done` is called once, and never during this call.
@@ -346,8 +364,8 @@ public final class ServiceAmbassador: SuppliedContainer {
                     CoterieError(.unavailable, "the pod \(pod) does not answer on port \(port): \($0)")
                 })
         }
-        if let door = door(of: pod) {
-            door.connect(to: port, from: client, timeout: timeout, then: then)
+        if let podListener = podListener(of: pod) {
+            podListener.connect(to: port, from: client, timeout: timeout, then: then)
         } else if table.hasTarget(pod, onHostNetwork: port) {
             host.connect(to: pod, port, timeout: timeout) { [loop] result in
                 done(result.map { .plain($0, loop: loop) })
@@ -363,12 +381,12 @@ public final class ServiceAmbassador: SuppliedContainer {
             Glibc.close(descriptor)
             return
         }
-        passages += 1
-        servePassage(descriptor, firstBytes: bytes, loop: loop, keys: keys) { [weak self] pod, port, client, done in
+        tunnels += 1
+        serveTunnel(descriptor, firstBytes: bytes, loop: loop, keys: keys) { [weak self] pod, port, client, done in
             guard let self else { return done(.failure(CoterieError(.unavailable, "the ambassador is ending"))) }
             connect(pod, port, from: client, timeout: .seconds(3), done: done)
         } done: { [weak self] in
-            self?.passages -= 1
+            self?.tunnels -= 1
             self?.endIfUnused()
         }
     }
@@ -378,24 +396,24 @@ public final class ServiceAmbassador: SuppliedContainer {
     private func accept(_ stream: ByteStream, to address: String, _ port: UInt16, from client: CIDR?) {
         // Connections from the backlog of the previous ambassador wait for the first table.
         guard openAddresses == nil || table.targets(address, port) != nil else { return stream.close() }
-        connections.add(stream, by: Route(self, address, port, client))
+        connections.add(stream, by: Route(self, address, port, client), counter: flows.counter(of: address, port))
     }
 
-    /// Other connections try this pod last for a while.
+    /// Marks a pod that did not answer, so that new connections prefer other pods for five seconds.
     private func doubt(_ pod: String) {
         let now = loop.now
         doubted = doubted.filter { $0.value > now }
         doubted[pod] = now + .seconds(5)
     }
 
-    /// The way of a connection to a port of the node that belongs to one pod.
-    private final class DoorRoute: ServiceRoute {
-        private weak var door: PodDoor?
+    /// The route of a connection to a pod's hostPort.
+    private final class HostPortRoute: ServiceRoute {
+        private weak var podListener: PodListener?
         private let port: UInt16
         private let loop: EventLoop
 
-        init(_ door: PodDoor, _ port: UInt16, _ loop: EventLoop) {
-            self.door = door
+        init(_ podListener: PodListener, _ port: UInt16, _ loop: EventLoop) {
+            self.podListener = podListener
             self.port = port
             self.loop = loop
         }
@@ -403,10 +421,10 @@ public final class ServiceAmbassador: SuppliedContainer {
         var addressCount: Int { 1 }
 
         func connect(timeout: TimeSpan, done: @escaping (Result<ServiceConnection, CoterieError>) -> Void) {
-            guard let door else {
+            guard let podListener else {
                 return loop.beforeWaiting { done(.failure(CoterieError(.notFound, "the pod is gone"))) }
             }
-            door.connect(to: port, from: nil, timeout: timeout) { result in
+            podListener.connect(to: port, from: nil, timeout: timeout) { result in
                 done(
                     result.map { ($0, []) }.mapError {
                         CoterieError(.unavailable, "the pod does not answer: \($0)")
@@ -415,7 +433,8 @@ public final class ServiceAmbassador: SuppliedContainer {
         }
     }
 
-    /// The way of one connection: to the ready pod with the fewest connections, or to another if that one does not answer.
+    /// The route of one connection to a Service: to the ready pod with the fewest connections, or to another pod if
+    /// that one does not answer.
     private final class Route: ServiceRoute {
         private weak var owner: ServiceAmbassador?
         private let address: String
@@ -423,6 +442,7 @@ public final class ServiceAmbassador: SuppliedContainer {
         private let client: CIDR?
         private var failed: Set<String> = []
         private var pod: String?
+        private(set) var givenUpCheck: (() -> Bool)?
 
         init(_ owner: ServiceAmbassador, _ address: String, _ port: UInt16, _ client: CIDR?) {
             self.owner = owner
@@ -451,10 +471,12 @@ public final class ServiceAmbassador: SuppliedContainer {
                 }
                 done(result)
             }
-            if owner.door(of: pod.name) == nil, let node = pod.node, let key = owner.keys?.oldest {
-                PodPassages(loop: owner.loop, key: key).open(
+            if owner.podListener(of: pod.name) == nil, let node = pod.node, let key = owner.keys?.oldest {
+                givenUpCheck = { [weak owner] in owner?.table.hasGivenUp(pod.name, on: node) ?? false }
+                PodTunnels(loop: owner.loop, key: key).open(
                     to: pod.name, port, from: client, at: node, timeout: timeout, done: finish)
             } else {
+                givenUpCheck = nil
                 owner.connect(pod.name, port, from: client, timeout: timeout) { finish($0.map { ($0, []) }) }
             }
         }
@@ -469,7 +491,7 @@ public final class ServiceAmbassador: SuppliedContainer {
             let now = owner.loop.now
             let sure = left.filter { owner.doubted[$0.pod.name].map { $0 <= now } ?? true }
             if !sure.isEmpty { left = sure }
-            // Of those with equally few, any one: several nodes must not all choose the same.
+            // Break ties at random, so that several nodes do not all choose the same pod.
             let fewest = left.map { owner.load[$0.pod.name] ?? 0 }.min()
             return left.filter { owner.load[$0.pod.name] ?? 0 == fewest }.randomElement()
         }

@@ -1,5 +1,7 @@
-// Tells the kernel which Service ports one pod can connect to, so that all others refuse the TCP handshake. A client that gets a handshake
-// believes that its bytes are delivered. The rules that use the two sets are in `coterie-init/service_network.c`.
+// Tells the kernel which Service ports one pod can connect to, so that the TCP handshake is refused for all other
+// ports. Accepting and then closing would not do, because a client whose handshake succeeds believes that its bytes are
+// delivered. The allowed ports are in the nftables set `open`. Refusals begin once the set `refused` has an element.
+// The rules that use these sets are in `coterie-init/service_network.c`.
 import EventLoop
 import Glibc
 import Model
@@ -19,14 +21,15 @@ final class ServiceFilter {
     private var setup: ChildProcess?
     private var answer: DescriptorSocket?
     private var lastFailure: String?
-    /// Nil while both sets are empty.
+    /// The addresses that were last written to the kernel. Nil while both nftables sets are empty.
     private var applied: Set<SocketAddress>?
 
     /// The addresses that have a pod behind them. Until they are known, the pod's handshakes get no answer and are retransmitted.
     var open: Set<SocketAddress>? { didSet { apply() } }
 
-    /// Takes ownership of `socket`, the netfilter socket of a namespace that has just been configured. Without one, the pod may be from
-    /// another release, and its namespace is configured again. `listener` identifies it, and must stay open until ``close()``.
+    /// Takes ownership of `socket`, a netfilter socket in the pod's network namespace, which has just been configured.
+    /// If `socket` is nil, another release may have started the pod, so the namespace is configured again. `listener`
+    /// is any socket in that namespace. It identifies the namespace, and must stay open until ``close()``.
     init(
         loop: EventLoop, initPath: String, listener: Int32, socket: Int32?, address: CIDR?,
         onFailure: @escaping (String) -> Void
@@ -42,7 +45,7 @@ final class ServiceFilter {
         if socket == nil { configure() }
     }
 
-    /// Gives a pod that is older than the cluster's pod network the routes for it.
+    /// Reconfigures the pod's routes if the cluster's pod network was set or changed after the pod started.
     func follow(_ podNetwork: CIDR?) {
         guard let podNetwork, podNetwork != network else { return }
         network = podNetwork
@@ -85,7 +88,8 @@ final class ServiceFilter {
             try set.apply(.add, open.subtracting(before).compactMap(Self.key))
             try set.apply(.delete, before.subtracting(open).compactMap(Self.key))
             if applied == nil { try NftablesSet(socket: socket, name: "refused").apply(.add, [[UInt8(IPPROTO_TCP)]]) }
-            (applied, lastFailure) = (open, nil)
+            applied = open
+            lastFailure = nil
         } catch {
             fail("cannot update its nftables sets: \(error)")
         }
@@ -109,7 +113,8 @@ final class ServiceFilter {
         answer.take()?.close()
         setup.take()?.kill(signal: SIGKILL, group: true)
         if let socket { Glibc.close(socket) }
-        (socket, applied) = (nil, nil)
+        socket = nil
+        applied = nil
     }
 
     func close() {

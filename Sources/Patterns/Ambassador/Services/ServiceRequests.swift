@@ -1,4 +1,6 @@
-// Connections to Services from a pod in the host's network. `coterie-init/host_services.c` describes the protocol.
+// Serves the requests of a `hostNetwork` pod to connect to Services. Each request names a Service address and brings a
+// Unix socket. If the address has a ready pod, the request is granted, and the connection's descriptor then arrives on
+// that socket. `coterie-init/host_services.c` describes the protocol.
 import EventLoop
 import Glibc
 import Model
@@ -14,7 +16,7 @@ final class ServiceRequests {
     /// The addresses that have a pod behind them. Nil until they are known.
     var open: Set<SocketAddress>? { didSet { answerWaiting() } }
     var onConnection: ((ByteStream, SocketAddress) -> Void)?
-    /// The pod is gone.
+    /// Called when the pod is gone.
     var onEnd: (() -> Void)?
 
     /// Takes ownership of the socket.
@@ -33,7 +35,7 @@ final class ServiceRequests {
         guard let target = SocketAddress(text: String(decoding: text.prefix { $0 != 0 }, as: UTF8.self)) else {
             return socket.close()
         }
-        let id: ObjectIdentifier = ObjectIdentifier(socket)
+        let id = ObjectIdentifier(socket)
         conversations[id] = socket
         socket.onClose = { [weak self] _ in self?.conversations[id] = nil }
         socket.onMessage = { [weak self, loop] _, connections in
@@ -59,7 +61,8 @@ final class ServiceRequests {
         waiting = []
     }
 
-    /// Takes no more requests. Those that were answered still bring their connections, as long as this object lives.
+    /// Stops accepting requests. Requests that were already granted still deliver their connections while this object
+    /// lives.
     func close() {
         requests.close()
         open = open ?? []

@@ -1,4 +1,4 @@
-// The Services of the cluster, as a node's document lists them.
+// The Services of the cluster, parsed from the JSON list that a node provides.
 import Model
 import Wire
 
@@ -9,19 +9,20 @@ struct ServiceTable {
         var node: SocketAddress?
         /// The pod is in the network of its node.
         var isOnHostNetwork = false
-        /// In the order of the Service's ports. Nil if the pod has no port of that name.
+        /// The pod's target ports, in the order of the Service's ports. An entry is nil if the pod lacks that named
+        /// port.
         var ports: [UInt16?]
     }
 
     struct Service {
         var name: String
-        /// The place of each port in the lists of the pods.
+        /// Maps each port of the Service to its index in ``Pod/ports``.
         var ports: [UInt16: Int] = [:]
         /// The ready pods.
         var pods: [Pod] = []
     }
 
-    /// By their addresses.
+    /// The Services by their cluster IP addresses.
     private(set) var services: [String: Service] = [:]
     /// The ports of this node that lead to Services.
     private(set) var nodePorts: [UInt16: (address: String, port: UInt16)] = [:]
@@ -30,13 +31,20 @@ struct ServiceTable {
     private(set) var addressedPods: Set<String> = []
 
     private(set) var podNetwork: CIDR?
+    /// The nodes that are down, each with the pods that still wait for it.
+    private var downNodes: [SocketAddress: Set<String>] = [:]
 
     init() {}
 
     init(_ document: JSONValue) {
         podNetwork = document["podNetwork"]?.stringValue.flatMap { CIDR(text: $0) }
+        for entry in document["downNodes"]?.arrayValue ?? [] {
+            guard let node = entry["node"]?.stringValue.flatMap({ SocketAddress(text: $0) }) else { continue }
+            downNodes[node] = Set((entry["pods"]?.arrayValue ?? []).compactMap(\.stringValue))
+        }
         for item in document["items"]?.arrayValue ?? [] {
-            // The address of one pod is like a Service with this pod alone, whether ready or not, while it runs.
+            // Treat a pod's own address as a Service with only that pod. The pod is reachable while it runs, ready or
+            // not.
             for entry in item["status"]?["addresses"]?.arrayValue ?? [] {
                 let pod = ServiceTable.pod(entry)
                 if item["spec"]?["clusterIP"] == "None" { addressedPods.insert(pod.name) }
@@ -74,6 +82,10 @@ struct ServiceTable {
         }
     }
 
+    /// Whether the cluster has taken the pod from its node, which is down. A pod that ends on a living node does not
+    /// count: its connections end by themselves, after their last bytes.
+    func hasGivenUp(_ pod: String, on node: SocketAddress) -> Bool { downNodes[node]?.contains(pod) == false }
+
     /// Whether a connection to this port of a Service has a pod to go to.
     func isOpen(_ address: String, _ port: UInt16) -> Bool { targets(address, port)?.isEmpty == false }
 
@@ -84,7 +96,7 @@ struct ServiceTable {
             })
     }
 
-    /// Whether the Services lead to this port of a pod in the network of its node.
+    /// Whether any Service leads to this port of the named pod, and the pod uses the host network.
     func hasTarget(_ name: String, onHostNetwork port: UInt16) -> Bool {
         services.values.contains { service in
             service.pods.contains { $0.name == name && $0.isOnHostNetwork && $0.ports.contains(port) }

@@ -2,6 +2,7 @@
 import EventLoop
 import Glibc
 import Model
+import ScatterClient
 import ScatterCore
 
 final class CommandRunner: ShardRunner {
@@ -24,24 +25,49 @@ final class CommandRunner: ShardRunner {
     private var current: ShardTask?
     private var process: CommandProcess?
     private var bundle: PlacedBundle?
+    /// The job's data, if its shards are lists of references.
+    private let references: JobHandle?
 
-    init(loop: EventLoop, spec: ScatterGatherSpec, options: GatherLeafOptions, workspace: Workspace) {
-        (self.loop, self.spec, self.options, self.workspace) = (loop, spec, options, workspace)
+    init(
+        loop: EventLoop, spec: ScatterGatherSpec, options: GatherLeafOptions, workspace: Workspace,
+        resolvingThrough references: JobHandle? = nil
+    ) {
+        self.references = references
+        self.loop = loop
+        self.spec = spec
+        self.options = options
+        self.workspace = workspace
         grid = spec.grid.isEmpty ? nil : try? Grid(spec.grid)
     }
 
     func run(_ task: ShardTask) {
         current = task
-        bundle = spec.shardsAreFiles ? PlacedBundle(task.input, in: workspace.directory) : nil
+        guard let references else { return run(task, resolved: nil) }
+        loop.spawn { [self] in
+            do throws(CoterieError) {
+                let transfer = ShardTransfer(handle: references, task: task)
+                let resolved: ResolvedShard = try await transfer.resolveReferences(scratch: options.scratch)
+                guard onEnd != nil, !task.isDropped else { return finish(task, ShardTask.Result(.cancelled)) }
+                run(task, resolved: resolved)
+            } catch {
+                guard task.isDropped || task.isInterrupted else { return fail(task, error) }
+                finish(task, ShardTask.Result(task.isDropped ? .cancelled : .timedOut))
+            }
+        }
+    }
+
+    private func run(_ task: ShardTask, resolved: ResolvedShard?) {
+        let input: ResultBuffer = resolved?.input ?? task.input
+        bundle = spec.shardsAreFiles ? PlacedBundle(input, in: workspace.directory) : nil
         guard let bundle else {
-            do { try start(task) } catch { fail(task, error) }
+            do { try start(task, resolved: resolved) } catch { fail(task, error) }
             return
         }
         loop.spawn { [self] in
             do throws(CoterieError) {
-                try await bundle.unpack(task.input, on: loop)
+                try await bundle.unpack(input, on: loop)
                 guard onEnd != nil, !task.isDropped else { return finish(task, ShardTask.Result(.cancelled)) }
-                try start(task)
+                try start(task, resolved: resolved)
             } catch { fail(task, error) }
         }
     }
@@ -60,7 +86,7 @@ final class CommandRunner: ShardRunner {
         process?.kill()
     }
 
-    private func start(_ task: ShardTask) throws(CoterieError) {
+    private func start(_ task: ShardTask, resolved: ResolvedShard?) throws(CoterieError) {
         var variables = spec.environment.merging(options.variables) { $1 }
         variables.merge(bundle?.head.variables ?? [:]) { $1 }
         for variable in grid?.repeatingVariables(ofShard: task.order.shard) ?? [] {
@@ -77,9 +103,12 @@ final class CommandRunner: ShardRunner {
         var file: Int32 = -1
         defer { if file >= 0 { close(file) } }
         if let argument = bundle?.head.argument {
-            if !argument.isEmpty { words = try shell.words(for: spec.leaf, argument: argument) }
+            if resolved?.hasArgument ?? !argument.isEmpty {
+                words = try shell.words(for: spec.leaf, argument: argument)
+            }
+            if let given = resolved?.standardInput, given.count > 0 { input = .descriptor(try given.descriptor()) }
         } else if spec.shardsAreFiles {
-            let path = try workspace.place(task.input)
+            let path = try workspace.place(resolved?.input ?? task.input)
             file = open(workspace.directory + "/" + path, O_RDONLY | O_CLOEXEC)
             words = try shell.words(for: spec.leaf, argument: ShardBundle.operand(path))
             input = file < 0 ? .null : .descriptor(file)
@@ -107,6 +136,8 @@ final class CommandRunner: ShardRunner {
             loop: loop, words, of: shell, in: workspace.directory, variables: variables, input: input,
             scratch: options.scratch
         )
+        // The descriptor of the standard input must stay open until the process has it.
+        withExtendedLifetime(resolved) {}
         self.process = process
         process.onEnd = { [weak self] in self?.ended(task, $0) }
         if let time { process.stop(as: .timedOut, after: time, grace: options.grace) }
@@ -115,7 +146,9 @@ final class CommandRunner: ShardRunner {
     private func ended(_ task: ShardTask, _ end: CommandProcess.End) {
         var end: CommandProcess.End = end
         if case .exited(let code) = end.outcome, code != 0, spec.okExit.contains(code) {
-            // With `pipefail` the code may be that of an earlier stage, which has left the last one without its input.
+            // With `pipefail`, the exit code may be that of an earlier stage of a pipeline, whose failure left the last
+            // stage without input. That must not count as success. So the exit codes in `okExit` are accepted only if
+            // no earlier stage has failed.
             let notes: ShellNotes? = Shell(of: spec, notesIn: workspace.notes).notes
             if notes?.hasFailedBeforeLastStage != true { end.outcome = .exited(0) }
         }
@@ -137,8 +170,10 @@ final class CommandRunner: ShardRunner {
             return finish(task, ShardTask.Result(failed: end, keepsAll: task.keepsFailure, scratch: options.scratch))
         }
         var result = ShardTask.Result(end.outcome)
-        (result.facts, result.standardError) = (end.facts, end.standardError)
-        (result.output, result.files) = (end.output, end.files)
+        result.facts = end.facts
+        result.standardError = end.standardError
+        result.output = end.output
+        result.files = end.files
         finish(task, result)
     }
 
@@ -147,7 +182,8 @@ final class CommandRunner: ShardRunner {
         do { result.facts.noteDiscarded(try (bundle.take()?.remove() ?? []) + workspace.tidy()) } catch {
             onGiveUp?("cannot restore the working directory: \(error.message)", "")
         }
-        (current, process) = (nil, nil)
+        current = nil
+        process = nil
         onEnd?(task, result)
     }
 }

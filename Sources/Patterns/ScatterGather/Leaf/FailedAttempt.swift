@@ -3,22 +3,25 @@ import Model
 import ScatterCore
 
 extension ShardTask {
-    /// An earlier attempt is followed by another, so its files would be sent in vain.
+    /// Whether this failed attempt may be the shard's last. The files of any other failed attempt are not worth
+    /// sending.
     func mayBeLastAttempt(_ outcome: AttemptOutcome, in spec: ScatterGatherSpec) -> Bool {
         outcome.verdict == .final || order.number > spec.retries || spec.hedge != .off
     }
 }
 
 extension ShardTask.Result {
-    /// The files of a failed attempt pass through the root.
+    /// The most bytes of output files that are kept from a failed attempt. The limit exists because they pass through
+    /// the root.
     static let failedFilesLimit: UInt64 = 1 << 30
 
     /// The result of a command that failed.
-    /// - Parameter keepsAll: otherwise it has only the standard error.
+    /// - Parameter keepsAll: whether the result includes the output and the files, or only the standard error.
     init(failed end: CommandProcess.End, keepsAll: Bool, scratch: String) {
         self.init(end.outcome)
         (facts, standardError) = (end.facts, end.standardError)
-        (facts.outputBytes, facts.fileBytes) = (0, 0)
+        facts.outputBytes = 0
+        facts.fileBytes = 0
         guard keepsAll else { return }
         let ending: [UInt8] = end.output.last(AttemptFacts.errorLimit)
         guard !ending.isEmpty || end.files != nil else { return }

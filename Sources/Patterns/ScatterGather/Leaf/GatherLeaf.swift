@@ -19,7 +19,8 @@ public final class GatherLeaf: SuppliedContainer {
     private var workspace: Workspace?
     private var runner: (any ShardRunner)?
     private var slot: SlotHolder?
-    /// The replicated job, once a root has said that there is one.
+    /// Access to the job's record and data in the cluster. Nil until a root has announced that the job is replicated,
+    /// which means that the cluster stores it.
     private var handle: JobHandle?
     private var job = ScatterJob.absent
     private var tasks: [LeafTaskID: ShardTask] = [:]
@@ -32,7 +33,10 @@ public final class GatherLeaf: SuppliedContainer {
         loop: EventLoop, options: GatherLeafOptions, transport: any GatherTransport,
         report: @escaping Report = reportToStandardError
     ) {
-        (self.loop, self.options, self.transport, self.report) = (loop, options, transport, report)
+        self.loop = loop
+        self.options = options
+        self.transport = transport
+        self.report = report
         machine = LeafMachine(
             LeafSettings(
                 pod: options.name, node: options.node, rootSilence: options.rootSilence,
@@ -79,8 +83,8 @@ public final class GatherLeaf: SuppliedContainer {
         case .flush: channel?.flush()
         case .linger(let isLingering): channel?.isLingering = isLingering
         case .disconnect(let why): channel?.fail(why)
-        case .answer(let question):
-            channel?.send(.inspection(.answer(Inspection.Answer(to: question, about: runner?.running, now: loop.now))))
+        case .answer(let request):
+            channel?.send(.inspection(.answer(Inspection.Answer(to: request, about: runner?.running, now: loop.now))))
         case .readJob: readJob()
         case .setUp(let job): setUp(job)
         case .readEpoch:
@@ -180,11 +184,11 @@ public final class GatherLeaf: SuppliedContainer {
         machine.didFurnish()
     }
 
-    /// Does one step of the preparation.
+    /// Runs one asynchronous step of preparing the leaf for its job, and reports an error in the step to the machine.
     private func prepare(_ step: @escaping (JobHandle) async throws(CoterieError) -> Void) {
         let handle: JobHandle =
             self.handle
-            ?? JobHandle(loop: loop, id: options.gather, backend: transport.backend(for: options.gather), patience: nil)
+            ?? JobHandle(loop: loop, id: options.gather, backend: transport.backend(for: options.gather), timeout: nil)
         self.handle = handle
         loop.spawn { [self] in
             do throws(CoterieError) { try await step(handle) } catch {
@@ -230,7 +234,9 @@ public final class GatherLeaf: SuppliedContainer {
                     loop: loop, spec: job.spec, options: options, workspace: workspace,
                     hasMore: { [weak self] in self?.machine.hasUnstartedShards ?? false },
                     onRoom: { [weak self] in self?.change { $0.drained() } })
-                : CommandRunner(loop: loop, spec: job.spec, options: options, workspace: workspace))
+                : CommandRunner(
+                    loop: loop, spec: job.spec, options: options, workspace: workspace,
+                    resolvingThrough: job.hasReferenceShards ? handle : nil))
         change { $0.didSetUp(job) }
     }
 
@@ -283,6 +289,10 @@ public final class GatherLeaf: SuppliedContainer {
             shard: task.order.shard, state: .done, node: options.node.isEmpty ? options.name : options.node,
             attempts: task.order.number, label: label, facts: result.facts)
         loop.spawn { [self] in
+            // A result that is in doubt goes through the root, which records the doubt for later stages.
+            guard ResultDoubt(standardError: Array(result.standardError.suffix(1_024))) == nil else {
+                return change { $0.resultStored(task.id) }
+            }
             task.storedOutput = await ShardTransfer(handle: handle, task: task).store(result, head: head, epoch: epoch)
             change { $0.resultStored(task.id) }
         }

@@ -1,5 +1,6 @@
-// A standing leaf of a pool. It waits until the pool gives it the leaf pod of a job, is that ``GatherLeaf`` for as long as
-// the pool keeps the stream open, and then waits for the next.
+// A leaf of a pool, which is a root and leaves that stay up on Kubernetes and run any job. This process waits until the
+// pool assigns it a job, and runs a ``GatherLeaf`` for that job until the pool closes the stream. Then it waits for the
+// next assignment.
 import Client
 import EventLoop
 import Model
@@ -7,14 +8,14 @@ import PatternKit
 import ScatterCore
 
 public final class GatherPoolLeaf: SuppliedContainer {
-    /// The pool says something every second.
+    /// The leaf reconnects after this long without a message. The pool sends a heartbeat every second.
     static let silence = TimeSpan.seconds(10)
 
     public var onExit: ((Int32) -> Void)?
 
     private let loop: EventLoop
     private let client: ClusterClient
-    /// Reads the command of a leaf's container.
+    /// Parses the command line of a leaf's container.
     private let options: ([String]) throws(CoterieError) -> GatherLeafOptions
     private let report: Report
     private var channel: GatherChannel?
@@ -26,7 +27,10 @@ public final class GatherPoolLeaf: SuppliedContainer {
         loop: EventLoop, client: ClusterClient, report: @escaping Report = reportToStandardError,
         options: @escaping ([String]) throws(CoterieError) -> GatherLeafOptions
     ) {
-        (self.loop, self.client, self.options, self.report) = (loop, client, options, report)
+        self.loop = loop
+        self.client = client
+        self.options = options
+        self.report = report
     }
 
     public func start() throws(CoterieError) {
@@ -76,7 +80,8 @@ public final class GatherPoolLeaf: SuppliedContainer {
     private func dismiss() {
         leaf?.stop {}
         channel?.close()
-        (leaf, channel) = (nil, nil)
+        leaf = nil
+        channel = nil
         hasChanged.signal()
     }
 }

@@ -1,19 +1,22 @@
-// Keeps the answers of a stream leaf from the root until ``AnswerCheck`` lets them go. With `strict` the latest one stays until the
-// program has ended well, so the job cannot succeed before that. The program's input is closed when no further shard comes.
+// Holds back the answers of a stream leaf (a leaf that passes all shards to one long-running program) until
+// ``AnswerCheck`` has found that they match their requests. With `strict`, the latest answer is also held until the
+// program has exited successfully, so that a failure at exit still fails the job. To make the program exit, its input
+// is closed when no further shard arrives.
 import EventLoop
 import Model
 import PatternKit
 import ScatterCore
 
 final class HeldAnswers {
-    /// How long the leaf waits for a further shard before it closes the input: if the job has all its input, and if not.
+    /// How long the leaf waits for another shard before it closes the program's input: `known` if the job's input is
+    /// complete, and `open` if it is not.
     private static let idleTime: (known: TimeSpan, open: TimeSpan) = (.milliseconds(200), .seconds(2))
-    private static let defaultExitPatience: TimeSpan = .seconds(600)
+    private static let defaultExitTimeout: TimeSpan = .seconds(600)
 
     var onConfirm: ((ShardTask) -> Void)?
     /// Called when ``allowsRequest`` has become true.
     var onRoom: (() -> Void)?
-    /// The program was killed, because it had not ended after its input.
+    /// Whether the program was killed because it did not exit in time after its input was closed.
     private(set) var hasKilled: Bool = false
 
     private let loop: EventLoop
@@ -32,10 +35,11 @@ final class HeldAnswers {
         timer = LoopTimer(loop: loop)
     }
 
-    var exitPatience: TimeSpan { spec.shardTimeout ?? HeldAnswers.defaultExitPatience }
+    var exitTimeout: TimeSpan { spec.shardTimeout ?? HeldAnswers.defaultExitTimeout }
     var allowsRequest: Bool { !isInputClosed && (!hasLines || rules.allowsRequest(now: loop.now)) }
 
-    /// A message among frames breaks the framing at once. Among lines it passes for an answer, if need be by beginning with the id.
+    /// Whether answers are lines, which need checking. With frames, stray output breaks the framing at once. With
+    /// lines, stray output can pass for an answer, even in tagged mode if it begins with the request's id.
     private var hasLines: Bool { !spec.streamFrames }
 
     func sent() {
@@ -52,8 +56,10 @@ final class HeldAnswers {
         return true
     }
 
-    /// Call it when no request is open. A look costs as much as many quick shards, so it waits for the end of the loop's turn, when
-    /// the leaf sends its next requests. A timer alone would fire before that.
+    /// Schedules a check of whether the program waits for input. Call this when no request is open. A check costs as
+    /// much as many quick shards, and is unnecessary if the leaf is about to send another request. The leaf sends
+    /// requests at the end of the event loop turn, so the check's timer is started only then, and a new request cancels
+    /// it.
     func check(_ process: StreamProcess) {
         guard !tasks.isEmpty else { return }
         wantsLook = true
@@ -69,7 +75,8 @@ final class HeldAnswers {
         cancelLook()
         isInputClosed = false
         rules = AnswerCheck()
-        // Crashes are ordinary, so only the cache needs to know.
+        // If the program ended with open requests, its held answers were never checked. Crashes are common, so those
+        // answers get a warning only if the job caches its results, where a wrong one would be reused.
         if !hasAnsweredAll, hasLines, !spec.streamTagged, spec.cache { markUnchecked(tasks) }
         confirm(keepingLast: false)
     }
@@ -113,7 +120,7 @@ final class HeldAnswers {
             guard !hasMore() else { return closeInputWhenIdle(process) }
             isInputClosed = true
             process.closeInput()
-            timer.start(after: exitPatience) { [weak self] in
+            timer.start(after: exitTimeout) { [weak self] in
                 self?.hasKilled = true
                 process.kill()
             }

@@ -1,5 +1,7 @@
-// The files in a leaf's tmpfs mounts: `/dev`, `/dev/shm` and emptyDir volumes in memory. A cached setup's result cannot hold them.
-// The node checks the pod's directories on disk, but it does not see these mounts.
+// A snapshot of the files in a leaf's tmpfs mounts: `/dev`, `/dev/shm` and emptyDir volumes in memory. It is used when
+// the files that a job's setup command creates are cached for other leaves. The cache cannot include files in these
+// mounts, so the setup must not change them. The node checks the pod's directories on disk, but cannot see these
+// mounts, so the leaf checks them.
 import Glibc
 import Model
 import Transport
@@ -7,11 +9,11 @@ import Transport
 struct MemoryFiles: Sendable {
     private static let entryLimit = 100_000
 
-    /// The time of each entry's last change; 0 for a directory, since temporary files that are gone again change it. Nil if there
-    /// are too many.
+    /// The time of each entry's last change; nil if there are too many entries. Directories have 0, because even a
+    /// temporary file that was removed again changes a directory's time.
     private var changes: [RawPath: Int64]? = [:]
 
-    /// Blocks.
+    /// Takes the snapshot. Blocks.
     init() {
         let mounts: [(point: String, isWritableMemory: Bool)] = MemoryFiles.mounts()
         let points: Set<RawPath> = Set(mounts.map { RawPath($0.point) })
@@ -25,7 +27,7 @@ struct MemoryFiles: Sendable {
         }
     }
 
-    /// All but the root. Each line is `36 35 98:0 ROOT POINT OPTIONS … - TYPE SOURCE SUPEROPTIONS`.
+    /// All mounts except `/`. Each line of `mountinfo` is `36 35 98:0 ROOT POINT OPTIONS … - TYPE SOURCE SUPEROPTIONS`.
     static func mounts() -> [(point: String, isWritableMemory: Bool)] {
         let table = String(decoding: (try? readFile("/proc/self/mountinfo", limit: 16 << 20)) ?? [], as: UTF8.self)
         return table.split(separator: "\n").compactMap { line in

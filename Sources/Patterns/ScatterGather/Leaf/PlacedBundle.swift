@@ -1,5 +1,6 @@
-// The files of one shard that is a ``ShardBundle``, while they are in the leaf's working directory. A file that is there already,
-// because it was shipped or the setup made it, must be equal, and stays.
+// The files of one shard that is a ``ShardBundle``, while they are in the leaf's working directory. If a file already
+// exists, because it was shipped or the setup made it, it must equal the bundle's file, and is not removed after the
+// shard.
 import EventLoop
 import Glibc
 import JobFiles
@@ -12,18 +13,18 @@ final class PlacedBundle: @unchecked Sendable {
     let head: ShardBundle
     private let headBytes: Int
     private let directory: String
-    /// The outermost paths that were not there before.
+    /// The paths that unpacking has created, without those below another such path. Removing them removes the bundle.
     private var roots: [RawPath] = []
     private var watch: DirectoryWatch?
 
     private var reader = TarReader()
     private var writer: TreeWriter?
-    /// The zeros that the writer needs after the content of the last entry.
+    /// The number of zero bytes that must follow the last entry's content in the tar stream for `writer`.
     private var padding: Int = 0
     /// The existing file with which the content of the last entry is compared.
     private var compared: (descriptor: Int32, path: String)?
 
-    /// Nil if the shard is no bundle.
+    /// Reads the bundle's header from a shard. Nil if the shard is not a bundle.
     init?(_ shard: ResultBuffer, in directory: String) {
         guard (try? shard.read(at: 0, limit: 1)) == [0],
             let beginning = try? shard.read(at: 0, limit: ShardBundle.byteLimit),
@@ -34,7 +35,8 @@ final class PlacedBundle: @unchecked Sendable {
 
     deinit { endComparison() }
 
-    /// Large files take long, so they are written off the loop, which keeps in touch with the root.
+    /// Unpacks the bundle's files. Large files take long, so they are written on another thread, and the event loop
+    /// stays in contact with the root.
     func unpack(_ shard: ResultBuffer, on loop: EventLoop) async throws(CoterieError) {
         guard shard.count > headBytes else { return }
         writer = try TreeWriter(into: directory, label: "the shard's files")
@@ -47,7 +49,7 @@ final class PlacedBundle: @unchecked Sendable {
         try await loop.blocking { [self] in Result { () throws(CoterieError) in try finish() } }.get()
     }
 
-    /// Returns what the command has written among the removed files.
+    /// Removes the bundle's files. Returns those among them that the command has created or changed.
     func remove() -> [RawPath] {
         let written: [RawPath] = watch?.written() ?? []
         for root in roots { (RawPath(directory) / root).remove() }
@@ -98,7 +100,8 @@ final class PlacedBundle: @unchecked Sendable {
         roots.last.map { path.c.starts(with: $0.c.dropLast() + [47]) } ?? false
     }
 
-    /// Whether what has the entry's path can stand for it. For a file, this begins the comparison.
+    /// Whether the file that already exists at the entry's path matches the entry. For a regular file, this checks the
+    /// size and opens the file, and the content is compared as it arrives.
     private func isThere(_ entry: TarEntry) -> Bool {
         let path: String = directory + "/" + entry.path.pathComponents().joined(separator: "/")
         var (found, other): (stat, stat) = (stat(), stat())
@@ -110,7 +113,7 @@ final class PlacedBundle: @unchecked Sendable {
             compared = (open(path, O_RDONLY | O_CLOEXEC), entry.path)
             return true
         case .link(let target):
-            // What the link leads to may come later.
+            // The link's target may come later in the archive, so two dangling links count as equal.
             let parent: String = "/" + path.pathComponents().dropLast().joined(separator: "/")
             guard stat(parent + "/" + target, &other) == 0 else { return !isReachable }
             return isReachable && (found.st_dev, found.st_ino) == (other.st_dev, other.st_ino)

@@ -1,6 +1,8 @@
-// The directories beside the working directory that a strict job restores after each shard: `/tmp`, `$HOME` and `$TMPDIR`, as far as
-// they belong to the leaf's container alone. Volumes and the host's directories are mounts, and are never touched.
+// The directories other than the working directory that a job with `--strict` restores after each shard: `/tmp`,
+// `$HOME` and `$TMPDIR`. Only directories that belong to the leaf's container alone are restored. Volumes and the
+// host's directories are mounts, and are never touched.
 import Client
+import EventLoop
 import Glibc
 import JobFiles
 import Model
@@ -9,22 +11,24 @@ import Transport
 enum PrivateDirectories {
     private static let leafBegan: Int64 = ArrivalTimes.fileClock
 
-    /// Call it before the setup, whose files are told from the image's by their time.
+    /// Records the leaf's start time. Call this before the setup, because that time distinguishes the setup's files
+    /// from the image's.
     static func begin() { _ = leafBegan }
 
-    /// Blocks.
+    /// Records the state of these directories, so that they can be restored. Blocks.
     /// - Parameters:
-    ///   - variables: those of the commands.
-    ///   - spared: directories that are restored in another way, or hold the originals.
+    ///   - variables: the environment of the job's commands.
+    ///   - spared: directories to leave out, because they are restored in another way or hold the copies from which
+    ///     files are restored.
     static func trees(variables: [String: String], sparing spared: [String], originalsIn store: String)
         throws(CoterieError) -> [RestoredTree]
     {
-        guard let own = environmentVariable(ContainerSpec.ownDirectoryVariable).flatMap(resolvedPath) else { return [] }
+        guard let own = environmentVariable(ContainerSpec.ownDirectoryVariable).flatMap(realPath) else { return [] }
         let foreign: [String] =
             MemoryFiles.mounts().map(\.point).filter { $0 != own && isWithin($0, own) }
-            + spared.compactMap(resolvedPath)
+            + spared.compactMap(realPath)
         let named: [String] = ["HOME", "TMPDIR"].compactMap { variables[$0] ?? CommandProcess.inherited[$0] }
-        let usable: Set<String> = Set((["/tmp", "/var/tmp"] + named).compactMap(resolvedPath)).filter { path in
+        let usable: Set<String> = Set((["/tmp", "/var/tmp"] + named).compactMap(realPath)).filter { path in
             path != "/" && isWithin(path, own) && !foreign.contains { isWithin(path, $0) }
         }
         var trees: [RestoredTree] = []
@@ -35,7 +39,7 @@ enum PrivateDirectories {
             let inner: [RawPath] = foreign.filter { isWithin($0, path) }.map {
                 RawPath($0.pathComponents().dropFirst(depth).joined(separator: "/"))
             }
-            var tree: RestoredTree = RestoredTree(RawPath(path), originals: RawPath(originals), sparing: Set(inner))
+            var tree = RestoredTree(RawPath(path), originals: RawPath(originals), sparing: Set(inner))
             try tree.keepChanges(.restoredIfSmall(olderThan: leafBegan))
             trees.append(tree)
         }

@@ -1,6 +1,8 @@
-// Python takes cached bytecode for current if its source has the same size and the same second as before. The files of two shards
-// often have. Removing the cache would compile every module for every shard. So its files get the flags of PEP 552, with which Python
-// compares a hash of the source instead. They have no such hash yet, so Python compiles each once more, and keeps the flags.
+// Keeps Python from using stale bytecode. Python treats cached bytecode as current if the source file has the same size
+// and modification time, to the second. Two shards can easily bring different source files that agree in both. Removing
+// the cache would recompile every module for every shard. So the cached files get the flags of PEP 552, which make
+// Python compare a hash of the source instead. The files contain no valid hash yet, so Python compiles each module once
+// more, and keeps the flags.
 import Glibc
 import JobFiles
 
@@ -8,13 +10,15 @@ struct PythonBytecode {
     /// A file begins with two bytes for the version, CR LF, and the flags.
     private static let flagsOffset: Int = 4
     private static let checksSourceHash: UInt8 = 0b11
-    /// From Python 3.7 on. The versions of Python 2 are higher, and it has no such directory.
+    /// The first bytecode version with flags, that of Python 3.7. Python 2 has higher version numbers, but it never
+    /// writes a `__pycache__` directory.
     private static let firstVersionWithFlags: Int = 3_392
-    /// A directory that has changed within this many nanoseconds may change again without a new time.
+    /// A directory that has changed within this many nanoseconds may change again without getting a new timestamp.
     private static let clockTick: Int64 = 20_000_000
 
     private var seen: [RawPath: FileStamp] = [:]
 
+    /// Sets the flags of each `.pyc` file in a `__pycache__` directory, and removes the files that cannot take them.
     /// Blocks.
     mutating func requireSourceHashes(in cache: RawPath) {
         guard let stamp = FileStamp(cache), stamp.isDirectory, stamp != seen[cache] else { return }

@@ -1,21 +1,25 @@
-// A directory that every shard finds in the same state. Copying it for each shard would be slow, so it is compared with its known
-// state afterwards, and only what the shard changed is restored from the originals. In the overlay of ``NodeFiles``, only what the
-// overlay lists as changed is compared. Paths are relative to the directory, and calls block.
+// A directory that every shard finds in the same state. Copying it for each shard would be slow. So after a shard it is
+// compared with its recorded state, and only what changed is restored from an untouched copy (the *originals*). If the
+// directory is an overlay (``NodeFiles``), only the entries in the overlay's upper layer are compared. Paths are
+// relative to the directory, and calls block.
 import Glibc
 import JobFiles
 import Model
 
 struct RestoredTree {
-    /// What becomes of the entries that are there before the first shard and have no original.
+    /// How to treat entries that exist before the first shard but are not among the originals, such as the files that
+    /// the job's setup command created.
     enum Additions {
-        /// They may be large, so they are not restored.
+        /// The entries are left alone and never restored, because they may be large.
         case kept
         case restored
-        /// The same, but large files that are older than this time get no copy, and no shard may change them.
+        /// Like `restored`, but large files that are older than this time are not copied to the originals. They cannot
+        /// be restored, so it is an error if a shard changes one.
         case restoredIfSmall(olderThan: Int64)
     }
 
-    /// The status change time of an entry whose stamp is that of its original, which has another inode.
+    /// A placeholder for the status change time in a stamp that was taken from the original. The original is a
+    /// different inode, so its status change time cannot be compared with that of the working copy.
     private static let notCompared: Int64 = -1
     private static let smallBytes: Int = 1 << 20
 
@@ -24,7 +28,7 @@ struct RestoredTree {
     private(set) var kept: Set<RawPath>
     /// The latest status change among the known files.
     private(set) var lastChange: Int64 = 0
-    /// Nil removes Python's bytecode like anything else.
+    /// Makes Python's cached bytecode safe to keep between shards. If nil, bytecode is removed like any other new file.
     var bytecode: PythonBytecode?
 
     private let originals: RawPath
@@ -32,7 +36,7 @@ struct RestoredTree {
     private let changes: RawPath?
     /// The known entries of the directories that have been compared.
     private var known: [RawPath: [RawPath: FileStamp]] = [:]
-    /// The names of each file that has several, by its first inode.
+    /// The paths of each file that has several hard links, by the inode that the file had before the first shard.
     private var hardLinks: [UInt64: [(folder: RawPath, name: RawPath)]] = [:]
     private var hasRestored: Bool = false
 
@@ -60,7 +64,8 @@ struct RestoredTree {
     private func suspects(in folder: RawPath, _ entries: [RawPath: FileStamp]) -> Set<RawPath> {
         if let changes {
             let changed: Set<RawPath> = Set((changes / folder).entries())
-            // A directory that was removed and made again hides all its shipped entries, without listing them.
+            // If a directory was removed and recreated, the overlay hides all its shipped entries without listing them
+            // as changes. So trust the list only if an unlisted entry still exists.
             let untouched: RawPath? = entries.keys.first { !changed.contains($0) }
             if untouched.map({ FileStamp(top / folder / $0) != nil }) ?? true { return changed }
         }
@@ -69,7 +74,7 @@ struct RestoredTree {
 
     // MARK: - Before the first shard
 
-    /// Takes the directory as it is now for the state that every shard finds.
+    /// Records the directory's current contents as the state that every shard starts with.
     mutating func keepChanges(_ additions: Additions) throws(CoterieError) {
         try keepChanges(in: RawPath(), additions)
         hardLinks = hardLinks.filter { $0.value.count > 1 }
@@ -92,7 +97,8 @@ struct RestoredTree {
             lastChange = max(lastChange, stamp.changed)
             guard !stamp.isDirectory else {
                 if isNew { (originals / path).remove() }
-                // The originals must take files, whatever mode the directory has.
+                // Make the directory in `originals` writable, whatever mode the working copy has, so that files can be
+                // copied into it.
                 if isNew { mkdir((originals / path).c, 0o700) } else { chmod((originals / path).c, 0o700) }
                 try keepChanges(in: path, additions)
                 continue
@@ -124,7 +130,8 @@ struct RestoredTree {
         }
         let entries: [RawPath: FileStamp] = knownEntries(of: folder)
         for name in suspects(in: folder, entries) {
-            let (path, target): (RawPath, RawPath) = (folder / name, top / folder / name)
+            let path: RawPath = folder / name
+            let target: RawPath = top / folder / name
             guard var stamp = entries[name], !kept.contains(path) else {
                 if name == DirectoryWatch.pythonCache, bytecode != nil {
                     bytecode?.requireSourceHashes(in: target)
@@ -139,7 +146,8 @@ struct RestoredTree {
                     discard(path)
                     mkdir(target.c, 0o700)
                 }
-                // A read-only directory may have been opened, written into, and closed again.
+                // Make the directory accessible while its contents are restored. Even a directory that is still
+                // read-only may have changed, because the shard can have changed its mode and changed it back.
                 let needsOpening: Bool = found?.mode != stamp.mode || stamp.mode & 0o700 != 0o700
                 if needsOpening { chmod(target.c, 0o700) }
                 try restore(path, &discarded)
@@ -166,7 +174,7 @@ struct RestoredTree {
         hasRestored = true
     }
 
-    /// Each name has been restored as a file of its own.
+    /// Recreates hard links, because restoring copies each path as a separate file.
     private mutating func restoreHardLinks() throws(CoterieError) {
         for names in hardLinks.values where Set(names.map { known[$0.folder]?[$0.name]?.inode }).count > 1 {
             let first: RawPath = top / names[0].folder / names[0].name

@@ -5,22 +5,23 @@ import ScatterCore
 struct RunningCommand {
     let task: ShardTask
     let began: MonotonicTime
-    /// Nil for a stream leaf, whose standard output is its answers.
+    /// The standard output so far. Nil if the leaf runs one program for all shards, because that program's standard
+    /// output carries the answers.
     let output: ResultBuffer?
     let errors: OutputTail
 
-    /// - Parameter question: its `seen` has only attempts of this node.
-    func activity(for question: Inspection.Question, now: MonotonicTime) -> ShardActivity? {
-        guard !task.isDropped, question.shard ?? task.order.shard == task.order.shard else { return nil }
+    /// - Parameter request: the inspection request. Its `seen` list must contain only attempts on this node.
+    func activity(for request: Inspection.Request, now: MonotonicTime) -> ShardActivity? {
+        guard !task.isDropped, request.shard ?? task.order.shard == task.order.shard else { return nil }
         var activity = ShardActivity(shard: task.order.shard, attempt: task.order.number, node: "")
         let seen: ShardActivity =
-            question.seen.first { $0.shard == activity.shard && $0.attempt == activity.attempt } ?? .absent
-        let limit: Int = min(question.tailBytes, Inspection.Question.tailLimit)
+            request.seen.first { $0.shard == activity.shard && $0.attempt == activity.attempt } ?? .absent
+        let limit: Int = min(request.tailBytes, Inspection.Request.tailLimit)
         activity.milliseconds = max(1, Int((now - began).milliseconds))
         activity.standardError = StreamEnd(
             total: errors.total, bytes: errors.last(min(limit, seen.standardError.newBytes(of: errors.total))))
         if let output {
-            let total: Int = Int(output.count)
+            let total = Int(output.count)
             activity.output = StreamEnd(total: total, bytes: output.last(min(limit, seen.output.newBytes(of: total))))
         }
         return activity
@@ -28,9 +29,9 @@ struct RunningCommand {
 }
 
 extension Inspection.Answer {
-    init(to question: Inspection.Question, about command: RunningCommand?, now: MonotonicTime) {
+    init(to request: Inspection.Request, about command: RunningCommand?, now: MonotonicTime) {
         self.init()
-        (serial, running) = (question.serial, command?.activity(for: question, now: now).map { [$0] } ?? [])
+        (serial, running) = (request.serial, command?.activity(for: request, now: now).map { [$0] } ?? [])
     }
 }
 

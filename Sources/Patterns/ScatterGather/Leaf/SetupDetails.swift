@@ -1,6 +1,7 @@
-// What a cached setup has left, and an archive or an overlay would lose: hard links, holes, modes beyond those of shipped files, and
-// with `strict` its variables. They travel as a file of the setup's result, and each leaf applies them. Paths are relative to the
-// directory above the working directory. Calls block.
+// The files that a job's setup command creates can be cached, as an archive that other leaves mount as an overlay
+// layer. This type holds what the archive or the overlay would lose: hard links, holes in sparse files, modes that
+// shipped files cannot have, and with `strict` the exported variables. The details are stored as one more file in the
+// archive, and each leaf applies them. Paths are relative to the parent of the working directory. Calls block.
 import Glibc
 import JobFiles
 import Model
@@ -15,8 +16,9 @@ struct SetupDetails: Sendable {
     private var modes: [String: mode_t] = [:]
     private var sparseFiles: [String] = []
     private var hardLinks: [[String]] = []
-    /// The place in ``hardLinks``, by the top directory and the inode. Installers link whole environments to their cache in `$HOME`, and
-    /// linking those again would copy them for each leaf.
+    /// The index in ``hardLinks`` of each file, keyed by its top-level directory and inode. Links between top-level
+    /// directories are not kept: installers link whole environments to their cache in `$HOME`, and recreating those
+    /// links would copy the files for each leaf.
     private var groups: [String: Int] = [:]
 
     init(variables: [String: String?]) { self.variables = variables }
@@ -33,7 +35,7 @@ struct SetupDetails: Sendable {
         hardLinks.append([path])
     }
 
-    /// Nil if there is nothing to apply.
+    /// The details as a file for the setup's result; nil if there is nothing to apply.
     var file: TreeFile? {
         let linked: [[String]] = hardLinks.filter { $0.count > 1 }
         guard !variables.isEmpty || !modes.isEmpty || !sparseFiles.isEmpty || !linked.isEmpty else { return nil }
@@ -46,7 +48,7 @@ struct SetupDetails: Sendable {
         return TreeFile(SetupDetails.fileName, bytes: document.utf8, isExecutable: false)
     }
 
-    /// Those of the mounted result; nil if it has none.
+    /// Reads the details from the mounted result of a cached setup; nil if that result has none.
     static func mounted() throws(CoterieError) -> SetupDetails? {
         let path: String = NodeFiles.originals + "/" + fileName
         guard access(path, F_OK) == 0 else { return nil }
@@ -54,7 +56,7 @@ struct SetupDetails: Sendable {
             throw CoterieError(.failed, "the setup's cached result is damaged")
         }
         func texts(_ value: JSONValue?) -> [String] { value?.arrayValue?.compactMap(\.stringValue) ?? [] }
-        var details: SetupDetails = SetupDetails(variables: [:])
+        var details = SetupDetails(variables: [:])
         for member in document["variables"]?.objectValue ?? [] {
             details.variables.updateValue(member.value.stringValue, forKey: member.key)
         }
@@ -79,7 +81,7 @@ struct SetupDetails: Sendable {
         for paths in hardLinks {
             for (folder, name) in paths.dropFirst().map(parts) { try folder.relink(name, to: top / RawPath(paths[0])) }
         }
-        // A directory comes after its contents, since its mode may hide them.
+        // Set a directory's mode after those of its contents, because the mode may make them inaccessible.
         for (path, mode) in modes.sorted(by: { $0.key.utf8.count > $1.key.utf8.count }) {
             chmod((top / RawPath(path)).c, mode)
         }

@@ -1,4 +1,5 @@
-// What a setup has changed in the overlay of ``NodeFiles``, as the entries of an archive from which the node makes another layer.
+// The changes that a job's setup command has made in the overlay of ``NodeFiles``, as the entries of an archive. The
+// node turns that archive into another overlay layer, so that other leaves need not run the setup.
 import Glibc
 import JobFiles
 import Model
@@ -8,12 +9,12 @@ struct SetupResult: Sendable {
     private static let depthLimit = 200
 
     private(set) var files: [TreeFile] = []
-    /// More than the size of the archive.
+    /// An upper bound on the size of the archive.
     private(set) var bytes = 4_096
     private var details: SetupDetails
 
-    /// Blocks. Throws if an archive cannot hold the changes.
-    /// - Parameter variables: those that the setup has exported.
+    /// Lists the setup's changes. Blocks. Throws if an archive cannot hold the changes.
+    /// - Parameter variables: the variables that the setup has exported.
     init(variables: [String: String?]) throws(CoterieError) {
         details = SetupDetails(variables: variables)
         try add(RawPath(), depth: 0)
@@ -23,7 +24,8 @@ struct SetupResult: Sendable {
     }
 
     private mutating func add(_ folder: RawPath, depth: Int) throws(CoterieError) {
-        let (top, originals): (RawPath, RawPath) = (RawPath(NodeFiles.top), RawPath(NodeFiles.originals))
+        let top: RawPath = RawPath(NodeFiles.top)
+        let originals: RawPath = RawPath(NodeFiles.originals)
         guard depth < SetupResult.depthLimit, access((top / folder).c, R_OK | X_OK) == 0 else {
             throw CoterieError(.failed, "cannot read \(folder.text.debugDescription)")
         }

@@ -11,19 +11,21 @@ final class ShardTask {
         var standardError: [UInt8] = []
         var output: ResultBuffer?
         var files: ResultBuffer?
-        /// False until ``ShardRunner/onConfirm``.
+        /// Whether the result may go to the root. If false, the leaf holds it until ``ShardRunner/onConfirm`` is
+        /// called.
         var isConfirmed: Bool = true
 
         init(_ outcome: AttemptOutcome) { self.outcome = outcome }
 
-        /// Ends the standard error with a line of Coterie's.
+        /// Appends a line with the prefix `coterie:` to the standard error.
         mutating func note(_ text: String) {
             if standardError.last ?? 10 != 10 { standardError.append(10) }
             standardError += "coterie: \(text)\n".utf8
             facts.errorBytes = standardError.count
         }
 
-        /// The next piece of the body; empty at its end. An older root takes the output, or else the end of the standard error.
+        /// The next piece of the result's body, which consists of standard error, output and files; empty at its end.
+        /// With `forOlderRoot`, the body is only the output, or for a failure the end of the standard error.
         func read(at offset: Int, forOlderRoot: Bool) throws(CoterieError) -> [UInt8] {
             let said: ArraySlice<UInt8> =
                 !forOlderRoot
@@ -51,9 +53,9 @@ final class ShardTask {
 
     let id: LeafTaskID
     let order: ShardOrder
-    /// When the order's time is over.
+    /// When the time limit in `order` expires.
     let deadline: MonotonicTime?
-    /// Changes when another root adopts the task.
+    /// The task's attempt id, which changes when another root adopts the task.
     var attempt: AttemptID
     var input: ResultBuffer
     var result: Result?
@@ -63,7 +65,7 @@ final class ShardTask {
     var sent = 0
     /// Nobody wants the result any more.
     var isDropped = false
-    /// A user has cancelled the shard, so its time is over.
+    /// Whether a user has cancelled the shard, which is then treated as if its timeout had expired.
     var isInterrupted = false
     /// The root stores the output and the files of a failed attempt.
     let keepsFailure: Bool
@@ -75,7 +77,7 @@ final class ShardTask {
         input = ResultBuffer(directory: scratch)
     }
 
-    /// The time that the task has if it starts now.
+    /// The time limit for the task if it starts now; nil for no limit.
     func timeLeft(limit: TimeSpan?, now: MonotonicTime) -> TimeSpan? {
         if isInterrupted { return .milliseconds(1) }
         return [deadline.map { max($0 - now, .milliseconds(1)) }, limit].compactMap { $0 }.min()
@@ -85,9 +87,9 @@ final class ShardTask {
 protocol ShardRunner: AnyObject {
     /// Called once for each task that was run, also if it was cancelled, and never from within a call.
     var onEnd: ((ShardTask, ShardTask.Result) -> Void)? { get set }
-    /// The result that the task has may go to the root. May be called from within ``run(_:)``.
+    /// Called when a task's unconfirmed result may go to the root. May be called from within ``run(_:)``.
     var onConfirm: ((ShardTask) -> Void)? { get set }
-    /// No shard of this job can succeed: the reason, and the command's standard error.
+    /// Called if no shard of this job can succeed, with the reason and the command's standard error.
     var onGiveUp: ((String, String) -> Void)? { get set }
     /// How many shards the program can take at a time.
     var window: Int { get }
@@ -96,6 +98,6 @@ protocol ShardRunner: AnyObject {
     var running: RunningCommand? { get }
     func run(_ task: ShardTask)
     func cancel(_ task: ShardTask, grace: TimeSpan)
-    /// Kills what runs. No callback follows.
+    /// Kills the running command. No callback follows.
     func stop()
 }

@@ -1,5 +1,5 @@
-// Moves the input and the result of a large shard between its leaf and the content store, past the root. Each transfer is
-// one attempt. If it fails, the leaf falls back on the root.
+// Moves the input and the result of a large shard between its leaf and the content store, bypassing the root. A
+// transfer is tried only once. If it fails, the data goes through the root instead.
 import EventLoop
 import Model
 import Protocol
@@ -7,6 +7,14 @@ import ScatterClient
 import ScatterCore
 import ScatterJobs
 import Wire
+
+/// A shard whose references have been replaced by their data.
+struct ResolvedShard {
+    /// The shard in the form in which a client uploads a file or a ``ShardBundle``.
+    let input: ResultBuffer
+    let standardInput: ResultBuffer
+    let hasArgument: Bool
+}
 
 struct ShardTransfer {
     static let blobsInFlight = 3
@@ -28,7 +36,26 @@ struct ShardTransfer {
         }
     }
 
-    /// Stores the result as a batch of its own. After a failure, or if the task is dropped, leaves nothing and returns no blobs.
+    /// Fetches the data of a shard whose input is a list of references. Unlike the other transfers, this waits for
+    /// nodes that are down, because the root could not do better. Throws `badInput` if no attempt can succeed.
+    func resolveReferences(scratch: String) async throws(CoterieError) -> ResolvedShard {
+        let references = try ShardReferences(decoding: task.input.read(at: 0, limit: Int(task.input.count)))
+        guard references.failure.isEmpty else { throw CoterieError(.badInput, references.failure) }
+        let shard = ResolvedShard(
+            input: ResultBuffer(directory: scratch), standardInput: ResultBuffer(directory: scratch),
+            hasArgument: references.form != .withoutArgument)
+        let reader = ReferenceReader(handle) { [task] in !task.isDropped && !task.isInterrupted }
+        do throws(CoterieError) {
+            try await reader.read(references.resolved) { bytes throws(CoterieError) in try shard.input.append(bytes) }
+            try await reader.read([references.standardInput]) { bytes throws(CoterieError) in
+                try shard.standardInput.append(bytes)
+            }
+        } catch { throw error.code == .notFound ? CoterieError(.badInput, "\(error)") : error }
+        return shard
+    }
+
+    /// Stores the result in blobs that hold no other result, and returns them. After a failure, or if the task is
+    /// dropped, discards what it has stored and returns no blobs.
     func store(_ result: ShardTask.Result, head: ShardResult, epoch: Int) async -> [Blob] {
         var writes: [LoopFuture<Blob?>] = []
         var (offset, isSound): (Int, Bool) = (0, true)

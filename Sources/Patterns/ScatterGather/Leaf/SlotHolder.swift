@@ -1,4 +1,5 @@
-// A leaf's stream to its node for slots. It dials again until it is closed. ``LeafMachine`` decides what to ask for.
+// The stream over which a leaf asks its node for slots, which are turns on the node's cores. It reconnects until it is
+// closed. ``LeafMachine`` decides what to ask for.
 import EventLoop
 import Model
 import Protocol
@@ -24,7 +25,7 @@ final class SlotHolder {
     private func serve(_ stream: any GatherStream) async {
         defer { stream.close() }
         guard onEvent != nil else { return }
-        let isLost: LoopCondition = LoopCondition()
+        let isLost = LoopCondition()
         self.stream = stream
         stream.start(
             onBytes: { [weak self] bytes in

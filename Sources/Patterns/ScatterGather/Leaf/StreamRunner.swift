@@ -1,5 +1,6 @@
-// Runs the leaf command once, and passes it one shard after another without waiting for each answer. The number of shards
-// in flight follows their speed, so that quick ones travel in batches and slow ones are not hoarded.
+// Runs the leaf command once, and passes it one shard after another without waiting for each answer. The number of
+// shards in flight follows their speed, so that quick shards are sent in batches, and slow shards do not queue here
+// while other leaves could run them.
 import EventLoop
 import Model
 import PatternKit
@@ -8,7 +9,8 @@ import ScatterJobs
 
 final class StreamRunner: ShardRunner {
     static let largestWindow = 1_024
-    /// The leaf holds about so much work. A thirty-second of it is with the program: see ``LeafBacklog``.
+    /// The leaf holds about as many shards as it can finish in this time. Only about 1/32 of those shards are with the
+    /// program at once, so that the rest can still be given to other leaves: see ``LeafBacklog``.
     static let horizon = TimeSpan.milliseconds(400)
     static let requestLimit = 64 << 20
 
@@ -34,9 +36,10 @@ final class StreamRunner: ShardRunner {
     private let options: GatherLeafOptions
     private let workspace: Workspace
     private var process: StreamProcess?
-    /// Unanswered, oldest first.
+    /// The tasks that the program has received and not answered, oldest first.
     private var sent = FIFO<ShardTask>()
-    /// What a crashed process left unanswered. These run one at a time, so that the crash is blamed on the right one.
+    /// The tasks that a crashed process left unanswered. They run again one at a time, so that the crash is blamed on
+    /// the right task.
     private var suspects = FIFO<ShardTask>()
     private var isProbing = false
     private var standardError = OutputTail(limit: AttemptFacts.errorLimit)
@@ -52,8 +55,8 @@ final class StreamRunner: ShardRunner {
     private let held: HeldAnswers
 
     /// - Parameters:
-    ///   - hasMore: whether the leaf has shards that have not come here yet.
-    ///   - onRoom: ``hasRoom`` may have become true, although no task has ended.
+    ///   - hasMore: whether the leaf has shards that it has not passed to this runner yet.
+    ///   - onRoom: called when ``hasRoom`` may have become true, although no task has ended.
     init(
         loop: EventLoop, spec: ScatterGatherSpec, options: GatherLeafOptions, workspace: Workspace,
         hasMore: @escaping () -> Bool, onRoom: @escaping () -> Void
@@ -85,7 +88,8 @@ final class StreamRunner: ShardRunner {
         }
     }
 
-    /// The process cannot forget a request, so its answer is ignored. Only a user's cancellation kills it.
+    /// A request cannot be withdrawn from the process, so the answer for a cancelled task is just ignored. The process
+    /// is killed only if a user has cancelled the shard that it is working on.
     func cancel(_ task: ShardTask, grace: TimeSpan) { if task.isInterrupted, task === sent.first { awaitAnswer() } }
 
     func stop() {
@@ -98,7 +102,7 @@ final class StreamRunner: ShardRunner {
     }
 
     private func start() throws(CoterieError) -> StreamProcess {
-        let shell: Shell = Shell(of: spec, notesIn: workspace.notes)
+        let shell = Shell(of: spec, notesIn: workspace.notes)
         let variables: [String: String] = shell.prepare(
             spec.withholding(spec.environment.merging(options.variables) { $1 }))
         memory = MemoryWatch()
@@ -112,7 +116,8 @@ final class StreamRunner: ShardRunner {
             sizeLimit: StreamRunner.requestLimit)
         MemoryWatch.prefer(process.processID)
         disk?.start(command: process.processID) { [weak process] in process?.kill() }
-        // Any answer that follows a kill may be cut short.
+        // After an out-of-memory kill of one of the command's processes, any further answer may be truncated, so stop
+        // the command.
         process.onOutput = { [weak self] in if self?.memory.hasKilled == true { self?.process?.kill() } }
         process.onAnswer = { [weak self] _, bytes in self?.answered(bytes) }
         process.onStandardError = { [weak self] bytes in bytes.withUnsafeBytes { self?.standardError.append($0) } }
@@ -130,7 +135,7 @@ final class StreamRunner: ShardRunner {
         onGiveUp?(why, String(ending: standardError.bytes, limit: GatherFailure.standardErrorBytes))
     }
 
-    /// The oldest unanswered shard starts now.
+    /// Starts the timeout of the oldest unanswered shard, on which the program now begins.
     private func awaitAnswer() {
         lastAnswer = loop.now
         guard let time = sent.first?.timeLeft(limit: spec.shardTimeout, now: lastAnswer) else { return timer.stop() }
@@ -159,7 +164,8 @@ final class StreamRunner: ShardRunner {
         if isIdle, let process { held.check(process) }
     }
 
-    /// Searches take at most a fiftieth of the time.
+    /// The files that the program has written in the working directory. Returns none if the last search was too recent,
+    /// because searches may take at most 2% of the time.
     private func writtenFiles() -> [RawPath] {
         let began: ContinuousClock.Instant = .now
         guard began >= nextSearch else { return [] }
@@ -168,7 +174,8 @@ final class StreamRunner: ShardRunner {
     }
 
     private func exited(_ exit: StreamProcess.Exit) {
-        (process, window) = (nil, 1)
+        process = nil
+        window = 1
         timer.stop()
         let ranOutOfMemory: Bool = memory.hasKilled
         disk?.finish()
@@ -187,10 +194,10 @@ final class StreamRunner: ShardRunner {
         if let culprit { end(culprit, ShardTask.Result(outcome)) } else { probe() }
     }
 
-    /// With `strict`, the exit code counts although every shard has its answer.
+    /// Fails a strict job whose program answered every shard, but then exited with an error or did not exit in time.
     private func failAtEnd(_ status: ChildProcess.ExitStatus) {
         guard !held.hasKilled else {
-            return fail("the stream leaf had not ended \(held.exitPatience) after its input (see --shard-timeout)")
+            return fail("the stream leaf had not ended \(held.exitTimeout) after its input (see --shard-timeout)")
         }
         let stage: String? = Shell(of: spec, notesIn: workspace.notes).failedStage(status)
         fail("the stream leaf ended with \(status) after its last answer" + (stage.map { "; \($0)" } ?? ""))

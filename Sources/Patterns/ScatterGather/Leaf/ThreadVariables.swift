@@ -1,4 +1,5 @@
-// Numerical libraries start a thread for each core of the host, whatever the limit of their container is.
+// Limits the threads of numerical libraries. By default they start a thread for each core of the host, whatever the CPU
+// limit of their container is.
 import Client
 import Model
 import ScatterJobs

@@ -1,5 +1,6 @@
-// The working directory of a leaf. Every shard finds the shipped files as they were sent, and what the setup has made. With `strict`
-// it finds nothing else, and the same holds for the leaf's other directories. Shards must run one at a time.
+// The working directory of a leaf. Every shard finds the shipped files as they were sent, and the files that the job's
+// setup command has made. With `strict`, nothing that an earlier shard wrote remains, either here or in the leaf's
+// other directories such as `/tmp`. Shards must run one at a time.
 import EventLoop
 import Glibc
 import JobFiles
@@ -15,24 +16,25 @@ final class Workspace: @unchecked Sendable {
     let originals: String
     /// `$COTERIE_OUT`.
     let output: String
-    /// How the originals were dated.
+    /// Maps the client's modification times to the times that the shipped files have on this node.
     var times = ArrivalTimes([])
     /// What commands get in their environment, unless the job sets it.
     let variables: [String: String]
 
     /// With `strict`: the variables that the setup has set, and nil for those that it has unset.
     var exported: [String: String?] = [:]
-    /// With `strict`: a directory for ``ShellNotes``, and for the originals of ``neighbours``.
+    /// With `strict`: a directory for ``ShellNotes``, and for the copies from which ``neighbours`` are restored.
     private(set) var notes: String?
 
-    /// Has ``directory`` and ``output``.
+    /// The parent of ``directory`` and ``output``.
     let top: String
     private let isOverlay: Bool
     private let work: RawPath
     private var tree: RestoredTree
-    /// With `strict`: the rest of ``top``, and the ``PrivateDirectories``.
+    /// With `strict`: the other directories that are restored after each shard. They are the rest of ``top`` and the
+    /// ``PrivateDirectories``.
     private var neighbours: [RestoredTree] = []
-    /// Watches what is not restored.
+    /// Detects writes to the parts of the working directory that are not restored after each shard.
     private var watch: DirectoryWatch
     private var placed: (path: RawPath, stamp: FileStamp?)?
     private var arriving: RawPath?
@@ -40,14 +42,17 @@ final class Workspace: @unchecked Sendable {
     init(scratch: String) throws(CoterieError) {
         top = try makeScratch(in: scratch)
         (directory, originals, output) = (top + "/work", top + "/files", top + "/out")
-        (work, isOverlay, variables) = (RawPath(directory), false, [:])
+        work = RawPath(directory)
+        isOverlay = false
+        variables = [:]
         tree = RestoredTree(work, originals: RawPath(originals))
         tree.bytecode = PythonBytecode()
         watch = DirectoryWatch(work, roots: [])
         for path in [directory, originals, output] { try makeDirectory(path, mode: 0o755) }
     }
 
-    /// For the files that the node has just mounted. A ``JobFilesCopy`` still needs ``furnish()``.
+    /// Creates the workspace for files that the node has just mounted. With a ``JobFilesCopy``, call ``furnish()``
+    /// afterwards.
     init(mounted files: MountedFiles, includingHome: Bool, isCopy: Bool = false) throws(CoterieError) {
         let name: String = "/" + FileCacheService.workDirectory
         top = NodeFiles.realTop(isCopy: isCopy)
@@ -65,7 +70,7 @@ final class Workspace: @unchecked Sendable {
         for path in [directory, originals, output] { try makeDirectory(path, mode: 0o755) }
     }
 
-    /// What the node has mounted or linked goes with the container.
+    /// Directories that the node has mounted or linked are removed with the container, so they are not removed here.
     deinit {
         if !originals.hasPrefix(NodeFiles.originals) { RawPath(top).remove() }
         if let notes { RawPath(notes).remove() }
@@ -85,17 +90,17 @@ final class Workspace: @unchecked Sendable {
         try add(file.entry.path, isExecutable: file.entry.mode & 0o111 != 0, bytes, isLast: true)
     }
 
-    /// Copies the originals into the working directory.
+    /// Fills the working directory from ``originals``, the untouched copy of the shipped files.
     func furnish() throws(CoterieError) { _ = try tidy() }
 
-    /// Call it before the setup.
+    /// Prepares the workspace for a strict job. Call this before the setup.
     func beginStrictly(scratch: String) throws(CoterieError) {
         notes = try makeScratch(in: scratch)
         tree.bytecode = nil
         PrivateDirectories.begin()
     }
 
-    /// Takes the directory as the setup has left it for the state that every shard finds.
+    /// Records the directory, as the setup has left it, as the state that every shard starts with.
     func keepChanges() throws(CoterieError) {
         try tree.keepChanges(.kept)
         watch = DirectoryWatch(work, roots: Array(tree.kept))
@@ -103,8 +108,9 @@ final class Workspace: @unchecked Sendable {
         awaitClockTick()
     }
 
-    /// The same for a strict job, in which all that the setup has made is restored, and the other directories too.
-    /// - Parameter variables: those of the commands.
+    /// Like ``keepChanges()``, but for a strict job, which also restores the setup's files and the leaf's other
+    /// directories after each shard.
+    /// - Parameter variables: the environment of the job's commands.
     func keepEverything(variables: [String: String]) throws(CoterieError) {
         guard let notes else { preconditionFailure("a strict workspace has begun strictly") }
         try tree.keepChanges(.restored)
@@ -122,7 +128,8 @@ final class Workspace: @unchecked Sendable {
         awaitClockTick()
     }
 
-    /// Writes a shard that is a file to its path, and returns that. If the file is there already, it stays as it is.
+    /// Writes a shard that is a file into the working directory, and returns its relative path. An equal file that
+    /// already exists is left as it is, and a different one is an error.
     func place(_ shard: ResultBuffer) throws(CoterieError) -> String {
         let beginning: [UInt8] = try shard.read(at: 0, limit: FileShardHead.byteLimit)
         let head = FileShardHead(decoding: beginning[...])
@@ -139,7 +146,8 @@ final class Workspace: @unchecked Sendable {
             try writeShippedFile(head.path, below: directory, isExecutable: false, bytes, isFirst: offset == start)
             offset += UInt64(bytes.count)
         } while offset < shard.count
-        // The command runs as the file's owner here, whoever owns it on the client.
+        // Keep the file readable for its owner: the command runs as the owner here, whoever owns the file on the
+        // client.
         if let mode = head.mode { chmod(target.c, mode | 0o400) }
         _ = setModificationTime(times.local(head.modified), of: target.c)
         return head.path
@@ -162,7 +170,8 @@ final class Workspace: @unchecked Sendable {
 
     // MARK: - Stream leaves
 
-    /// For a command that runs on, so that nothing is restored.
+    /// Watches the whole working directory for written files. For a stream leaf, whose command keeps running, so that
+    /// the directory cannot be restored between shards.
     func watchAll() {
         watch = DirectoryWatch(isOverlay ? RawPath(NodeFiles.changes) / RawPath(FileCacheService.workDirectory) : work)
         watch.written()
@@ -196,15 +205,16 @@ final class Workspace: @unchecked Sendable {
         for cache in watch.pythonCaches { tree.bytecode?.requireSourceHashes(in: work / cache) }
         for index in neighbours.indices { _ = try neighbours[index].restore() }
         awaitClockTick()
-        // A project may ship its caches, which Python then updates.
+        // Do not report files in `__pycache__`: a project may ship these caches, and Python then updates them.
         return discarded.filter { !$0.text.pathComponents().contains(DirectoryWatch.pythonCache.text) }
     }
 
-    /// A command can keep a file's size and modification time, as `cp -p` may. Only the time of the status change shows that, and
-    /// only if the clock has advanced since the file was stamped.
+    /// Waits until the file system's clock is past the latest recorded status change time. A command can change a file
+    /// but keep its size and modification time, as `cp -p` may. Only the status change time reveals that, and only if
+    /// the clock has advanced since the time was recorded.
     private func awaitClockTick() {
         let latest: Int64 = neighbours.reduce(max(tree.lastChange, watch.lastChange)) { max($0, $1.lastChange) }
-        // If the clock was set back, it differs already.
+        // Do not wait if the clock was set back, because new timestamps then differ anyway.
         for _ in 0..<20 where (0..<20_000_000).contains(latest - ArrivalTimes.fileClock) { usleep(1_000) }
     }
 }

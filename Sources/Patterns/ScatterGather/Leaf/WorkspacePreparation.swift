@@ -1,4 +1,5 @@
-// Gives a leaf its working directory: the job's files, from the node's cache or as its own copies, and what the setup makes of them.
+// Prepares a leaf's working directory. It mounts the job's files from the node's cache or copies them, and then runs
+// the job's setup command or uses that command's cached result.
 import EventLoop
 import JobFiles
 import Model
@@ -16,7 +17,7 @@ struct WorkspacePreparation {
     private static let loggedErrorBytes: Int = 64 << 10
 
     let job: ScatterJob
-    /// Closing it ends the preparation.
+    /// The job's handle. Closing the handle aborts the preparation.
     let handle: JobHandle
     let options: GatherLeafOptions
     let report: Report
@@ -40,7 +41,8 @@ struct WorkspacePreparation {
             } catch {
                 report("leaf: the setup's result is not cached, so each leaf runs it: \(error.message)")
                 _ = try? await node.send(.withholdResult)
-                // The setup has not seen the second archive, so it must start over with all files.
+                // A setup that is meant for the cache sees only the job's base files (its first archive). If the job
+                // has more files, mount them all and run the setup again. Otherwise keep what the setup has made.
                 guard !job.baseFiles.isEmpty, job.fileArchives.count > 1 else {
                     return try await keepChanges(of: workspace)
                 }
@@ -101,18 +103,19 @@ struct WorkspacePreparation {
         } catch { throw try await reported(error, to: node) }
     }
 
-    /// A node that hears of a full disk ends the leaf, so that the job goes to another node.
+    /// Reports a full disk to the node, which then ends the leaf so that the job moves to another node. Returns the
+    /// error.
     private func reported(_ error: CoterieError, to node: NodeFiles?) async throws(CoterieError) -> CoterieError {
         if error.isLackOfSpace { try await node?.persist(in: .lacksRoom) }
         return error
     }
 
-    /// Nil if it has succeeded.
+    /// Runs the job's setup command. Returns the failure, or nil if the setup has succeeded.
     private func runSetup(in workspace: Workspace) async throws(CoterieError) -> Outcome? {
         var variables = workspace.variables.merging(job.spec.environment) { $1 }.merging(options.variables) { $1 }
-        // Other jobs may get the result.
+        // Hide the job's id from a cached setup, because other jobs may reuse its result.
         if job.spec.cacheSetup { variables["COTERIE_JOB"] = nil }
-        let shell: Shell = Shell(of: job.spec, notesIn: workspace.notes)
+        let shell = Shell(of: job.spec, notesIn: workspace.notes)
         let command: String = shell.notes?.recordingVariables(of: job.spec.setup ?? "") ?? job.spec.setup ?? ""
         let process = try CommandProcess(
             loop: handle.loop, shell.words(for: command), of: shell, in: workspace.directory,
@@ -140,7 +143,7 @@ struct WorkspacePreparation {
 
     private func keepChanges(of workspace: Workspace) async throws(CoterieError) -> Outcome {
         let variables: [String: String] = workspace.variables.merging(job.spec.environment) { $1 }
-        // The program of a stream leaf runs on, so nothing is restored for it.
+        // The program of a stream leaf keeps running between shards, so no directory is restored for it.
         let restoresAll: Bool = job.spec.strict && !job.spec.streamLeaf
         try await handle.loop.blocking {
             Result { () throws(CoterieError) in

@@ -1,10 +1,13 @@
-// The root's connection to one client of a job that is not replicated.
+// The root's connection to one client of a job that is not replicated, which means that its data exists only in the
+// root and not in the cluster.
 import Model
 import ScatterCore
 import ScatterJobs
 
 final class LegacyClientLink {
-    /// A client of 0.1.0 crashes if a count is below one that it received within the last 20 s, unless the count is zero.
+    /// For this long after a client connects, the root reports zero finished shards if it may have replaced an earlier
+    /// root. A new root starts counting again. A client of 0.1.0 crashes if a count is lower than one that it received
+    /// within the last 20 s, unless the count is zero.
     private static let rateWindow = TimeSpan.seconds(21)
 
     private weak var job: LegacyClients?
@@ -88,7 +91,9 @@ final class LegacyClientLink {
         var (progress, nodes) = (progress, nodes)
         if job.mayFollowEarlierRoot, job.loop.now - connectedAt < LegacyClientLink.rateWindow {
             progress.pending += progress.successful + progress.failed + progress.timedOut
-            (progress.successful, progress.failed, progress.timedOut) = (0, 0, 0)
+            progress.successful = 0
+            progress.failed = 0
+            progress.timedOut = 0
             nodes = nodes?.map { GatherNodeShare(node: $0.node, done: 0, running: $0.running) }
         }
         channel?.send(.progress(progress))

@@ -1,6 +1,7 @@
-// The root's side of a job that is not replicated. The client sends input and files to the root and takes the result from
-// it, so this class does for the local job what a client does for a replicated one, and reports the progress to the
-// cluster. One client feeds the job and takes its result; others only fetch the result.
+// The root's side of a job that is not replicated: its data exists only in the root, not in the cluster. The client
+// sends input and files to the root and takes the result from it. This class feeds that input to the root's in-process
+// job and reads its results, just as a client does with a replicated job. It also reports the progress to the cluster.
+// One client feeds the job and takes its result; others only fetch the result.
 import EventLoop
 import JobFiles
 import Model
@@ -20,7 +21,8 @@ struct LegacyFile {
 final class LegacyClients {
     /// What the root expects of the client that feeds the job.
     private enum Attendance {
-        /// Nothing more than the input: there is no such client, or the client of a detached job leaves after it.
+        /// The root does not wait for a client: either the job has none, or it is detached and its client leaves after
+        /// the input.
         case needless
         case awaited
         /// The client has most likely left, because an earlier root had the whole input of this detached job.
@@ -37,7 +39,7 @@ final class LegacyClients {
     private(set) var (inputTaken, hasFiles, hasInput) = (UInt64(0), false, false)
     /// Set when ``output`` is complete.
     private(set) var end: GatherEnd?
-    /// The cluster knows the end, so clients may hear it.
+    /// Whether the job's end may be sent to clients, because the cluster has recorded it or did not answer in time.
     private(set) var isEndTold = false
     private(set) var isTellingEnd = false
     /// False once it is known that no earlier root has reported progress to the client.
@@ -54,7 +56,7 @@ final class LegacyClients {
     private var attendance: Attendance
     private var input = FIFO<[UInt8]>()
     private let changed = LoopCondition()
-    private let patience: LoopTimer
+    private let timeout: LoopTimer
     private var onStopped: (() -> Void)?
     private var isClosed = false
 
@@ -65,7 +67,7 @@ final class LegacyClients {
         (self.handle, self.backend, self.options, self.transport, self.report) = (
             handle, backend, options, transport, report
         )
-        (loop, output, patience) = (handle.loop, SegmentedSpool(in: scratch), LoopTimer(loop: handle.loop))
+        (loop, output, timeout) = (handle.loop, SegmentedSpool(in: scratch), LoopTimer(loop: handle.loop))
         attendance = options.attached ? .awaited : .needless
         hasFiles = !options.attached
     }
@@ -128,7 +130,7 @@ final class LegacyClients {
         if let feeder, feeder !== link { feeder.channel?.fail("it has connected again") }
         feeder = link
         if options.attached { attendance = link.detaches ? .needless : .awaited }
-        patience.stop()
+        timeout.stop()
         if !hasFiles { files = [] }
     }
 
@@ -173,8 +175,8 @@ final class LegacyClients {
 
     private func waitForClient() {
         guard attendance == .awaited || attendance == .doubtful, !isTellingEnd, !isClosed else { return }
-        let span = attendance == .doubtful ? min(options.clientPatience, .seconds(10)) : options.clientPatience
-        patience.start(after: span) { [weak self] in
+        let span = attendance == .doubtful ? min(options.clientTimeout, .seconds(10)) : options.clientTimeout
+        timeout.start(after: span) { [weak self] in
             guard let self else { return }
             report("root: the client is gone")
             if attendance == .doubtful {
@@ -188,10 +190,11 @@ final class LegacyClients {
         }
     }
 
-    /// A detached client leaves when a root has all input, so a successor of that root would wait for it in vain.
+    /// Checks whether this root replaces an earlier one. A detached client leaves once a root has all input, so a
+    /// successor of that root must not wait long for the client.
     private func askForEarlierRoot() async throws(CoterieError) {
         guard let document = try? await transport.gather(options.gather) else { return }
-        // Only a root sets the job's `milliseconds`.
+        // Only a root sets the job's `milliseconds`, so a positive value means that there was an earlier root.
         mayFollowEarlierRoot = document["milliseconds"]?.intValue ?? 0 > 0
         guard mayFollowEarlierRoot, feeder == nil, attendance == .awaited, document["options"]?["detach"] == "true"
         else { return }
@@ -245,7 +248,8 @@ final class LegacyClients {
         try await reader.merged()?.read(.output, append)
         let job = handle.job
         var progress = job.progress(now: 0)
-        (progress.milliseconds, progress.bytesOut) = (self.progress.milliseconds, output.count)
+        progress.milliseconds = self.progress.milliseconds
+        progress.bytesOut = output.count
         progress.shortenStandardErrors()
         let end = GatherEnd(
             state: job.state, progress: progress, resultBytes: output.count, leafExit: leafExit?.code,
@@ -274,14 +278,15 @@ final class LegacyClients {
             for link in links { link.beat(progress, nodes: options.tellsNodes ? dispatcher?.machine.nodeShares : nil) }
             told.milliseconds = progress.milliseconds
             guard !isClosed, end == nil, !isTelling, progress.total > 0, progress != told else { continue }
-            (told, isTelling) = (progress, true)
+            told = progress
+            isTelling = true
             transport.command(.updateGather(id: options.gather, progress: progress)) { _ in isTelling = false }
         }
     }
 
     private func tell(_ end: GatherEnd) async throws(CoterieError) {
         isTellingEnd = true
-        patience.stop()
+        timeout.stop()
         var isKnown = false
         loop.spawn { [self] in
             while !isClosed, !isKnown {
@@ -298,7 +303,7 @@ final class LegacyClients {
             }
             changed.signal()
         }
-        // The client does not wait long for a cluster without a leader.
+        // Wait only briefly for the cluster, so that a cluster without a leader does not hold up the client.
         var until = loop.now + .seconds(5)
         try await wait { isKnown || loop.now >= until }
         isEndTold = true
@@ -309,16 +314,17 @@ final class LegacyClients {
         (onStopped ?? onDone)?()
     }
 
-    /// Ends when the clients have heard the end of the job. One that does not answer must not keep the pod alive.
+    /// Calls `done` once the clients have received the job's end, or after 10 s, so that an unresponsive client does
+    /// not keep the pod alive.
     func stop(_ done: @escaping () -> Void) {
         onStopped = done
-        patience.start(after: .seconds(10), done)
+        timeout.start(after: .seconds(10), done)
         changed.signal()
     }
 
     func close() {
         isClosed = true
-        patience.close()
+        timeout.close()
         for link in links { link.channel?.close() }
         links = []
     }

@@ -1,5 +1,6 @@
-// The record and the data of a job that is not replicated, in the root's own process and scratch directory. The engine
-// runs on it unchanged. That serves clients of older releases, and clusters below feature level 2.
+// Keeps a job's record and data in the root's own process and scratch directory, instead of replicating them in the
+// cluster. The rest of the root runs on this backend unchanged. It serves clients of older releases, and clusters below
+// feature level 2.
 import Model
 import Protocol
 import ScatterClient
@@ -24,7 +25,8 @@ final class LocalBackend: ScatterBackend {
     func command(_ command: ScatterJobCommand) -> SchedulingResult {
         var command = command
         if case .create(var job) = command.action {
-            (job.key, id) = (1, command.id)
+            job.key = 1
+            id = command.id
             command.action = .create(job)
         }
         let result = machine.apply(command, index: 1, now: 0)
@@ -40,7 +42,7 @@ final class LocalBackend: ScatterBackend {
     func content(_ request: ContentRequest) throws(CoterieError) -> [UInt8] {
         switch request.kind {
         case .put:
-            // Nothing checks these digests, so the place serves as one.
+            // Nothing verifies these digests, so the blob's offset in the spool serves as its digest.
             let place = ShardRange(spool.count, spool.count + UInt64(request.bytes.count))
             let digest = ContentDigest(digits: String(repeating: hexadecimal(place.start), count: 4)) ?? .absent
             try spool.append(request.bytes)
@@ -55,11 +57,12 @@ final class LocalBackend: ScatterBackend {
                 bytes += try spool.read(at: place.start + UInt64(bytes.count), limit: Int(place.count) - bytes.count)
             }
             return request.part(of: bytes)
-        case .reuse, .offer, .recall, .discard, .locate, .makeRoom, .lookUp, .record, .link, .slices: return []
+        case .reuse, .offer, .recall, .discard, .locate, .makeRoom, .lookUp, .record, .link, .slices, .outline:
+            return []
         }
     }
 
-    /// Gives back the disk space of what has been used up.
+    /// Frees the disk space of the blobs that the job no longer needs.
     func reclaim() {
         let request = ScatterJobCommand.Reclaim(node: LocalBackend.node, bytes: 1, owner: nil)
         guard command(ScatterJobCommand(id, key: 0, .reclaim(request))) == .done else { return }

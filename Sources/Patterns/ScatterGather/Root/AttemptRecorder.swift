@@ -1,4 +1,4 @@
-// Tells the root's own node what is new in the ``GatherAttemptRecord``, a few times a second.
+// Sends the new lines of the ``GatherAttemptRecord`` to the root's own node, a few times a second.
 import EventLoop
 import Glibc
 import Model
@@ -29,7 +29,7 @@ final class AttemptRecorder {
         timer.start(after: AttemptRecorder.pause) { [weak self] in self?.tell() }
     }
 
-    /// Tells the rest, before the job's end removes the root's pod. Takes a second at most.
+    /// Sends the remaining lines before the job's end removes the root's pod. Takes at most a second.
     func flush() async {
         let until = loop.now + .seconds(1)
         while isWanted, isTelling || !record.isEmpty, loop.now < until {

@@ -1,6 +1,7 @@
-// The root's pass over the shards of a job with the cache. It commits the results that earlier jobs have, and then the shards' keys,
-// which lets leaves run the others. A successor continues behind the last committed keys.
-// Equal shards of a job are replicates. Each has a key of its own, so no earlier result is reused twice.
+// Looks up the shards of a job in the result cache, on behalf of the root. Each shard has a cache key, a hash of the
+// data that it gets. The lookup first commits the results that it finds from earlier jobs, and then the keys. A leaf
+// may run a shard only once its key is committed. A new root continues after the last committed keys. Identical shards
+// of one job are *replicates*: each gets its own key, so no earlier result is reused twice.
 import EventLoop
 import Model
 import Protocol
@@ -11,32 +12,36 @@ import ScatterJobs
 final class CacheLookup {
     /// The most keys in one blob.
     private static let keyLimit: Int = 50_000
-    /// A question to the node has at most so many bytes, and shards are hashed for at most this time before it is sent.
-    private static let questionBytes: Int = 2 << 20
-    private static let questionShardBytes: Int = 48
+    /// The limits of one lookup request to the node: its size in bytes, the estimated bytes per shard, and the time
+    /// spent hashing shards before the request is sent.
+    private static let requestBytes: Int = 2 << 20
+    private static let requestShardBytes: Int = 48
     private static let hashingTime: TimeSpan = .milliseconds(500)
 
     private let handle: JobHandle
     private let writer: ResultWriter
     private let hasher: ShardHasher
+    private let earlier: EarlierKeys
     private let backend: any ScatterBackend
-    /// The first shard that has no key, and the first whose key is not committed.
+    /// `hashed` is the first shard that has no key yet. `published` is the first shard whose key is not committed.
     private var (hashed, published): (Int, Int)
-    /// Those with a key that no answer of the node has covered yet.
-    private var unasked: ArraySlice<CacheQuestion.Shard> = []
+    /// The shards that have a key, but for which the node has not yet said whether it has a cached result.
+    private var unasked: ArraySlice<CacheRequest.Shard> = []
     private var publishedAt: MonotonicTime
     private var keys: [(shard: Int, key: CacheKey)] = []
-    /// The first shard of each batch of reused results that is on its way into the job's record.
+    /// The first shard of each batch of reused results that has not been committed yet.
     private var pending: FIFO<Int> = FIFO()
-    /// Why nothing has been reused so far; nil before the node has been asked.
+    /// The node's explanation of why this job has no cache hits, such as a changed file; nil before the node has been
+    /// asked.
     private var difference: String?
-    /// The keys that shards of this job have, each with the number of the next replicate to try.
+    /// The keys that are already assigned to shards of this job. The entry for the key of a shard's first replicate
+    /// counts the replicates so far, so that the next identical shard finds its own key without a search.
     private var taken: [CacheKey: Int] = [:]
-    /// False if it is unknown which results an earlier root has reused.
+    /// Whether results may be reused. False if it is unknown which results an earlier root has already reused.
     private var mayReuse: Bool = true
 
     /// Runs until every shard has been looked up, or the job ends.
-    /// - Parameter backend: a stream of its own, which this closes.
+    /// - Parameter backend: a separate connection to the node, which is closed when the lookup ends.
     static func start(for dispatcher: Dispatcher, writer: ResultWriter, backend: any ScatterBackend) {
         dispatcher.handle.loop.spawn {
             defer { backend.close() }
@@ -44,14 +49,23 @@ final class CacheLookup {
                 let handle: JobHandle = dispatcher.handle
                 while !handle.job.isOpen { try await handle.nextChange() }
                 guard !handle.job.hasAllRunnable else { return }
-                let hasher: ShardHasher = try await ShardHasher(handle)
-                try await CacheLookup(handle, writer, hasher, backend).run { dispatcher.machine.state == .running }
+                let earlier = await EarlierKeys(handle, epoch: writer.epoch, backend: backend)
+                let hasher = try await ShardHasher(handle, context: earlier.context)
+                let lookup = CacheLookup(handle, writer, hasher, earlier, backend)
+                try await lookup.run { dispatcher.machine.state == .running }
             } catch { dispatcher.fail("cannot use the cache: \(error)") }
         }
     }
 
-    private init(_ handle: JobHandle, _ writer: ResultWriter, _ hasher: ShardHasher, _ backend: any ScatterBackend) {
-        (self.handle, self.writer, self.hasher, self.backend) = (handle, writer, hasher, backend)
+    private init(
+        _ handle: JobHandle, _ writer: ResultWriter, _ hasher: ShardHasher, _ earlier: EarlierKeys,
+        _ backend: any ScatterBackend
+    ) {
+        self.handle = handle
+        self.writer = writer
+        self.hasher = hasher
+        self.earlier = earlier
+        self.backend = backend
         (hashed, published, publishedAt) = (handle.job.runnableCount, handle.job.runnableCount, handle.loop.now)
     }
 
@@ -70,7 +84,8 @@ final class CacheLookup {
         }
     }
 
-    /// Takes the keys that earlier roots have given out. One may have ended between the commits of a reused result and of its key.
+    /// Loads the keys that earlier roots have assigned. A root may have ended after committing a reused result but
+    /// before committing its key, so the keys of such results are computed again.
     private func recallKeys() async throws(CoterieError) {
         var keyed: Set<Int> = []
         for blob in handle.job.cacheKeys.map(\.blob) {
@@ -83,13 +98,13 @@ final class CacheLookup {
         }
         let reused: [Int] = handle.job.results.filter { $0.reused > 0 }.flatMap { $0.done.ranges.joined() }
         for (count, shard) in reused.filter({ !keyed.contains($0) }).sorted().enumerated() {
-            _ = try await takeKey(for: shard)
+            _ = take(try await hasher.key(of: shard))
             if count % 256 == 255 { await handle.loop.sleep(.zero) }
         }
     }
 
-    private func takeKey(for shard: Int) async throws(CoterieError) -> CacheKey {
-        let first: CacheKey = try await hasher.key(of: shard)
+    /// Assigns this key, or its next replicate if the key is taken.
+    private func take(_ first: CacheKey) -> CacheKey {
         var number: Int = taken[first] ?? 0
         while taken[first.replicate(number)] != nil { number += 1 }
         taken[first.replicate(number)] = 1
@@ -101,10 +116,11 @@ final class CacheLookup {
         !unasked.isEmpty || hashed < handle.job.shardCount && keys.count < CacheLookup.keyLimit
     }
 
-    /// The shards below this have a committed result from the cache, or need a leaf.
+    /// All shards below this number either have a committed result from the cache or are known to need a leaf.
     private var decided: Int { pending.first ?? unasked.first?.number ?? hashed }
 
-    /// Each commit stays in the record, so the pause between them grows.
+    /// Whether to commit the keys now. Each commit makes the job's record permanently larger, so the interval between
+    /// commits grows.
     private var isTimeToPublish: Bool {
         guard decided > published else { return false }
         let isStopped: Bool = pending.isEmpty && !canLookUp
@@ -128,32 +144,36 @@ final class CacheLookup {
     private func hashShards() async throws(CoterieError) {
         let until: MonotonicTime = handle.loop.now + CacheLookup.hashingTime
         var bytes: Int = 0
-        while hashed < handle.job.shardCount, keys.count < CacheLookup.keyLimit, bytes < CacheLookup.questionBytes,
+        while hashed < handle.job.shardCount, keys.count < CacheLookup.keyLimit, bytes < CacheLookup.requestBytes,
             handle.loop.now < until
         {
             if !handle.job.isSettled(hashed) {
-                let key: CacheKey = try await takeKey(for: hashed)
+                let known: CacheRequest.Shard? = await earlier.shard(hashed)
+                let first: CacheKey = if let known { known.key } else { try await hasher.key(of: hashed) }
+                let key: CacheKey = take(first)
                 keys.append((hashed, key))
                 if mayReuse, !handle.job.spec.refresh {
-                    let label: String = try await hasher.label(of: hashed)
-                    unasked.append(CacheQuestion.Shard(hashed, key: key, label: label))
-                    bytes += CacheLookup.questionShardBytes + label.utf8.count
+                    let label: String = if let known { known.label } else { try await hasher.label(of: hashed) }
+                    unasked.append(CacheRequest.Shard(hashed, key: key, label: label))
+                    bytes += CacheLookup.requestShardBytes + label.utf8.count
                 }
             }
             hashed += 1
-            // Input that is in memory never suspends this task, and the leaves need their heartbeats.
+            // Yield to the event loop: hashing input that is in memory never suspends this task, and the root must keep
+            // sending heartbeats to its leaves.
             if hashed % 256 == 0 { await handle.loop.sleep(.zero) }
         }
     }
 
-    /// Waits while the reused results cannot get their copies.
-    private func ask(about shards: [CacheQuestion.Shard]) async throws(CoterieError) -> CacheAnswer {
-        var question: CacheQuestion = CacheQuestion()
-        question.epoch = writer.epoch
-        question.context = hasher.context
-        question.shards = shards
-        question.wantsDifference = difference == nil && published == 0
-        let request: ContentRequest = ContentRequest(.lookUp, bytes: question.encoded)
+    /// Asks the node for the cached results of these shards. Retries while the node cannot store enough copies of the
+    /// reused results.
+    private func ask(about shards: [CacheRequest.Shard]) async throws(CoterieError) -> CacheAnswer {
+        var lookup = CacheRequest()
+        lookup.epoch = writer.epoch
+        lookup.context = hasher.context
+        lookup.shards = shards
+        lookup.wantsDifference = difference == nil && published == 0
+        let request = ContentRequest(.lookUp, bytes: lookup.encoded)
         let began: MonotonicTime = handle.loop.now
         var hasWaited: Bool = false
         defer { if hasWaited { handle.note(nil) } }
@@ -166,9 +186,10 @@ final class CacheLookup {
                 }
                 return answer
             } catch {
-                // An agent of an earlier release, whose program has been replaced, cannot read the question.
+                // A running agent of an earlier release, whose binary was upgraded on disk, cannot read the request.
+                // Treat that as a cache miss.
                 if error.code == .badInput, !handle.job.spec.refresh {
-                    var nothing: CacheAnswer = CacheAnswer()
+                    var nothing = CacheAnswer()
                     nothing.count = shards.count
                     return nothing
                 }

@@ -7,7 +7,8 @@ import ScatterCore
 extension JobHandle {
     private static let inputGrace: TimeSpan = .seconds(5)
 
-    /// Only a job with all its input can be retried, so an upload gets a moment to finish. It may be endless.
+    /// Waits briefly for the client to finish its upload, because only a job with all its input can be retried. The
+    /// wait is limited because the input may be endless.
     func awaitInputAfterFailingFast() async {
         let until: MonotonicTime = loop.now + JobHandle.inputGrace
         while job.hasFailedFast, !job.isSubmitted, loop.now < until {

@@ -1,30 +1,32 @@
-// The record of a job's attempts, for people who watch: where each shard ran, when, and how it ended. The root collects the lines and
-// tells them to its own node a few times a second. Nothing of this is in the replicated log.
+// The record of a job's attempts, for people who watch: where each shard ran, when, and how it ended. The root collects
+// the lines and sends them to its own node a few times a second. Nothing of this is in the replicated log.
 import Model
 import ScatterCore
 import Wire
 
-/// Writes one line for each attempt that has ended, and one before for an attempt that still runs when the lines are taken. A line is
-/// a JSON array:
+/// Writes one line for each attempt that has ended. An attempt that is still running when ``take()`` is called gets an
+/// additional, earlier line. A line is a JSON array:
 ///
 ///     [attempt, shard, number, isCopy, node, pod, began, ended, outcome, bytes in, bytes out, error, standard error]
 ///
-/// Times are milliseconds since 1970. `ended` is null while the attempt runs. The last two are there only if there is something to say.
+/// Times are milliseconds since 1970. `ended` is null while the attempt runs. The last two elements are omitted if both
+/// are empty.
 struct GatherAttemptRecord {
     enum End: String {
         case done, failed, timedOut, lost
         /// Another attempt of the shard was faster.
         case superseded
-        /// The job was over before, or the shard was cancelled.
+        /// The job ended before the attempt did, or the shard was cancelled.
         case cancelled
     }
 
-    /// A reader sees at most this much of what a command wrote last.
+    /// The most bytes that are recorded from the end of an attempt's standard error.
     static let standardErrorBytes = 1_024
     /// Text that could not be delivered is kept up to this size. The oldest is dropped first.
     static let backlogBytes = 4 << 20
     static let pieceBytes = 256 << 10
-    /// No one can watch more, and recording them would slow a job of tiny shards down.
+    /// The most attempts that are recorded per second. Nobody could follow more, and recording them would slow down a
+    /// job of tiny shards.
     static let attemptsPerSecond = 2_000
     /// Beyond this rate, only failed attempts are recorded with their standard error.
     static let standardErrorsPerSecond = 200
@@ -43,28 +45,37 @@ struct GatherAttemptRecord {
     }
 
     private var running: [AttemptID: Attempt] = [:]
-    /// Whole lines, in pieces of at most ``pieceBytes`` and a line.
+    /// The lines that wait to be sent. Each piece holds whole lines, and exceeds ``pieceBytes`` by at most one line.
     private var pieces: [String] = []
     private var backlog = 0
     private var second: (began: MonotonicTime, count: Int) = (.zero, 0)
-    /// The clock of people when the record began.
+    /// The monotonic time and the wall-clock time at which the record began.
     private let start: (at: MonotonicTime, milliseconds: Int64)
 
     init(now: MonotonicTime, milliseconds: Int64) { start = (now, milliseconds) }
 
     var isEmpty: Bool { pieces.isEmpty && !running.values.contains { !$0.isTold } }
 
-    mutating func began(_ grant: ShardGrant, node: String, pod: String, now: MonotonicTime) {
+    mutating func note(_ event: AttemptEvent, now: MonotonicTime) {
+        switch event {
+        case .began(let grant, let node, let pod): began(grant, node: node, pod: pod, now: now)
+        case .sized(let id, let bytes): running[id]?.bytes = bytes
+        case .reported(let id, let outcome, let bytes, let standardError):
+            reported(id, outcome, bytes: bytes, standardError: standardError)
+        case .cancelled(let id, let reason): cancelled(id, reason)
+        case .ended(let id, let isAccepted): ended(id, isDone: isAccepted, now: now)
+        }
+    }
+
+    private mutating func began(_ grant: ShardGrant, node: String, pod: String, now: MonotonicTime) {
         if now - second.began >= .seconds(1) { second = (now, 0) }
         second.count += 1
         guard second.count <= GatherAttemptRecord.attemptsPerSecond else { return }
         running[grant.attempt] = Attempt(grant: grant, node: node, pod: pod, began: now)
     }
 
-    mutating func sized(_ id: AttemptID, bytes: UInt64) { running[id]?.bytes = bytes }
-
-    /// Notes what a leaf says about the end of an attempt. Only the root's decision ends the attempt here.
-    mutating func reported(_ id: AttemptID, _ outcome: AttemptOutcome, bytes: UInt64, standardError: String) {
+    /// Records the outcome that a leaf reports. The attempt stays open until the root calls ``ended(_:isDone:now:)``.
+    private mutating func reported(_ id: AttemptID, _ outcome: AttemptOutcome, bytes: UInt64, standardError: String) {
         guard running[id] != nil else { return }
         running[id]?.result = outcome.verdict == .done ? bytes : 0
         if outcome.verdict != .done || second.count <= GatherAttemptRecord.standardErrorsPerSecond {
@@ -75,8 +86,8 @@ struct GatherAttemptRecord {
         running[id]?.error = outcome.text
     }
 
-    /// The root cancels the attempt. ``ended(_:now:)`` follows.
-    mutating func cancelled(_ id: AttemptID, _ reason: CancelReason) {
+    /// Records that the root cancels the attempt. ``ended(_:isDone:now:)`` follows.
+    private mutating func cancelled(_ id: AttemptID, _ reason: CancelReason) {
         running[id]?.end =
             switch reason {
             case .superseded: .superseded
@@ -85,8 +96,8 @@ struct GatherAttemptRecord {
             }
     }
 
-    /// - Parameter isDone: the attempt's result is the shard's.
-    mutating func ended(_ id: AttemptID, isDone: Bool = false, now: MonotonicTime) {
+    /// - Parameter isDone: whether the attempt's result was accepted as the shard's result.
+    private mutating func ended(_ id: AttemptID, isDone: Bool, now: MonotonicTime) {
         guard let attempt = running.removeValue(forKey: id) else { return }
         write(attempt, ended: now, isDone ? .done : attempt.end ?? .lost)
     }
@@ -118,7 +129,7 @@ struct GatherAttemptRecord {
         JSONValue(start.milliseconds + (time - start.at).milliseconds)
     }
 
-    /// The next piece to tell; nil if there is nothing new.
+    /// Removes and returns the next lines to send to the node; nil if there is nothing new.
     mutating func take() -> String? {
         for (id, attempt) in running.sorted(by: { $0.key < $1.key }) where !attempt.isTold {
             running[id]?.isTold = true
@@ -130,7 +141,7 @@ struct GatherAttemptRecord {
         return piece
     }
 
-    /// Takes back a piece that did not arrive.
+    /// Puts back a piece that could not be delivered, so that it is sent again.
     mutating func putBack(_ piece: String) {
         pieces.insert(piece, at: 0)
         backlog += piece.utf8.count

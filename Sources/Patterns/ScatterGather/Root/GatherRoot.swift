@@ -1,6 +1,7 @@
-// The root of a scatter job. It claims the job, gives the unsettled shards to the leaves that ask, commits their results,
-// runs the merge, and ends the job. It keeps nothing that matters: a successor continues from the job's record.
-// ``GatherMachine`` makes the decisions, and this class carries them out.
+// The root of a scatter job. It claims the job, which makes it the job's only valid root. Then it gives the unfinished
+// shards to the leaves that ask, commits their results, runs the merge, and ends the job. It holds no state that must
+// survive a crash: a successor continues from the job's record. ``RootMachine`` decides about shards and leaves, and
+// the ``Dispatcher`` drives it.
 import Client
 import EventLoop
 import Model
@@ -11,13 +12,10 @@ import ScatterJobs
 import Wire
 
 public final class GatherRoot: SuppliedContainer, ProgressSource {
-    /// A successor waits this long for leaves to offer what they have, before it starts shards again.
-    static let adoptionTime = TimeSpan.milliseconds(400)
-    /// After the deadline, the merge of a partial result still gets this long.
-    static let mergeGrace = TimeSpan.seconds(10)
-
     public var onExit: ((Int32) -> Void)?
-    public var hindrances: Hindrances { dispatcher?.machine.straggler(now: loop.now).map { [.slowShard: $0] } ?? [:] }
+    public var activeNotices: ActiveNotices {
+        dispatcher?.machine.straggler(now: loop.now).map { [.slowShard: $0] } ?? [:]
+    }
 
     private let loop: EventLoop
     private let options: GatherRootOptions
@@ -36,7 +34,10 @@ public final class GatherRoot: SuppliedContainer, ProgressSource {
         loop: EventLoop, options: GatherRootOptions, transport: any GatherTransport,
         report: @escaping Report = reportToStandardError
     ) {
-        (self.loop, self.options, self.transport, self.report) = (loop, options, transport, report)
+        self.loop = loop
+        self.options = options
+        self.transport = transport
+        self.report = report
     }
 
     public func start() throws(CoterieError) {
@@ -72,10 +73,11 @@ public final class GatherRoot: SuppliedContainer, ProgressSource {
             transport.backend(for: handle.id)
         }
         if handle.job.awaitsSourceFiles, let failure = try await sources.storeFiles() {
-            let end: JobEnd = JobEnd(.failed, because: "\(failure)", cause: SourceFeed.cause(of: failure))
+            let end = JobEnd(.failed, because: "\(failure)", cause: SourceFeed.cause(of: failure))
             try await handle.send(.finish(epoch: epoch, end))
             return
         }
+        handle.watchBorrowedData()
         let job = handle.job
         let elapsed = TimeSpan.milliseconds(Int64(clamping: handle.logTime - min(handle.logTime, job.startedAt)))
         let writer = ResultWriter(handle, epoch: epoch)
@@ -97,7 +99,7 @@ public final class GatherRoot: SuppliedContainer, ProgressSource {
         legacy?.attach(dispatcher)
         for stream in early { dispatcher.accept(stream) }
         early = []
-        dispatcher.open(after: epoch - job.run > 1 ? GatherRoot.adoptionTime : .zero)
+        dispatcher.open()
         loop.spawn { [self] in await follow(handle, dispatcher, epoch: epoch) }
 
         let merge = job.spec.merge.map {
@@ -112,29 +114,34 @@ public final class GatherRoot: SuppliedContainer, ProgressSource {
         if writer.hasSucceeded { return }
         await handle.awaitInputAfterFailingFast()
         if let merge {
-            let limit = job.spec.deadline.map { max($0 - elapsed - dispatcher.runningTime, GatherRoot.mergeGrace) }
+            let limit = job.spec.deadline.map {
+                max($0 - elapsed - dispatcher.runningTime, ScatterGatherSpec.mergeGrace)
+            }
             try await merge.finish(&end, writer: writer, within: limit)
         }
         guard !isStopped else { return }
-        // A leaf that gives up marks the cause in its text. The record gets it as a value.
+        // A leaf that gives up sends only a message text, from which the failure's `cause` is derived. Store that cause
+        // as a separate field in the record.
         end.failure = end.failure.map { $0.caused(by: $0.cause) }
         try await handle.send(.finish(epoch: epoch, end))
     }
 
-    /// Ends this root if another node may have the merge's program. The leader then starts the next root there.
+    /// Called if the merge command's program is missing on this node. If another node may have the program, marks this
+    /// node as unfit and ends this root. The leader then starts the next root on another node.
     private func moveOn(_ handle: JobHandle, epoch: Int, because why: String) async {
         guard options.isPlacedByLeader, let document = try? await transport.gather(handle.id) else { return }
-        let places: [String] = document["places"]?.arrayValue?.compactMap(\.stringValue) ?? []
+        let places: [String] = PodPlacement(inJob: document).places
         guard handle.job.status.mayMoveMerge(from: options.node, places: places) else { return }
-        var unfit: UnfitNode = UnfitNode(node: options.node, reason: why, isProven: false)
+        var unfit = UnfitNode(node: options.node, reason: why, isProven: false)
         unfit.isForMerge = true
-        var commit: ScatterJobCommand.Commit = ScatterJobCommand.Commit()
-        (commit.epoch, commit.status) = (epoch, handle.job.status)
+        var commit = ScatterJobCommand.Commit()
+        commit.epoch = epoch
+        commit.status = handle.job.status
         commit.status.unfitNodes.append(unfit)
         if (try? await handle.send(.commit(commit))) != nil { exit(0) }
     }
 
-    /// Passes new input to the dispatcher, and gives up when the job is no longer ours.
+    /// Passes new input to the dispatcher, until the job ends or has a newer root.
     private func follow(_ handle: JobHandle, _ dispatcher: Dispatcher, epoch: Int) async {
         while (try? await handle.nextChange()) != nil {
             guard handle.job.epoch == epoch else {
@@ -145,8 +152,11 @@ public final class GatherRoot: SuppliedContainer, ProgressSource {
         }
     }
 
-    /// A root that gets only an id runs a job that a client has submitted. One with a specification in its flags was either
-    /// created by an older client, and then keeps the job to itself, or applied by hand, and then submits the job.
+    /// Opens or creates the job. There are three cases:
+    /// - The command line has only an id. A client has already submitted the job to the cluster.
+    /// - The command line has a specification, and an older client has created the root's pod. The root runs the job in
+    ///   its own process, without replicating it.
+    /// - The command line has a specification, and a user has applied the pod by hand. The root submits the job itself.
     private func openJob() async throws(CoterieError) -> JobHandle {
         var isLegacy = options.attached
         var document: JSONValue?
@@ -156,7 +166,7 @@ public final class GatherRoot: SuppliedContainer, ProgressSource {
         }
         let local = isLegacy ? LocalBackend(scratch: scratch) : nil
         let handle = JobHandle(
-            loop: loop, id: options.gather, backend: local ?? transport.backend(for: options.gather), patience: nil)
+            loop: loop, id: options.gather, backend: local ?? transport.backend(for: options.gather), timeout: nil)
         self.handle = handle
         if isStopped { handle.close() }
         if let spec = options.spec, isLegacy || document == nil {
@@ -207,7 +217,7 @@ public final class GatherRoot: SuppliedContainer, ProgressSource {
         legacy?.close()
         handle?.close()
         transport.close()
-        removeScratch(scratch)
+        removeRecursively(scratch)
         let report = onExit
         onExit = nil
         report?(code)

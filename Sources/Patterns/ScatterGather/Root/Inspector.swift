@@ -1,5 +1,5 @@
-// Answers a client's questions about the running shards. Only a leaf knows which of its shards has begun, and has the output, so the
-// root passes each question on.
+// Answers a client's requests about the running shards. Only a leaf knows which of its shards has begun, and has the
+// output, so the root forwards each request to the leaves.
 import EventLoop
 import Model
 import ScatterCore
@@ -7,7 +7,7 @@ import ScatterCore
 final class Inspector {
     /// A leaf that runs a shard.
     struct Holder {
-        /// Nil if the leaf is silent, or of a release that takes no questions.
+        /// The connection to the leaf; nil if the leaf is silent, or its release does not support inspection.
         var link: LeafLink?
         /// What the root knows of the shard that runs there, in case the leaf does not answer.
         var presumed: ShardActivity
@@ -19,8 +19,8 @@ final class Inspector {
         var timer: LoopTimer
     }
 
-    private static let patience: TimeSpan = .seconds(2)
-    /// Of one stream of all leaves together, in one answer.
+    private static let timeout: TimeSpan = .seconds(2)
+    /// The most bytes of standard output, and likewise of standard error, from all leaves together in one answer.
     private static let tailBudget: Int = 8 << 20
     private static let pendingLimit: Int = 32
 
@@ -30,43 +30,36 @@ final class Inspector {
 
     init(loop: EventLoop) { self.loop = loop }
 
-    /// - Parameter holders: those that the question concerns.
-    func ask(_ question: Inspection.Question, for client: LeafLink, of holders: [Holder]) {
-        // The oldest question gets what the root knows.
+    /// - Parameter holders: the leaves that run the shards that the request asks about.
+    func ask(_ request: Inspection.Request, for client: LeafLink, of holders: [Holder]) {
+        // If too many requests are pending, answer the oldest now with what the root knows.
         if pending.count >= Inspector.pendingLimit, let oldest = pending.keys.min() { finish(oldest) }
         serial += 1
-        var passed: Inspection.Question = question
+        var passed: Inspection.Request = request
         passed.serial = serial
-        passed.tailBytes = min(question.tailBytes, Inspector.tailBudget / max(1, holders.count))
-        let seen: [String: [ShardActivity]] = Dictionary(grouping: question.seen, by: \.node)
+        passed.tailBytes = min(request.tailBytes, Inspector.tailBudget / max(1, holders.count))
+        let seen: [String: [ShardActivity]] = Dictionary(grouping: request.seen, by: \.node)
         var asked: [LeafID: Holder] = [:]
         for holder in holders {
             guard let link = holder.link else {
                 send([holder.presumed], to: client)
                 continue
             }
-            passed.seen = seen[link.node] ?? []
-            link.send(.question(passed))
+            passed.seen = seen[holder.presumed.node] ?? []
+            link.send(.inspection(.request(passed)))
             asked[link.id] = holder
         }
         let timer = LoopTimer(loop: loop)
         pending[serial] = Pending(client: client, holders: asked, timer: timer)
         guard !asked.isEmpty else { return finish(serial) }
-        timer.start(after: Inspector.patience) { [weak self, serial] in self?.finish(serial) }
+        timer.start(after: Inspector.timeout) { [weak self, serial] in self?.finish(serial) }
     }
 
-    /// - Parameter label: the argument or file of a shard.
-    func answered(_ answer: Inspection.Answer, by leaf: LeafLink, label: (Int) -> String) {
-        guard let holder = pending[answer.serial]?.holders.removeValue(forKey: leaf.id),
-            let open = pending[answer.serial]
-        else { return }
-        var running: [ShardActivity] = answer.running
-        for index in running.indices {
-            let shard: Int = running[index].shard
-            running[index].node = leaf.node
-            running[index].label = holder.presumed.shard == shard ? holder.presumed.label : label(shard)
+    func answered(_ answer: Inspection.Answer, by leaf: LeafID) {
+        guard pending[answer.serial]?.holders.removeValue(forKey: leaf) != nil, let open = pending[answer.serial] else {
+            return
         }
-        send(running, to: open.client)
+        send(answer.running, to: open.client)
         if open.holders.isEmpty { finish(answer.serial) }
     }
 
@@ -82,6 +75,6 @@ final class Inspector {
         guard isLast || !running.isEmpty else { return }
         var answer = Inspection.Answer()
         (answer.running, answer.isLast) = (running, isLast)
-        client.send(.answer(answer))
+        client.send(.inspection(.answer(answer)))
     }
 }

@@ -1,5 +1,5 @@
-// Runs the merge command in the root's pod. It reads committed results in the order of their shards while leaves still
-// work, so a successor of this root gives its own merge the same input.
+// Runs the merge command in the root's pod, while the leaves still work. The merge gets only committed results, in the
+// order that the job's record defines. So if this root is replaced, the next root's merge gets the same input.
 import EventLoop
 import Glibc
 import Model
@@ -9,12 +9,13 @@ import ScatterCore
 import ScatterJobs
 
 final class MergeRun {
-    /// Puts files that the job's record does not have into the working directory.
+    /// Adds files to the merge's working directory that are not stored with the job, such as those that an older client
+    /// sent straight to the root.
     typealias AddFiles = (_ directory: String) throws(CoterieError) -> Void
 
-    /// The merge has failed, so further shards are of no use for now.
+    /// Called when the merge has failed, so that the root can stop running shards.
     var onFailure: (() -> Void)?
-    /// Called with the reason before that, if the merge's program was not found.
+    /// Called with the reason if the merge's program was not found, before ``onFailure``.
     var onMissingProgram: ((String) async -> Void)?
 
     private let command: String
@@ -29,7 +30,10 @@ final class MergeRun {
     private var headerWarning: String?
 
     init(_ command: String, _ handle: JobHandle, node: String, scratch: String, addFiles: @escaping AddFiles) {
-        (self.command, self.handle, self.node, self.scratch) = (command, handle, node, scratch)
+        self.command = command
+        self.handle = handle
+        self.node = node
+        self.scratch = scratch
         reader = ResultReader(handle, follows: true)
         outcome = LoopFuture(on: handle.loop) { () throws(CoterieError) in
             do throws(CoterieError) { return try await self.run(addFiles) } catch {
@@ -46,7 +50,8 @@ final class MergeRun {
         isDrained.signal()
     }
 
-    /// Call it when all results are committed. A job that has failed or was cancelled has no merge.
+    /// Waits for the merge, stores its result, and records the outcome in `end`. Call this when all results are
+    /// committed. If the job has failed or was cancelled, the merge is killed.
     func finish(_ end: inout JobEnd, writer: ResultWriter, within limit: TimeSpan?) async throws(CoterieError) {
         let hasFailed = process?.end.map { $0.outcome != .exited(0) } ?? false
         let isWanted = end.state == .succeeded || end.state == .partial
@@ -86,7 +91,7 @@ final class MergeRun {
         }
     }
 
-    /// Nil if it was killed before it began.
+    /// Runs the merge. Returns nil if the merge was killed before its command started.
     private func run(_ addFiles: AddFiles) async throws(CoterieError) -> CommandProcess.End? {
         let spec = handle.job.spec
         var next = try await reader.next()
@@ -110,7 +115,7 @@ final class MergeRun {
         variables["COTERIE_OUT"] = files.output
         guard !isKilled else { return nil }
         if handle.job.inputEnded { variables["COTERIE_SHARDS"] = "\(handle.job.shardCount)" }
-        let shell: Shell = Shell(of: spec, notesIn: spec.strict ? try makeScratch(in: scratch) : nil)
+        let shell = Shell(of: spec, notesIn: spec.strict ? try makeScratch(in: scratch) : nil)
         try await shell.check(in: directory, scratch: scratch, on: handle.loop)
         let process = try CommandProcess(
             loop: handle.loop, shell.words(for: command), of: shell, in: directory,
@@ -134,7 +139,7 @@ final class MergeRun {
             next = try await results.next()
         }
         if !spec.mergeFiles { headerWarning = joined.warning }
-        // A pipe cannot be shut down for writing alone.
+        // A pipe does not support `shutdown`, so wait until the queued input is written, and then close the pipe.
         process.input?.lowWater = 0
         while let input = process.input, input.queuedBytes > 0, !input.isClosed, process.end == nil {
             await isDrained.wait(atMost: .milliseconds(5), on: handle.loop)

@@ -1,4 +1,5 @@
-// Input and files that are mounted into the root's pod, as `coterie expand` prints it.
+// Feeds a job with the input and files that are mounted into the root's pod. The manifests that `coterie expand` prints
+// use such mounts.
 import EventLoop
 import Glibc
 import JobFiles
@@ -11,7 +12,8 @@ import Transport
 import Wire
 
 extension JobHandle {
-    /// Stores them as the job's input. A successor of this root continues where it stopped.
+    /// Stores the mounted files and input as the job's data. If the root is replaced, the next root continues from the
+    /// stored part.
     func feed(_ spec: ScatterGatherSpec, files: String?, input: String?) async throws(CoterieError) {
         keepFeeding()
         let shipped = try await store(
@@ -26,7 +28,8 @@ extension JobHandle {
     }
 }
 
-/// Follows links and skips names that begin with two dots, because ConfigMap volumes are made of them.
+/// The files below a mounted directory. Follows links and skips names that begin with two dots, because a ConfigMap
+/// volume consists of links into such hidden directories.
 func mountedFiles(below top: String, prefix: String = "") throws(CoterieError) -> [TreeFile] {
     var found: [TreeFile] = []
     for name in directoryEntries(top + "/" + prefix).sorted() where name != "." && !name.hasPrefix("..") {

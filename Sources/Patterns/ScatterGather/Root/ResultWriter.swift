@@ -1,6 +1,6 @@
-// Makes results durable: packs them into batches, stores those on enough nodes, and commits them. A shard counts as done
-// only after that, and until then its leaf keeps the result for the next root. While one round is on its way, the
-// results for the next one gather.
+// Makes results durable: packs them into batches, stores those on enough nodes, and commits them. A shard counts as
+// done only after that, and until then its leaf keeps the result for the next root. While one round of batches is being
+// stored and committed, new results accumulate for the next round.
 import EventLoop
 import Model
 import Protocol
@@ -12,21 +12,23 @@ import Wire
 final class ResultWriter {
     typealias Holder = (leaf: LeafID, attempt: AttemptID)
 
-    /// The blobs of a larger result would not fit into one log entry.
+    /// The largest result of one shard. The list of blobs of a larger result would not fit into one log entry.
     static let resultLimit = 32 << 30
     static let blobLimit = resultLimit / Blob.usualBytes + 1
     static let blobsInFlight = 4
     static let batchResults = 4_096
-    /// Once a job has all its input, results gather this long between commits. Until then its client may be waiting for one
-    /// before it sends more.
+    /// Once a job has all its input, results accumulate for this long between commits. Before that, this interval does
+    /// not apply, because the client may be waiting for a result before it sends more input.
     static let commitInterval = TimeSpan.milliseconds(200)
+    /// The first results are committed sooner, because the leader decides by them how many leaves the job gets.
+    static let firstCommitDelay: TimeSpan = .milliseconds(100)
 
     private final class Batch {
         var record = ResultBatch()
         /// The content: heads and small bodies, then at most one large body.
         var bytes = ByteWriter()
         var large: ResultBuffer?
-        /// How much of the content ``record`` has blobs for.
+        /// How many bytes of the content are already stored in the blobs of ``record``.
         var stored = 0
         var count = 0
         var lowest = Int.max
@@ -44,9 +46,9 @@ final class ResultWriter {
     let epoch: Int
     var status: () -> RootStatus = { RootStatus() }
     var onCommitted: (([Holder]) -> Void)?
-    /// Asked before the last commit: whether the job may succeed with it.
+    /// Called before the last commit. Returns whether the job may be ended as succeeded together with that commit.
     var maySucceed: () async -> Bool = { false }
-    /// The job has ended with the last commit.
+    /// Whether the job was ended as succeeded together with the last commit.
     private(set) var hasSucceeded = false
 
     private let handle: JobHandle
@@ -60,6 +62,7 @@ final class ResultWriter {
     private var isStatusUrgent: Bool = false
     private var failure: CoterieError?
     private let hasWork = LoopCondition()
+    private lazy var notes: ResultNotes = ResultNotes(handle)
 
     init(_ handle: JobHandle, epoch: Int) {
         (self.handle, self.epoch, loop) = (handle, epoch, handle.loop)
@@ -69,6 +72,7 @@ final class ResultWriter {
     }
 
     func add(_ head: ShardResult, _ body: ResultBuffer, heldBy holder: Holder? = nil, failure: GatherFailure? = nil) {
+        notes.add(head, body)
         let isLarge = body.count > ResultBuffer.memoryLimit
         let batch = (isLarge ? nil : open) ?? Batch()
         if batch.count == 0 { batches.append(batch) }
@@ -81,6 +85,7 @@ final class ResultWriter {
 
     /// A result that its leaf has stored, and that only needs to be committed.
     func add(_ head: ShardResult, storedIn blobs: [Blob], heldBy holder: Holder) {
+        notes.add(head, nil)
         let batch = Batch()
         batch.record.note(head)
         (batch.record.blobs, batch.count, batch.lowest, batch.holders) = (blobs, 1, head.shard, [holder])
@@ -89,9 +94,10 @@ final class ResultWriter {
     }
 
     /// Results from the cache, which the node has stored.
-    /// - Parameter referring: is committed no later than any batch with higher shards.
+    /// - Parameter referred: the blobs of earlier jobs that hold the results. Later batches may refer to the same
+    ///   blobs, so the blobs are committed no later than any batch with higher shard numbers.
     func add(reused record: ResultBatch, referring referred: [Blob]) {
-        let batch: Batch = Batch()
+        let batch = Batch()
         batch.record = record
         batch.referred = referred
         batch.count = record.done.count
@@ -111,7 +117,7 @@ final class ResultWriter {
         (batch.count, batch.lowest) = (batch.count + 1, min(batch.lowest, head.shard))
     }
 
-    /// The leader must act on the status.
+    /// Commits the root's status without the usual delay, because the leader must act on it.
     func tellStatusSoon() {
         isStatusUrgent = true
         hasWork.signal()
@@ -131,10 +137,13 @@ final class ResultWriter {
             try handle.checkOpen()
             if let failure { throw failure }
             let isDue = isEnded || batches.contains(where: \.isFull)
-            // A client that sends a segment and awaits its results must not wait longer each time.
+            // The delay between commits grows with the number of batches, which keeps the job's record small. Two
+            // batches for each segment (stored part) of the input are not counted. Otherwise a client that sends a
+            // segment and awaits its results would wait longer each time.
             let surplus: Int = max(0, committed.batches - 2 * handle.job.input.count)
-            let gathering = max(
-                segmentDelay(after: surplus), handle.job.inputEnded ? ResultWriter.commitInterval : .zero)
+            let interval: TimeSpan =
+                committed.batches == 0 ? ResultWriter.firstCommitDelay : ResultWriter.commitInterval
+            let gathering = max(segmentDelay(after: surplus), handle.job.inputEnded ? interval : .zero)
             let delay: TimeSpan =
                 isStatusUrgent ? .zero : batches.isEmpty ? .milliseconds(500) : isDue ? .zero : gathering
             if loop.now < toldAt + delay {
@@ -147,6 +156,7 @@ final class ResultWriter {
             if let problem, !problem.isTransient, problem.code != .tooLarge { throw problem }
             if problem == nil, !stored.isEmpty { handle.note(nil) }
             if let blockedSince, loop.now - blockedSince > JobHandle.quietWait { handle.note(problem) }
+            try await notes.send()
             var commit = ScatterJobCommand.Commit()
             (commit.epoch, commit.position, commit.status) = (epoch, committed.batches, currentStatus)
             commit.batches = stored.map(\.record)
@@ -169,7 +179,8 @@ final class ResultWriter {
         if !hasSucceeded { try await handle.refresh() }
     }
 
-    /// The commit and the job's end usually share a log entry. The cluster refuses an end that overtakes the commit.
+    /// Sends the last commit and the job's end together, so that they usually share a log entry. The cluster refuses
+    /// the end if it arrives before the commit.
     private func succeed(with commit: ScatterJobCommand.Commit) async throws(CoterieError) {
         let actions: [ScatterJobCommand.Action] = [.commit(commit), .finish(epoch: epoch, JobEnd(.succeeded))]
         let answers = actions.map { action in
@@ -179,8 +190,8 @@ final class ResultWriter {
         hasSucceeded = (try? await answers[1].value()) != nil
     }
 
-    /// Stores the batches with the lowest shards. The one that an ordered reader waits for may use the last of the room,
-    /// because delivering it is what frees the rest.
+    /// Stores the next round of batches, lowest shard numbers first. The batch that a reader in shard order needs next
+    /// may use the last free space. Once that batch is delivered, the later ones can be delivered and deleted too.
     private func storeRound(isShortOfRoom: Bool) async -> ([Batch], CoterieError?) {
         var (round, writing, blobs): ([Batch], Int, Int) = ([], 0, 0)
         for batch in batches.sorted(by: { $0.lowest < $1.lowest }) {
@@ -208,7 +219,7 @@ final class ResultWriter {
         return (stored, problem)
     }
 
-    /// Continues where an earlier attempt failed.
+    /// Stores a batch's content as blobs. After a failure, the next call continues after the blobs that were stored.
     private func store(_ batch: Batch, as contentClass: ContentClass) async throws(CoterieError) {
         while batch.stored < batch.size {
             serial += 1
@@ -227,6 +238,8 @@ final class ResultWriter {
 
     /// Stores the result of the merge, which the job's end commits.
     func store(merged head: ShardResult, _ body: ResultBuffer) async throws(CoterieError) -> ResultBatch {
+        notes.add(merge: head, body)
+        try await notes.send()
         let batch = Batch()
         pack(head, body, into: batch)
         while true {
@@ -239,7 +252,8 @@ final class ResultWriter {
                 handle.note(error)
                 var commit = ScatterJobCommand.Commit()
                 (commit.epoch, commit.status) = (epoch, currentStatus)
-                // Below feature level 4 the record has no cause.
+                // Below feature level 4, the job's record does not store the three fields below. Copy them from the new
+                // status, so that they do not count as a change.
                 var recorded: RootStatus = handle.job.status
                 recorded.waitingCause = commit.status.waitingCause
                 recorded.stoppedAttempts = commit.status.stoppedAttempts
@@ -252,7 +266,7 @@ final class ResultWriter {
 
     private var currentStatus: RootStatus {
         var current: RootStatus = status()
-        current.waitingCause = handle.obstacle.map { $0.cause ?? .other }
+        current.waitingCause = handle.blocker.map { $0.cause ?? .other }
         return current
     }
 }

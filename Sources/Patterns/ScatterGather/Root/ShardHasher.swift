@@ -8,20 +8,31 @@ import Security
 import Wire
 
 final class ShardHasher {
-    /// Must change whenever a release gives a shard with the same key something else.
+    /// The version of the cache keys. It must change whenever a release changes what a shard with a given key receives.
+    /// ``EarlierKeys`` must then take nothing from the jobs of older releases, whose records do not name a version.
     private static let version: UInt8 = 1
+    /// Precedes a hashed reference. No path, bundle or archive entry begins with this byte, so data cannot pass for one.
+    private static let referenceMark: UInt8 = 0xFF
 
     /// The hash of what all shards get: the shipped files and the header.
     let context: ContentDigest
     private let spec: ScatterGatherSpec
     private let grid: Grid?
     private let input: InputReader
-    /// The combinations of a grid follow one another, and have the same input.
+    private let hasReferences: Bool
+    /// The range and digest of the last hashed input. In a job with a parameter grid, consecutive shards have the same
+    /// input, which is then hashed only once.
     private var last: (range: ShardRange, digest: ContentDigest)?
 
-    init(_ handle: JobHandle) async throws(CoterieError) {
+    /// - Parameter known: the context, if an earlier job has computed it.
+    init(_ handle: JobHandle, context known: ContentDigest?) async throws(CoterieError) {
         (spec, input) = (handle.job.spec, InputReader(handle))
+        hasReferences = handle.job.hasReferenceShards
         grid = spec.grid.isEmpty ? nil : try Grid(spec.grid)
+        if let known {
+            context = known
+            return
+        }
         var whole = try Hashing()
         let header: [UInt8] = try await input.headerBytes()
         try whole.add {
@@ -32,7 +43,17 @@ final class ShardHasher {
             var files = try Hashing()
             for (number, blob) in archive.enumerated() {
                 if number + 1 < archive.count { handle.prefetch(archive[number + 1]) }
-                try files.add(archive: try await handle.fetch(blob, keeps: false)[...])
+                if archive.holdReferences {
+                    let listed: [FileReference] = try await handle.files(listedIn: blob)
+                    try files.add { writer in
+                        for file in listed {
+                            writer.u8(ShardHasher.referenceMark)
+                            file.write(to: &writer, asIdentity: true)
+                        }
+                    }
+                } else {
+                    try files.add(archive: try await handle.fetch(blob, keeps: false)[...])
+                }
             }
             let digest: ContentDigest = try files.finish()
             try whole.add { $0.string(digest.digits) }
@@ -57,7 +78,7 @@ final class ShardHasher {
         return CacheKey(try key.finish())
     }
 
-    /// What a result of this shard is called.
+    /// The label of this shard's result: its argument, file or grid parameters.
     func label(of shard: Int) async throws(CoterieError) -> String {
         let range: ShardRange = try await input.range(of: shard)
         let beginning: [UInt8] = spec.sharder == .arguments ? try await first(ShardResult.labelBytes, of: range) : []
@@ -65,24 +86,23 @@ final class ShardHasher {
     }
 
     private func first(_ count: Int, of range: ShardRange) async throws(CoterieError) -> [UInt8] {
-        var (rest, bytes): (ShardRange, [UInt8]) = (
-            ShardRange(range.start, min(range.end, range.start + UInt64(count))), []
-        )
-        while rest.count > 0 {
-            bytes += try await input.bytes(in: rest)
-            rest.start = range.start + UInt64(bytes.count)
-        }
-        return bytes
+        try await input.allBytes(in: ShardRange(range.start, min(range.end, range.start + UInt64(count))))
     }
 
     private func digest(of range: ShardRange) async throws(CoterieError) -> ContentDigest {
         var (hashing, rest, isArchive): (Hashing, ShardRange, Bool) = (try Hashing(), range, false)
+        if hasReferences {
+            let references = try ShardReferences(decoding: await input.allBytes(in: range))
+            try hashing.add(([ShardHasher.referenceMark] + references.identity)[...])
+            return try hashing.finish()
+        }
         if spec.shardsAreFiles {
             let beginning: [UInt8] = try await first(ShardBundle.byteLimit, of: range)
             if case (var head, let count)? = ShardBundle.decode(beginning[...]) {
                 head.label = ""
                 try hashing.add { $0.raw(head.encoded) }
-                (rest.start, isArchive) = (rest.start + UInt64(count), true)
+                rest.start = rest.start + UInt64(count)
+                isArchive = true
             } else {
                 var head = FileShardHead(decoding: beginning[...])
                 head.modified = 0

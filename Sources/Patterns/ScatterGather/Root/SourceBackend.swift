@@ -1,5 +1,5 @@
-// A source of the root's job as a job that can be read. The requests go through the stream of the root's own job, because that is all to
-// which its pod has access, and name the source by its key.
+// Read-only access to a source, which is a job whose results the root's own job takes as data. A root's pod may only
+// use the stream of its own job, so the requests go through that stream and name the source by its key.
 import Model
 import Protocol
 import ScatterClient
@@ -20,7 +20,7 @@ final class SourceBackend: ScatterBackend {
     }
 
     func update(segments: Int, batches: Int) async throws(CoterieError) -> ScatterJobUpdate {
-        var request: ContentRequest = ContentRequest(.record)
+        var request = ContentRequest(.record)
         request.offset = batches
         request.count = segments
         let answer: [UInt8] = try await content(request)
@@ -36,7 +36,7 @@ final class SourceBackend: ScatterBackend {
         return try await own.content(request)
     }
 
-    /// A source has ended.
+    /// Does nothing, because a source has already ended and its record does not change.
     func watch(_ onChange: @escaping (Int?) -> Void) {}
     func close() { own.close() }
 }

@@ -1,5 +1,7 @@
-// Gives a job the data of its sources, as its client would after downloading them. The same results always give the same bytes, so a
-// successor of this root, or that of a retry, continues where it stopped.
+// Gives a job the data of its *sources*, the earlier jobs whose results it takes as input or files. Returned files
+// become references, unless the job was created below their feature level. Other data is downloaded, and fed to the job
+// as a client would. The same results always give the same bytes, so a later root, also after a retry, can continue from
+// the stored part.
 import EventLoop
 import JobFiles
 import Model
@@ -12,7 +14,8 @@ final class SourceFeed {
     private let handle: JobHandle
     private let scratch: String
     private let newBackend: () -> any ScatterBackend
-    /// The first part of each command.
+    /// Each feed command starts as a copy of this value. It carries the root's epoch, the number by which the cluster
+    /// recognises the job's current root.
     private var feed: ScatterJobCommand.Feed = .absent
     private var sources: [JobHandle] = []
     private var warnings: [String] = []
@@ -24,16 +27,17 @@ final class SourceFeed {
         feed.epoch = epoch
     }
 
-    /// Marks the errors that the sources' data causes, which an unchanged retry would meet again.
+    /// The cause `sourceUnusable` for errors in the sources' data, which an unchanged retry would meet again; otherwise
+    /// nil.
     static func cause(of error: CoterieError) -> Cause? {
         error.code == .badInput || error.code == .conflict ? .sourceUnusable : nil
     }
 
     private func open(_ named: JobSource) async throws(CoterieError) -> JobHandle {
         let source = JobHandle(
-            loop: handle.loop, id: named.id, backend: SourceBackend(named, through: newBackend()), patience: nil)
+            loop: handle.loop, id: named.id, backend: SourceBackend(named, through: newBackend()), timeout: nil)
         sources.append(source)
-        source.onObstacle = { [unowned source, handle] in handle.note(source.obstacle) }
+        source.onBlocker = { [unowned source, handle] in handle.note(source.blocker) }
         try await source.refresh()
         return source
     }
@@ -51,13 +55,14 @@ final class SourceFeed {
 
     // MARK: - Files for all shards
 
-    /// Stores the files of the sources, unless the job has them, and compares them with the shipped ones. Returns why the job must
-    /// fail, or nil when its record has the files.
+    /// Stores the sources' files as an archive of this job, unless an earlier root has done so, and checks that their
+    /// paths do not clash with the shipped files. Returns the error that must fail the job, or nil once the job's
+    /// record has the files.
     func storeFiles() async throws(CoterieError) -> CoterieError? {
-        // No dispatcher reports for the root yet.
-        handle.onObstacle = { [unowned self] in handle.loop.spawn { await self.reportObstacle() } }
+        // The root has no dispatcher yet to report why it waits, so report that from here.
+        handle.onBlocker = { [unowned self] in handle.loop.spawn { await self.reportBlocker() } }
         defer {
-            handle.onObstacle = nil
+            handle.onBlocker = nil
             closeSources()
         }
         while !handle.job.isOpen, !handle.job.isSubmitted { try await handle.nextChange() }
@@ -81,27 +86,39 @@ final class SourceFeed {
         return nil
     }
 
-    private func reportObstacle() async {
-        var commit: ScatterJobCommand.Commit = ScatterJobCommand.Commit()
+    private func reportBlocker() async {
+        var commit = ScatterJobCommand.Commit()
         commit.epoch = feed.epoch
         commit.status = handle.job.status
-        commit.status.waiting = handle.obstacle.map { "\($0)" } ?? ""
-        commit.status.waitingCause = handle.obstacle.map { $0.cause ?? .other }
+        commit.status.waiting = handle.blocker.map { "\($0)" } ?? ""
+        commit.status.waitingCause = handle.blocker.map { $0.cause ?? .other }
         _ = try? await handle.send(.commit(commit))
     }
 
     private func storeArchive(beside shipped: ShippedPaths) async throws(CoterieError) -> [Blob] {
         for named in handle.job.chain.files { _ = try await open(named) }
-        let files: SourceFiles = try await SourceFiles(of: sources, scratch: scratch)
-        let items: [(path: String, item: ReturnedTree.Item)] = files.tree.contents(of: "")
+        guard handle.job.chain.usesReferences else {
+            let files = try await SourceFiles(of: sources, scratch: scratch)
+            let upload = ArchiveUpload(to: handle)
+            try await files.archive(allItems(of: files.tree, beside: shipped), upload.write)
+            return try await upload.finish()
+        }
+        let listing = try await SourceListing(of: sources, byShard: false)
+        let files: [FileReference] = listing.files(try allItems(of: listing.tree(), beside: shipped))
+        return try await ReferenceWriter(handle, from: listing, epoch: feed.epoch).store(archive: files)
+    }
+
+    private func allItems(of tree: ReturnedTree, beside shipped: ShippedPaths) throws(CoterieError) -> [(
+        path: String, item: ReturnedTree.Item
+    )] {
+        let items: [(path: String, item: ReturnedTree.Item)] = tree.contents(of: "")
+        for (path, item) in items { try tree.requireUnique(item, at: path) }
         for job in sources.indices
         where !items.contains(where: { $0.item.origin.job == job && $0.item.kind != .directory }) {
             try doubt("its source, gather \(sources[job].id), has returned no file (write them into $COTERIE_OUT)")
         }
         for (path, item) in items { try shipped.requireFree(item.entry(at: path)) }
-        let upload: ArchiveUpload = ArchiveUpload(to: handle)
-        try await files.archive(items, upload.write)
-        return try await upload.finish()
+        return items
     }
 
     // MARK: - Input
@@ -118,10 +135,21 @@ final class SourceFeed {
             let size: Int = source.job.end.merged?.outputBytes ?? source.job.outputBytes
             feed.shardBytes = UInt64(ShardSizing(spec, clusterSlots: slots).shardBytes(ofInput: size))
         }
-        let format: RecordFormat = RecordFormat(of: spec)
-        let feeder: JobFeeder = JobFeeder(handle, format: format, isReplay: true, fromRoot: feed)
-        if spec.shardsAreFiles {
-            try await write(filesOf: source, to: feeder)
+        let format = RecordFormat(of: spec)
+        let feeder = JobFeeder(handle, format: format, isReplay: true, fromRoot: feed)
+        if handle.job.chain.isEach {
+            for named in handle.job.chain.joined { _ = try await open(named) }
+            let listing = try await SourceListing(of: sources, byShard: true)
+            let shards = try EachShards(listing)
+            try await ReferenceWriter(handle, from: listing, epoch: feed.epoch)
+                .write(count: shards.count, to: feeder, shards.shard)
+            for name in shards.variables.sorted() where spec.environment[name] != nil {
+                warnings.append("the variable \(name) of gather \(source.id) replaces this job's variable of that name")
+            }
+        } else if handle.job.hasReferenceShards {
+            try await refer(toFilesOf: source, in: feeder)
+        } else if spec.shardsAreFiles {
+            try await copy(filesOf: source, to: feeder)
         } else {
             let decodes: Bool =
                 spec.decompress ?? (feed.shardBytes > 0 || format.impliesDecompression(with: spec.sharder))
@@ -134,7 +162,7 @@ final class SourceFeed {
     private func write(outputOf source: JobHandle, format: RecordFormat, decodes: Bool, to feeder: JobFeeder)
         async throws(CoterieError)
     {
-        let output: SourceOutput = SourceOutput(source)
+        let output = SourceOutput(source)
         defer { output.close() }
         let stream = DecodedStream(
             decodes ? .ifCompressed : .never, name: "the output of gather \(source.id)", loop: handle.loop,
@@ -145,36 +173,60 @@ final class SourceFeed {
             isFirst = false
             try await feeder.write(bytes)
         }
+        if isFirst, let text = try await source.unreadFilesWarning() { warnings.append(text) }
         if let text = output.warning { try doubt("in the output of gather \(source.id), \(text)") }
     }
 
-    private func write(filesOf source: JobHandle, to feeder: JobFeeder) async throws(CoterieError) {
+    /// The files or folders that match the job's patterns. Throws if one of them cannot be a shard.
+    private func matches(in tree: ReturnedTree, of source: JobHandle) async throws(CoterieError) -> [ShardFile] {
         let job: ScatterJob = handle.job
-        let files: SourceFiles = try await SourceFiles(of: [source], scratch: scratch)
         var doubts: [String] = []
         let matches: [ShardFile]
         do {
             matches = try FileGlob.expand(
-                job.spec.fromFiles, in: files.tree, limit: ScatterGatherSpec.shardLimit / job.spec.shardsPerInput
+                job.spec.fromFiles, in: tree, limit: ScatterGatherSpec.shardLimit / job.spec.shardsPerInput
             ) {
                 doubts.append($0)
             }
         } catch {
             let hint: String? =
-                files.tree.isEmpty ? "it has returned no file; write them into $COTERIE_OUT" : error.hint
+                tree.isEmpty ? "it has returned no file; write them into $COTERIE_OUT" : error.hint
             throw CoterieError(error.code, "\(error.message) in gather \(source.id)", hint: hint)
         }
         for text in doubts { try doubt(text) }
-        // A file may be a shard's input, and also among the files of the same source that all shards get.
+        // If this source's files are also given to all shards, leave the archive of the sources' files out of the check
+        // for name clashes. Otherwise each shard's input file would clash with its own copy in that archive.
         let isAlsoShipped: Bool = job.chain.files.contains { $0.key == source.job.key }
         let shipped = try await ShippedPaths(
             in: [job.baseFiles, job.files, isAlsoShipped ? [] : job.chain.archive], of: handle)
-        // Nothing runs before all shards are known to be sound.
+        // Check all shards for name clashes first, so that nothing runs if one of them is invalid.
         for match in matches {
-            for (path, item) in try items(of: match, in: files.tree) { try shipped.requireFree(item.entry(at: path)) }
+            for (path, item) in try items(of: match, in: tree) {
+                try tree.requireUnique(item, at: path)
+                try shipped.requireFree(item.entry(at: path))
+            }
         }
-        let combinations: Int = job.spec.shardsPerInput
-        for match in matches {
+        return matches
+    }
+
+    private func refer(toFilesOf source: JobHandle, in feeder: JobFeeder) async throws(CoterieError) {
+        let listing = try await SourceListing(of: [source], byShard: false)
+        let tree: ReturnedTree = try listing.tree()
+        let matches: [ShardFile] = try await matches(in: tree, of: source)
+        let writer = ReferenceWriter(handle, from: listing, epoch: feed.epoch)
+        try await writer.write(count: matches.count, to: feeder) { number throws(CoterieError) in
+            let files: [FileReference] = listing.files(try items(of: matches[number], in: tree))
+            let form: ShardReferences.Form = files.first?.entry.kind == .directory ? .withArgument : .file
+            var shard = ShardReferences(ShardBundle(folder: matches[number].head.path), form: form)
+            shard.files = files
+            return shard
+        }
+    }
+
+    private func copy(filesOf source: JobHandle, to feeder: JobFeeder) async throws(CoterieError) {
+        let files = try await SourceFiles(of: [source], scratch: scratch)
+        let combinations: Int = handle.job.spec.shardsPerInput
+        for match in try await matches(in: files.tree, of: source) {
             let items: [(path: String, item: ReturnedTree.Item)] = try items(of: match, in: files.tree)
             if let file = items.first, file.item.kind != .directory {
                 var head: FileShardHead = match.head
@@ -216,9 +268,9 @@ final class SourceFeed {
     }
 }
 
-/// The paths of a job's archives, which no file of a source may have.
+/// The paths in a job's shipped archives. No file of a source may have one of these paths.
 private struct ShippedPaths {
-    /// Whether each is a folder.
+    /// Maps each path to whether it is a folder.
     private var paths: [[UInt8]: Bool] = [:]
 
     init(in archives: [[Blob]], of handle: JobHandle) async throws(CoterieError) {
@@ -232,9 +284,13 @@ private struct ShippedPaths {
     static func list(_ archive: [Blob], of handle: JobHandle, _ take: (TarEntry) throws(CoterieError) -> Void)
         async throws(CoterieError)
     {
-        var reader: TarReader = TarReader()
+        var reader = TarReader()
         for (number, blob) in archive.enumerated() {
             if number + 1 < archive.count { handle.prefetch(archive[number + 1]) }
+            guard !archive.holdReferences else {
+                for file in try await handle.files(listedIn: blob) { try take(file.entry) }
+                continue
+            }
             reader.feed(try await handle.fetch(blob, keeps: false))
             while let event = try reader.nextOfJob() { if case .entry(let entry) = event { try take(entry) } }
         }

@@ -1,5 +1,6 @@
-// Reads the files that sources have returned, in any order. One pass lists them, and keeps the small ones in the root's scratch
-// directory, because many of them share a blob. A large one is fetched when it is needed.
+// Reads the returned files of a job's sources, for a job that must copy them because it cannot use references. One pass
+// over the results lists the files. That pass copies small files to the root's scratch directory, because fetching them
+// one by one would download the same blobs many times. A large file is fetched when it is needed.
 import JobFiles
 import Model
 import ScatterClient
@@ -9,7 +10,7 @@ import Wire
 
 final class SourceFiles {
     private static let smallBytes: UInt64 = 512 << 10
-    /// An archive is listed in stretches of this size, so that most of a large file is passed over.
+    /// An archive is read in chunks of this size while it is listed, so that most of a large file can be skipped.
     private static let stretchBytes: Int = Blob.usualBytes
 
     let tree: ReturnedTree
@@ -19,9 +20,9 @@ final class SourceFiles {
     init(of sources: [JobHandle], scratch: String) async throws(CoterieError) {
         self.sources = sources
         small = ResultBuffer(directory: scratch)
-        tree = ReturnedTree { "\($0.shard.map { "shard \($0)" } ?? "the merge") of gather \(sources[$0.job].id)" }
+        tree = ReturnedTree { $0.description(among: sources) }
         for (job, source) in sources.enumerated() {
-            let reader: ResultReader = ResultReader(source, follows: false)
+            let reader = ResultReader(source, follows: false)
             while let result = try await reader.next() {
                 if result.head.state == .done { try await list(result, as: .init(job: job, shard: result.head.shard)) }
             }
@@ -33,7 +34,8 @@ final class SourceFiles {
     private func list(_ result: StoredResult, as origin: ReturnedTree.Origin) async throws(CoterieError) {
         let size: Int = result.size(of: .files)
         var reader: TarReader = TarReader()
-        /// Where the reader has begun, and where the next stretch does.
+        /// `start` is the offset in the archive at which `reader` began, and `position` is the offset of the next
+        /// chunk.
         var (start, position): (Int, Int) = (0, 0)
         while position < size {
             var stretch: [UInt8] = []
@@ -77,7 +79,7 @@ final class SourceFiles {
             }
             return
         }
-        let reader: ResultReader = ResultReader(sources[item.origin.job], follows: false)
+        let reader = ResultReader(sources[item.origin.job], follows: false)
         let result: StoredResult? =
             if let shard = item.origin.shard { try await reader.result(of: shard) } else { try await reader.merged() }
         guard let result else { throw CoterieError(.failed, "a result of a source is missing") }
@@ -109,7 +111,8 @@ extension TarReader {
 }
 
 extension ResultReader {
-    /// Call it at the end of a source's results.
+    /// Throws if some results were skipped because the cluster had deleted them to make room. Call this after reading
+    /// all results of a source.
     func requireAll() throws(CoterieError) {
         guard releasedCount > 0 else { return }
         throw CoterieError(.notFound, "a part of a source's results has been removed to make room")

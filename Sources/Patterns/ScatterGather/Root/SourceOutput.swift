@@ -1,4 +1,5 @@
-// The output of a source piece by piece, as `gather result` prints it: that of its merge, or else those of its shards joined.
+// Reads the output of a source (an earlier job whose output is this job's input) in pieces. The bytes are those that
+// `gather result` prints: the output of the merge, or else the joined outputs of the shards.
 import EventLoop
 import Model
 import ScatterClient
@@ -29,7 +30,7 @@ final class SourceOutput {
         changed.signal()
     }
 
-    /// Empty at the end.
+    /// The next piece of the output; empty at the end.
     func next() async throws(CoterieError) -> [UInt8] {
         while buffer.count < SourceOutput.pieceBytes, end == nil { await changed.wait() }
         try end?.get()
@@ -41,17 +42,14 @@ final class SourceOutput {
     }
 
     private func read(_ source: JobHandle) async throws(CoterieError) {
-        let reader: ResultReader = ResultReader(source, follows: false)
-        if let merged = try await reader.merged() {
-            warning = merged.head.warning
-            return try await merged.read(.output, append)
+        let results = JobResults(source, follows: false)
+        if let merged = try await results.merged() {
+            try await merged.read(.output, append)
+        } else {
+            try await results.passShards(to: append)
+            try results.reader.requireAll()
         }
-        var joined: JoinedOutput = try await JoinedOutput(source)
-        while let result = try await reader.next() {
-            if result.head.state == .done { try await joined.pass(result, to: append) }
-        }
-        try reader.requireAll()
-        warning = joined.warning
+        warning = results.headerWarning
     }
 
     private func append(_ piece: ArraySlice<UInt8>) async throws(CoterieError) {

@@ -6,6 +6,7 @@ import { restarts } from './pods.js';
 import { jobActivity } from './shards.js';
 import { nodeCharts, podUsage, usageLine } from './usage.js';
 import { OUTCOMES, attemptsOf } from './timeline.js';
+import { jobTimings, shardName } from './timings.js';
 
 export function nodeDetails(name) {
   const commands = h('div');
@@ -33,12 +34,12 @@ export function nodeDetails(name) {
 }
 
 /** The end of what each attempt wrote to standard error, by shard. */
-function drawErrors(element, name) {
+function drawErrors(element, name, nameOf) {
   const all = attemptsOf(name).filter(bar => bar.kind === 'shard' && bar.stderr).sort((a, b) => a.shard - b.shard || a.began - b.began);
   const shown = all.slice(0, 100);
-  redraw(element, [all.length, shown.map(bar => bar.key)], () => shown.length > 0 && [
+  redraw(element, [all.length, shown.map(bar => [bar.key, nameOf(bar.shard)])], () => shown.length > 0 && [
     h('h3', null, 'Standard error of its shards'),
-    shown.map(bar => [h('p', { class: bar.error ? 'bad' : 'faint' }, `shard ${bar.shard}${bar.number > 1 ? `, attempt ${bar.number}` : ''} on ${bar.node}: ${bar.error || OUTCOMES[bar.outcome]}`), h('pre', null, bar.stderr)]),
+    shown.map(bar => [h('p', { class: bar.error ? 'bad' : 'faint' }, `${nameOf(bar.shard)}${bar.number > 1 ? `, attempt ${bar.number}` : ''} on ${bar.node}: ${bar.error || OUTCOMES[bar.outcome]}`), h('pre', null, bar.stderr)]),
     all.length > shown.length && h('p', { class: 'faint' }, `and ${count(all.length - shown.length)} more: click a bar, or use gather logs`),
   ]);
 }
@@ -59,15 +60,18 @@ export function gatherDetails(name, timeline) {
   const commands = h('div');
   const errors = h('div', { class: 'errors' });
   const activity = jobActivity(name);
-  const element = h('div', null, h('h2', null, name), facts, h('button', { type: 'button', onclick: () => timeline()?.showAll(name) }, 'show all of its shards'), activity.element, errors, commands);
+  const timings = jobTimings(name, () => draw());
+  const nameOf = shard => shardName({ shard, input: timings.inputOf(shard) });
+  const element = h('div', null, h('h2', null, name), facts, timings.element, h('button', { type: 'button', onclick: () => timeline()?.showAll(name) }, 'show all of its shards'), activity.element, errors, commands);
   const draw = () => {
-    drawErrors(errors, name);
+    drawErrors(errors, name, nameOf);
     activity.draw();
     const gather = known.gathers?.gathers.find(gather => gather.id === name);
+    timings.draw(gather);
     drawCommands(commands, gather?.state, () => [command`gather show ${name}`, command`gather logs ${name}`,
       gather?.state === 'running' && [command`gather watch ${name}`, command`gather shards ${name} --running`, command`gather logs ${name} --follow`, command`gather cancel ${name}`],
       gather?.durable && !gather.resultsRemoved && ['failed', 'partial', 'cancelled'].includes(gather.state) && command`gather retry ${name}`]);
-    redraw(facts, gather ?? 'gone', () => {
+    redraw(facts, [gather, gather?.failures.map(failure => nameOf(failure.shard))], () => {
       if (!gather) return h('p', null, 'There is no such job now.');
       const { shards } = gather;
       const parts = [['done', shards.successful, ''], ['running', shards.running, 'ready'], ['failed', shards.failed + shards.timedOut, 'bad'], ['waiting', shards.pending + shards.cancelled, 'quiet']];
@@ -75,13 +79,13 @@ export function gatherDetails(name, timeline) {
       for (const [title, n, kind] of parts) if (n) { const piece = h('i', { class: `bar ${kind}`, title: `${title}: ${n}` }); piece.style.flexGrow = n; bar.append(piece); }
       return [
         h('p', { class: { running: 'watch', succeeded: 'good', cancelled: 'faint' }[gather.state] ?? 'bad' }, progress(gather)), bar,
-        h('dl', null, [['leaf', h('code', null, gather.leaf)], gather.merge && ['merge', h('code', null, gather.merge)], ['took', span(gather.milliseconds)], ['retried', count(gather.retried)], ['copied', count(gather.hedged)],
+        h('dl', null, [['leaf', h('code', null, gather.leaf)], gather.merge && ['merge', h('code', null, gather.merge)], gather.submittedAt && ['submitted', new Date(gather.submittedAt).toLocaleString()], ['took', span(gather.milliseconds)], ['retried', count(gather.retried)], ['copied', count(gather.hedged)],
           ['input', bytes(gather.bytesIn)], ['result', bytes(gather.bytesOut)], ['client', gather.client],
           ...(gather.sources ?? []).map(source => [`${source.use} from`, source.state === 'deleted' ? `${source.id} (deleted)` : link('gathers', source.id)]),
           ...(gather.consumers ?? []).map(id => ['used by', link('gathers', id)]),
           gather.cacheDifference && ['not reused', gather.cacheDifference]].filter(Boolean).map(([term, text]) => [h('dt', null, term), h('dd', null, text)])),
         [...gather.waiting ?? [], ...gather.sourceWarnings ?? []].map(reason => h('p', { class: 'watch' }, reason)),
-        gather.failures.map(failure => [h('p', { class: 'bad' }, `${failure.shard == null ? '' : `shard ${failure.shard} `}on ${failure.node}: ${failure.error}`), failure.stderr && h('pre', null, failure.stderr)]),
+        gather.failures.map(failure => [h('p', { class: 'bad' }, [[failure.shard != null && nameOf(failure.shard), failure.node && `on ${failure.node}`].filter(Boolean).join(' '), failure.error].filter(Boolean).join(': ')), failure.stderr && h('pre', null, failure.stderr)]),
       ];
     });
   };

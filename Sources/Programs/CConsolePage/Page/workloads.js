@@ -4,6 +4,7 @@ import { command, drawCommands } from './commands.js';
 import { ask, known } from './feed.js';
 import { storedLogs } from './logs.js';
 import { drawProblems, problemsOf, toneOf } from './problems.js';
+import { flowTable } from './flows.js';
 import { trafficTable } from './traffic.js';
 
 const KINDS = ['Deployment', 'StatefulSet', 'DaemonSet', 'Job', 'CronJob', 'WorkQueue', 'LeaderElection'];
@@ -72,10 +73,11 @@ export class WorkloadView {
     this.workloads = h('div', { class: 'table' });
     this.services = h('div', { class: 'table' });
     this.traffic = trafficTable();
+    this.flows = flowTable();
     this.element = h('section', { class: 'panel' },
       h('div', { class: 'title' }, h('h1', null, 'Workloads'), h('div', { class: 'grow' }),
         h('input', { type: 'search', placeholder: 'Filter by name', 'aria-label': 'Filter by name', oninput: event => { this.filter = event.target.value; this.draw(); } }), this.when),
-      this.workloads, this.traffic.element, h('div', { class: 'title' }, h('h2', null, 'Services')), this.services);
+      this.workloads, this.traffic.element, h('div', { class: 'title' }, h('h2', null, 'Services')), this.services, this.flows.element);
   }
 
   draw() {
@@ -84,6 +86,7 @@ export class WorkloadView {
     if (!read.workloads) return;
     const shown = objects => objects.filter(object => object.metadata.name.includes(this.filter));
     this.traffic.draw(shown(read.services));
+    this.flows.draw(this.filter);
     const workloads = shown(read.workloads).map(workload => {
       const { tone, ready, state } = health(workload);
       return [idOf(workload), tone, workload.metadata.name, workload.kind, ready, images(workload), state];

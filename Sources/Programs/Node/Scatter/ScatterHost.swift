@@ -1,9 +1,11 @@
-// What a node offers to scatter jobs beside their pods: the content store, the sharing of its cores, and in a pool the
-// stand-in for pods.
+// What a node provides to scatter jobs besides their pods: the content store, the file cache, the sharing of its cores,
+// and, in a pool (a node that cannot run pods), the substitute for the pod runtime.
 import EventLoop
 import Glibc
+import JobStores
 import Model
 import NodeCore
+import NodePods
 import Pods
 import Protocol
 import Replicas
@@ -22,7 +24,8 @@ final class ScatterHost {
     let slots = SlotBroker()
     let earlyStreams: EarlyStreams = EarlyStreams()
     var pool: PoolRuntime?
-    /// The content store has seen the jobs that this node had at its start, so it can tell a deleted one from an unknown one.
+    /// Whether this node has caught up with the cluster's list of jobs since it started. Only then can the content
+    /// store conclude that an unknown job was deleted.
     var hasSeenJobs: Bool = false
 
     func stop() {
@@ -37,7 +40,8 @@ final class ScatterHost {
 }
 
 extension Agent {
-    /// Serves a stream to one of these services. Returns false for other services.
+    /// Serves a stream to a service for scatter jobs: pool, slots, file cache or content store. Returns false for other
+    /// services.
     func serveScatter(_ service: String, _ link: FrameLink, _ authority: Authority) throws(CoterieError) -> Bool {
         func raw() -> SecureStream {
             link.send(kind: FrameKind.connected.rawValue)
@@ -116,19 +120,23 @@ extension Agent {
             slots: core.scatterSlots, limits: scatter.slots.hasLeaves ? core.leafLimits : [:], on: loop)
     }
 
-    /// A credential's roots have a turn of their own, because leaves can do nothing until their root runs.
+    /// The group to which a scatter job's pod belongs when pods take turns to start. Each job's leaves form a group.
+    /// The roots of one owner's jobs form a separate group, so that they do not wait behind leaves, which can do
+    /// nothing until their root runs.
     func startTurn(of pod: PodRecord) -> StartTurn? {
         core.scatterJob(ofPod: pod.name).map {
             StartTurn(owner: $0.owner, job: pod.name == ScatterPods.rootName($0.id) ? 0 : $0.key)
         }
     }
 
-    /// Where no node can enforce a limit, it only reserves, unless the job is strict.
+    /// The kinds of resource limits that are waived for a scatter job's pod, because no node can enforce them. They
+    /// then only reserve capacity. Empty for a job with `--strict`.
     func waivedLimits(of pod: PodRecord) -> UnenforcedResources {
         core.scatterJob(ofPod: pod.name)?.spec.strict == false ? core.unenforcedResources : []
     }
 
-    /// The same request, in which a new job has its key and owner. A client cannot be trusted with either.
+    /// If the request creates a scatter job, sets the job's random key, owner and account. A client cannot be trusted
+    /// with these.
     func stampingScatterJob(_ request: ClientRequest, by authority: Authority) -> ClientRequest {
         guard case .command(var command) = request, case .scatter(var scatter) = command.command,
             case .create(var job) = scatter.action
@@ -140,23 +148,27 @@ extension Agent {
         return .command(command)
     }
 
-    /// The account for a client's jobs with `here`. Only a bound one, and that of an agent without root, passes the access table.
+    /// The Unix account under which a client's `--here` jobs (jobs that use the host's files) run: the account that is
+    /// bound to its credential, or else the agent's. For a credential without an account, the access check allows such
+    /// jobs only if the agent is not root.
     private func account(of authority: Authority) -> String {
         if case .credential(let id) = authority { return core.credential(id)?.account ?? SharedDirectory.agentAccount }
         return geteuid() == 0 ? "root" : SharedDirectory.agentAccount
     }
 
-    /// Answers `own-archive/SHA256` with the newest job of this client that still has that archive of files.
+    /// Answers `own-archive/SHA256` with this client's newest job that still stores an archive of shipped files with
+    /// that digest.
     func ownArchive(_ digest: String, of authority: Authority) -> ClientResponse {
         let owner: String = core.jobOwner(authority)
         let job = core.scatterJobs.jobs { $0.archive(withDigest: digest) != nil && $0.owner == owner && !$0.isDeleted }
             .last
-        return .success(JSONValue.object([.init("gather", JSONValue(job?.id))]).utf8)
+        return .success((["gather": JSONValue(job?.id)] as JSONValue).utf8)
     }
 
     // MARK: - Pools
 
-    /// Makes this node a pool, whose clients and leaves show `key` at `listener`. Call it before ``start()``.
+    /// Makes this node a pool, which runs scatter jobs without pods. Its clients and leaves connect to `listener` and
+    /// authenticate with `key`. Call it before ``start()``.
     public func startPool(_ listener: Listener, key: any AccessKey) {
         let pool = PoolRuntime(
             loop: loop, node: directory.id, directory: directory.path + "/roots", program: options.programs.coterie)
@@ -166,14 +178,15 @@ extension Agent {
         clients.serve(pool: listener, key: key)
     }
 
-    /// The answer to a client of a pool, unless its request is an ordinary one about scatter jobs.
+    /// The answer to a request from a pool's client; nil for a request about scatter jobs, which the node handles as
+    /// usual.
     func poolAnswer(to request: AccessRequest) -> ClientResponse? {
         switch request {
         case .query(.version):
             let members = (try? core.document(.version).get().objectValue) ?? []
-            return .success(JSONValue.object(members + [.init("pool", .string(options.name))]).utf8)
-        // The node's own address is private.
-        case .query(.members): return .success(JSONValue.object([.init("members", [])]).utf8)
+            return .success(JSONValue.object(members + JSONMembers.pairs(["pool": .string(options.name)])).utf8)
+        // List no members, because clients of a pool cannot use the node's own address.
+        case .query(.members): return .success((["members": []] as JSONValue).utf8)
         case .query(.gathers), .query(.gather), .query(.scatterRevision), .query(.scatterRecord), .query(.pods),
             .query(.pod), .query(.status):
             return nil

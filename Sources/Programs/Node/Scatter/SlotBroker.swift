@@ -1,4 +1,6 @@
-// Lets the leaves on this node take turns on its cores, shard by shard, and dismisses those whose room is needed: see ``SlotShares``.
+// Lets the leaves on this node take turns on its cores. A leaf asks for slots (a slot is the capacity for one running
+// shard) before each shard. A leaf is told to exit ("dismissed") if other jobs need its capacity. ``SlotShares`` makes
+// the decisions.
 import EventLoop
 import Model
 import Protocol
@@ -12,7 +14,7 @@ final class SlotBroker {
 
     var hasLeaves: Bool { !streams.isEmpty }
 
-    /// Follows the cluster, and lets time pass.
+    /// Applies the current slot count and leaf limits, and makes the grants and dismissals that are due.
     func update(slots: Int, limits: [UInt64: LeafLimit]? = nil, on loop: EventLoop) {
         (shares.slots, shares.limits) = (slots, limits ?? shares.limits)
         grant(now: loop.now)

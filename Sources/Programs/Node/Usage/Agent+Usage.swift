@@ -1,8 +1,12 @@
-// Answers questions about usage: this node's own part, and the parts of all nodes together. None of it enters the log.
+// Answers queries about resource usage, for this node alone or collected from all nodes. Usage is never written to the
+// Raft log.
+import Client
 import EventLoop
 import Membership
 import Model
 import NodeCore
+import NodeFiles
+import NodePods
 import Pods
 import Protocol
 import Replicas
@@ -11,25 +15,26 @@ import Scheduling
 import Wire
 
 extension Agent {
-    /// How long another node may take, with the half second for which it measures.
-    private static let usagePatience: TimeSpan = .seconds(3)
+    /// How long to wait for another node's answer, including the half second for which that node measures.
+    private static let usageTimeout: TimeSpan = .seconds(3)
 
     /// The record of a job names at most this many nodes.
     private static let recordedNodeLimit: Int = 64
     private static let slotMilli: UInt64 = 1_000
 
-    /// Called twice a second.
+    /// Records the usage history and checks for CPU throttling, when that is due. Called twice a second.
     func followUsage() {
         guard usage.takeTurn() else { return }
         if let tubes = core.currentTubes() { usage.history.add(named: tubes.named, others: tubes.others, at: loop.now) }
-        // A leaf is meant to use all of its cores.
+        // Leaves of scatter jobs are not checked for throttling, because a leaf is meant to use all of its cores.
         let watched: [UsageSource] = (pods.runtime?.usageSources ?? []).filter { source in
             source.containers.contains { $0.limits.cpuMilli != nil } && core.scatterJob(ofPod: source.name) == nil
         }
         usage.record(watched) { [weak self] in self?.pods.note(.throttled, of: $0, container: $1, text: $2) }
     }
 
-    /// Reads on the loop, because the pod's control groups are about to be removed.
+    /// Adds the final usage of a scatter job's leaf to the job's total. Reads the counters on the event loop, because
+    /// the pod's cgroups are about to be removed.
     func recordLastUsage(of source: UsageSource) {
         guard let job = job(ofLeaf: source) else { return }
         usage.add(leafUsage(source, source.read().pod, of: job), toJob: job.key)
@@ -60,7 +65,8 @@ extension Agent {
         let now: UInt64 = wallClockMilliseconds()
         let seconds: Double = Double(now - min(now, source.startedAt ?? now)) / 1_000
         var reserved: ResourceAmounts = job.spec.resources
-        // A shard that takes turns on the cores holds one of them.
+        // A job that shares all of the nodes' cores with other jobs may have no CPU request. Count each of its leaves
+        // as reserving one core.
         if reserved.cpuMilli == 0, job.spec.sharesSlots { reserved.cpuMilli = Agent.slotMilli }
         return JobUsage(leaf: counters, seconds: seconds, reserved: reserved)
     }
@@ -86,7 +92,7 @@ extension Agent {
                 self.job(ofLeaf: $0)?.key == job.key
             }
             let readings: [UsageSample.Pod] = leaves.isEmpty ? [] : await usage.meter.sample(leaves).pods
-            // A leaf that has ended during the reading is in the ledger now.
+            // Skip leaves that ended during the reading: their usage is already included in `usage.jobs`.
             let living: Set<String> = Set((pods.runtime?.usageSources ?? []).map(\.key))
             var total: JobUsage = usage.jobs[job.key] ?? JobUsage()
             for (source, pod) in zip(leaves, readings) where living.contains(source.key) {
@@ -96,7 +102,7 @@ extension Agent {
         }
     }
 
-    /// A leaf runs one shard at a time, so its figures are those of the shard.
+    /// One usage document for each pod. A leaf runs one shard at a time, so its statistics are those of that shard.
     private func podDocuments(_ interval: UsageMeter.Interval) -> [JSONValue] {
         let earlier: [String: UsageSample.Pod] = Dictionary(interval.earlier.pods.map { ($0.key, $0) }) { $1 }
         // A pod that is still stopping may have a successor of the same name.
@@ -117,7 +123,7 @@ extension Agent {
 
     private func clusterUsage(_ query: UsageQuery) async throws(CoterieError) -> JSONValue {
         let all: [Member] = core.membership.members.filter { $0.state != .left }
-        // A node that was replaced under its name stays a member for a while.
+        // A node that was replaced by one of the same name stays a member for a while. List only the live one.
         let living: Set<String> = Set(all.filter(\.state.isPresent).map(\.name))
         let members: [Member] = all.filter {
             ($0.state.isPresent || !living.contains($0.name)) && query.node ?? $0.name == $0.name
@@ -133,10 +139,7 @@ extension Agent {
     }
 
     private func parts(_ subject: UsageQuery.Subject, of members: [Member]) async -> [Part] {
-        let addresses: Set<SocketAddress> = Set(core.membership.members.filter(\.state.isPresent).map(\.address))
-        for address in usage.peers.keys where !addresses.contains(address) {
-            usage.peers.removeValue(forKey: address)?.close()
-        }
+        usage.peers.close(except: core.membership.members.filter(\.state.isPresent).map(\.address))
         let byID: [NodeID: Member] = Dictionary(members.map { ($0.id, $0) }) { $1 }
         let asked = askEach(members.map(\.id), on: loop) { [self] id throws(CoterieError) -> JSONValue in
             guard id != directory.id, let member = byID[id] else { return .object(try await ownUsage(subject)) }
@@ -151,36 +154,32 @@ extension Agent {
         return parts
     }
 
-    /// The message of an error is the reason that users see.
+    /// Queries one node for its own usage. The message of a thrown error is shown to users as the reason why the usage
+    /// is unknown.
     private func usagePart(_ subject: UsageQuery.Subject, of member: Member) async throws(CoterieError) -> JSONValue {
         guard member.state.isPresent else { throw CoterieError(.unavailable, "it is down") }
-        let peer: LeaderDocuments = usage.peers[member.address] ?? LeaderDocuments(loop: loop)
-        usage.peers[member.address] = peer
+        let peer = usage.peers.client(at: member.address, key: watches.key)
         let query: Query = .usage(UsageQuery(subject, isLocal: true))
-        let answer: Result<JSONValue, CoterieError> = await withCheckedContinuation { continuation in
-            peer.query(query, at: member.address, key: watches.key, deadline: Agent.usagePatience) {
-                continuation.resume(returning: $0)
-            }
-        }
-        do { return try answer.get() } catch {
+        do throws(CoterieError) { return try await peer.query(query, deadline: Agent.usageTimeout) } catch {
             let reason: String =
                 switch error.code {
                 case .badInput: "its release, \(member.version), does not measure usage"
                 case .notFound: "it does not know the job yet"
-                default: "it did not answer within \(Agent.usagePatience)"
+                default: "it did not answer within \(Agent.usageTimeout)"
                 }
             throw CoterieError(error.code, reason)
         }
     }
 
-    /// What a node offers to pods is gossiped, and so is known also if it does not answer.
+    /// The usage document of one node. Its capacity comes from gossip, and so is known even if the node does not
+    /// answer.
     private func nodeDocument(_ part: Part) -> JSONValue {
         let capacity: ResourceAmounts? = (GossipMeta(decoding: part.member.meta)?.capacity).flatMap {
             $0.cpuMilli > 0 ? $0 : nil
         }
         let members: [JSONValue.Member] = [
             .init("name", .string(part.member.name)),
-            .init("cores", JSONValue(figure: capacity.map { cores($0.cpuMilli) })),
+            .init("cores", JSONValue(statistic: capacity.map { cores($0.cpuMilli) })),
             .init("gpus", JSONValue(count: capacity?.gpus)),
             .init("memoryCapacityBytes", JSONValue(count: capacity?.memoryBytes)),
         ]
@@ -192,9 +191,10 @@ extension Agent {
 
     private func jobDocument(_ job: ScatterJob, _ parts: [Part]) -> JSONValue {
         let used: Set<String> = Set(job.status.nodes.map(\.node))
-        // The record names only the nodes that the last root has used.
+        // The job's record lists the nodes that ran its leaves, but that list may be incomplete. It starts again with
+        // each new root (`epoch` counts the roots), and its length is limited.
         let mayHaveOthers: Bool = job.epoch > 1 || used.count >= Agent.recordedNodeLimit
-        var total: JobUsage = JobUsage()
+        var total = JobUsage()
         var shards: [JSONValue] = []
         var unknown: [String: String] = Dictionary(uniqueKeysWithValues: used.map { ($0, "it has left the cluster") })
         for (member, answer) in parts {

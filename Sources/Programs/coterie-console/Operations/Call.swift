@@ -1,4 +1,4 @@
-// One request that has found its operation and its caller.
+// One HTTP request, after the router has determined its operation and its caller.
 import API
 import Client
 import EventLoop
@@ -16,12 +16,15 @@ final class Call {
     let variables: [String]
     private(set) var parameters: JSONValue = .null
     private(set) var body: JSONValue = .null
-    /// Nil without an `Idempotency-Key`.
+    /// The key that makes a repeated request take effect only once; nil without the header `Idempotency-Key`.
     private(set) var key: CommandKey?
     private let operation: Operation
 
     init(_ operation: Operation, variables: [String], exchange: WebExchange, caller: Caller) {
-        (self.operation, self.variables, self.exchange, self.caller) = (operation, variables, exchange, caller)
+        self.operation = operation
+        self.variables = variables
+        self.exchange = exchange
+        self.caller = caller
     }
 
     var loop: EventLoop { caller.loop }
@@ -51,23 +54,24 @@ final class Call {
     /// Runs a request that waits for the body's `waitMilliseconds`, or until the client leaves.
     func waiting<Value>(_ request: (TimeSpan?) async throws -> Value) async throws -> Value {
         guard let wait = body.number("waitMilliseconds"), wait > 0 else { return try await request(nil) }
-        // The task outlives the callback, which is removed before this function returns.
+        // Keeping the unsafe task reference is safe here, because the callback is removed before this function returns.
         withUnsafeCurrentTask { task in exchange.onLost = { task?.cancel() } }
         defer { exchange.onLost = nil }
         return try await request(.milliseconds(Int64(wait)))
     }
 
     private func check() async throws {
-        var members: [JSONValue.Member] = []
+        var members: JSONMembers = []
         for pair in (exchange.request.query ?? "").split(separator: "&") {
             // HTTP libraries write a space in a query as +.
             let value: [Character] = pair.drop { $0 != "=" }.dropFirst().map { $0 == "+" ? " " : $0 }
-            let (name, text) = (String(pair.prefix { $0 != "=" }), percentDecoded(String(value)))
+            let name = String(pair.prefix { $0 != "=" })
+            let text = percentDecoded(String(value))
             guard let field = operation.parameters.first(where: { $0.name == name }) else {
                 throw CoterieError(.badInput, "unknown parameter \(name.prefix(80))", hint: "see /openapi.json")
             }
             let number: Int64? = if case .integer = field.schema { Int64(text) } else { nil }
-            members.append(.init(name, number.map { .int($0) } ?? .string(text)))
+            members.value(name, number.map { .int($0) } ?? .string(text))
         }
         parameters = .object(members)
         try Schema.object(operation.parameters).check(parameters, at: "")
@@ -84,7 +88,8 @@ final class Call {
         try setKey(body: body.sortingKeys.utf8)
     }
 
-    /// Reads the `Idempotency-Key`. An operation that reads its body by itself calls this again.
+    /// Sets ``key`` from the `Idempotency-Key` header and the request, including `body`. An operation that reads its
+    /// body by itself must call this again with that body.
     func setKey(body: @autoclosure () -> [UInt8]) throws {
         let request = exchange.request
         guard operation.method != "GET", let text = request.header("idempotency-key"), !text.isEmpty else { return }
@@ -109,7 +114,8 @@ final class Call {
 }
 
 extension JSONValue {
-    /// A client may write the members of a repeated request in another order.
+    /// This value with all keys sorted, so that a repeated request matches even if the client orders its members
+    /// differently.
     fileprivate var sortingKeys: JSONValue {
         switch self {
         case .array(let items): .array(items.map(\.sortingKeys))

@@ -1,5 +1,6 @@
-// The operations for direct shards. One long request joins its client to the job's root and brings the answers, and short ones to the
-// same node bring the shards. Whatever fails ends the long request.
+// The operations for direct shards, which go straight to a scatter job's root pod without being stored. One
+// long-running request connects the client to the root and streams the results. Short requests to the same node send
+// the shards. Any failure ends the long-running request.
 import API
 import Client
 import EventLoop
@@ -41,7 +42,7 @@ extension Call {
         guard try await api.scatterSupport().level >= DirectShards.featureLevel else {
             throw CoterieError(.conflict, "direct shards need feature level \(DirectShards.featureLevel)", hint: hint)
         }
-        let channel: DirectChannel = DirectChannel(handle)
+        let channel = DirectChannel(handle)
         caller.channels[channel.id] = channel
         defer {
             caller.channels[channel.id] = nil
@@ -55,7 +56,8 @@ extension Call {
 
     fileprivate func sendDirectShards() async throws -> JSONValue {
         guard let channel = caller.channels[parameters.string("channel") ?? ""], channel.job == name else {
-            // Opening the job checks the permission.
+            // The channel is not open. Open the job before saying so, so that a caller without permission gets the
+            // permission error instead.
             return try await withJob { _ in throw DirectChannel.closed }
         }
         let first: Int = parameters.count("first") ?? 0
@@ -77,7 +79,7 @@ final class DirectChannel {
     fileprivate static let closed: CoterieError = CoterieError(
         .conflict, "this channel is not open on this node", hint: "open another, and send the shards again")
     /// How long a root may be missing or silent.
-    private static let patience: TimeSpan = .seconds(5)
+    private static let timeout: TimeSpan = .seconds(5)
     private static let heartbeat: TimeSpan = .seconds(1)
 
     let id: String = String(UInt64.random(in: 0 ... .max), radix: 16)
@@ -85,7 +87,7 @@ final class DirectChannel {
     private let timer: LoopTimer
     private let drained: LoopCondition = LoopCondition()
     private var stream: RawStream?
-    /// Nil until the root has answered.
+    /// The epoch of the root, which rises when the root is replaced; nil until the root has answered.
     private var epoch: Int?
     private var heardAt: MonotonicTime = .zero
     private var unread: [UInt8] = []
@@ -100,9 +102,9 @@ final class DirectChannel {
 
     fileprivate var job: String { handle.id }
 
-    /// Without a root, the channel stays closed.
+    /// Connects to the job's root. If there is no root, the channel stays closed.
     fileprivate func connect(through client: ClusterClient) async throws(CoterieError) {
-        guard let stream = try await client.dialRoot(of: job, timeout: DirectChannel.patience) else { return }
+        guard let stream = try await client.dialRoot(of: job, timeout: DirectChannel.timeout) else { return }
         self.stream = stream
         heardAt = handle.loop.now
         stream.onDrain = { [drained] in drained.signal() }
@@ -111,7 +113,7 @@ final class DirectChannel {
             onEnd: { [weak self] in self?.close() })
         stream.write(GatherMessage.direct(.open(key: handle.job.key)).encoded)
         timer.start(every: DirectChannel.heartbeat) { [weak self] in self?.beat() }
-        // This also ends the channel when the credential is revoked.
+        // Follow the job's changes. That also ends the channel when the caller's credential is revoked.
         handle.follow()
     }
 
@@ -146,7 +148,7 @@ final class DirectChannel {
     }
 
     private func beat() {
-        let isSilent: Bool = !isPaused && handle.loop.now - heardAt > DirectChannel.patience
+        let isSilent: Bool = !isPaused && handle.loop.now - heardAt > DirectChannel.timeout
         guard !isSilent, (try? handle.checkOpen()) != nil else { return close() }
         stream?.write(GatherMessage.alive.encoded)
         if missing == 0, !isPaused { pass([0, 0, 0, 0]) }

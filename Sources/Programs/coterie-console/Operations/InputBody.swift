@@ -29,13 +29,11 @@ struct InputBody {
     /// The next piece; empty at the end.
     func read() async throws(CoterieError) -> [UInt8] { try await stream.read() }
 
-    /// The answer to the request.
+    /// The JSON response to the upload, with the number of shards and all warnings.
     func answer(shards: Int, warnings: [InputWarning]) -> JSONValue {
         let texts: [String] = ownWarnings + warnings.map(\.description)
-        var members: [JSONValue.Member] = [
-            .init("shards", JSONValue(shards)), .init("warnings", .array(texts.map { .string($0) })),
-        ]
-        if let format = stream.remainingCompression { members.append(.init("compression", .string(format.rawValue))) }
+        var members: JSONMembers = .pairs(["shards": JSONValue(shards), "warnings": .strings(texts)])
+        if let format = stream.remainingCompression { members.text("compression", format.rawValue) }
         return .object(members)
     }
 }
@@ -44,7 +42,7 @@ extension Call {
     /// Nil if the body is not encoded. Throws for an encoding that cannot be decoded.
     func contentEncoding() throws(CoterieError) -> Compression? {
         let text: String = exchange.request.header("content-encoding") ?? ""
-        // Some clients name their character set here.
+        // Ignore `utf-8`, because some clients wrongly name their character set in this header.
         let names: [Substring] = text.lowercased().split { $0 == "," || $0.isWhitespace }.filter {
             !["identity", "utf-8", "utf8"].contains($0)
         }

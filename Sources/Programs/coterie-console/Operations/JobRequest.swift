@@ -14,15 +14,19 @@ struct JobRequest {
     private static let identityField: Field = Field(
         name: "hereIdentity", schema: .string, isRequired: false,
         text: "INODE:CTIME of the directory here, in nanoseconds. Only nodes that see this directory run the job.")
+    private static let umaskField: Field = Field(
+        name: "hereUmask", schema: .integer(0...0o777), isRequired: false,
+        text: "With here: the umask of the job's commands, as a number. Default 18, which is 022.")
     private static let decompressField: Field = Field(
         name: "decompress", schema: .boolean, isRequired: false,
         text: "With fromJob: whether its output is decompressed.")
-    static let schema = Schema.object(JobOptions.fields + recordFields + [identityField, decompressField])
+    static let schema = Schema.object(JobOptions.fields + recordFields + [identityField, umaskField, decompressField])
     static let inputParameters: [Field] = recordFields + [.optional("decompress", .flag), .optional("folders", .flag)]
 
     private(set) var spec: ScatterGatherSpec
     private(set) var template: ManifestFile?
     private(set) var directoryIdentity: DirectoryIdentity?
+    private(set) var umask: UInt16?
     let warnings: [String]
 
     /// - Parameters:
@@ -53,20 +57,27 @@ struct JobRequest {
                 throw CoterieError(.badInput, "hereIdentity needs here, and two numbers as INODE:CTIME")
             }
         }
+        umask = body["hereUmask"]?.intValue.map { UInt16(clamping: $0) }
+        guard umask == nil || spec.here != nil else { throw CoterieError(.badInput, "hereUmask needs here") }
         template = body["template"].map {
             ManifestFile(name: "template", text: $0.stringValue.map { Array($0.utf8) } ?? $0.utf8)
         }
         warnings = JobRequest.repeated(in: body) + spec.commandWarnings + aboutOptions
     }
 
-    /// Only the specification's sharder and its options for records are set.
+    /// Reads the parameters of an input upload. In the resulting `spec`, only the sharder and the options for records
+    /// are meaningful.
     init(inputParameters parameters: JSONValue, for job: ScatterGatherSpec) throws(CoterieError) {
-        if job.fromJob != nil, let field = JobRequest.inputParameters.first(where: { parameters[$0.name] != nil }) {
+        if job.takesInputFromJob, let field = JobRequest.inputParameters.first(where: { parameters[$0.name] != nil }) {
+            guard job.eachJobs.isEmpty else { throw CoterieError(.badInput, "\(field.name) does not go with each") }
             throw CoterieError(.badInput, "\(field.name) does not go with fromJob here", hint: "give it with the job")
         }
         var options = JobOptions(of: .http)
-        (options.open, options.streamLeaf, options.frames) = (true, job.streamLeaf, job.streamFrames)
-        (options.hasShardFiles, options.grid) = (job.shardsAreFiles, job.grid)
+        options.open = true
+        options.streamLeaf = job.streamLeaf
+        options.frames = job.streamFrames
+        options.hasShardFiles = job.shardsAreFiles
+        options.grid = job.grid
         options.args = job.sharder == .arguments && !job.shardsAreFiles
         if case .index(let count) = job.sharder, job.grid.isEmpty { options.index = count }
         options.decompress = parameters["decompress"] == nil ? nil : parameters.isSet("decompress")

@@ -82,7 +82,7 @@ extension Operation {
         ) {
             call in
             let keepers: [String] = try await call.api.forget(call.name)
-            return .object(keepers.isEmpty ? [] : [.init("keptFor", .array(keepers.map { .string($0) }))])
+            return keepers.isEmpty ? [:] : ["keptFor": .strings(keepers)]
         },
     ]
 }
@@ -101,7 +101,8 @@ extension Call {
         return handle
     }
 
-    /// The handle is closed if the client leaves.
+    /// Runs `body` with a handle of the job that the path names. The handle is closed afterwards, or when the client
+    /// disconnects.
     func withJob<Value>(_ body: (JobHandle) async throws -> Value) async throws -> Value {
         let handle = try await openJob()
         defer {
@@ -112,20 +113,21 @@ extension Call {
         return try await body(handle)
     }
 
-    /// For small and frequent requests, which reuse the handle of the last one.
+    /// Like `withJob`, but reuses the job's handle from the caller's previous request. For small and frequent requests.
     fileprivate func withOpenJob<Value>(_ body: (ShardAppender) async throws -> Value) async throws -> Value {
         var kept = caller.takeAppender(of: name)
         while true {
             let appender: ShardAppender
             if let kept { appender = kept } else { appender = ShardAppender(try await openJob()) }
-            appender.handle.failOnObstacle()
+            appender.handle.failOnBlocker()
             do {
                 let value = try await body(appender)
                 caller.keep(appender)
                 return value
             } catch {
                 appender.handle.close()
-                // The job may have been deleted, and its name used again.
+                // If the cached handle finds no job, retry with a new handle: the job may have been deleted, and its
+                // name used again.
                 guard kept != nil, CoterieError(any: error).code == .notFound else { throw error }
                 kept = nil
             }
@@ -133,7 +135,8 @@ extension Call {
     }
 
     fileprivate func submit() async throws -> JSONValue {
-        // A repeated request must choose the same name.
+        // Derive the job's name from the Idempotency-Key, if there is one, so that a repeated request chooses the same
+        // name.
         let seed = key == nil ? "\(UInt64.random(in: 0 ... .max))" : exchange.request.header("idempotency-key") ?? ""
         let generated = String(
             try ContentHasher.digest(of: Array("job \(caller.token) \(seed)".utf8)).digits.prefix(10))
@@ -148,14 +151,14 @@ extension Call {
             }
         } catch let failure as ManifestFailure { throw CoterieError(.badInput, failure.description) }
         request.directoryIdentity = given.directoryIdentity
+        request.umask = given.umask
         if body.isSet("open") { request.input = .later }
         let job = try await api.submit(request)
         defer { job.handle.close() }
-        job.handle.failOnObstacle()
+        job.handle.failOnBlocker()
         let aboutInput: [String] = try await job.upload.value().map(\.description)
         let warnings: [JSONValue] = (notes + aboutInput).map { .string($0) }
-        return .object(
-            (try await jobDocument(given.spec.name).objectValue ?? []) + [.init("warnings", .array(warnings))])
+        return try await jobDocument(given.spec.name).adding("warnings", .array(warnings))
     }
 
     fileprivate func storeFiles() async throws -> JSONValue {
@@ -192,7 +195,7 @@ extension Call {
                 try await body.read()
             }
             var count = 0
-            let takesArchive: Bool = before.spec.shardsAreFiles && before.spec.fromJob == nil
+            let takesArchive: Bool = before.spec.shardsAreFiles && !before.spec.takesInputFromJob
             if takesArchive {
                 try await api.feed(
                     feeder, for: before.spec, takesFolders: parameters.isSet("folders"), with: input.read)
@@ -239,10 +242,10 @@ extension Call {
 }
 
 extension JobHandle {
-    /// Fails requests instead of letting them wait for room or for nodes. The client repeats them.
-    fileprivate func failOnObstacle() {
-        onObstacle = { [unowned self] in
-            if let obstacle { close(CoterieError(.busy, obstacle.message, hint: obstacle.hint)) }
+    /// Fails requests instead of letting them wait for disk space or for nodes. The client repeats them.
+    fileprivate func failOnBlocker() {
+        onBlocker = { [unowned self] in
+            if let blocker { close(CoterieError(.busy, blocker.message, hint: blocker.hint)) }
         }
     }
 }

@@ -4,10 +4,10 @@ import Wire
 
 enum OpenAPI {
     static var document: JSONValue {
-        var paths: [JSONValue.Member] = []
+        var paths: JSONMembers = []
         for path in Operation.all.map(\.path) where !paths.contains(where: { $0.key == path }) {
             let methods = Operation.all.filter { $0.path == path }
-            paths.append(.init(path, .object(methods.map { .init($0.method.lowercased(), describe($0)) })))
+            paths.value(path, .object(methods.map { .init($0.method.lowercased(), describe($0)) }))
         }
         let error = Schema.object([
             .required("code", .choice(CoterieError.Code.allCases.map(\.rawValue))), .required("message", .string),
@@ -47,16 +47,16 @@ enum OpenAPI {
             case .token: [["token": []]]
             }
         let success: JSONValue = ["description": "Done.", "content": .object([member(operation.response)])]
-        let failures: [JSONValue.Member] = [400, 401, 403, 404, 405, 409, 413, 500, 503, 504].map {
+        let failures: JSONMembers = [400, 401, 403, 404, 405, 409, 413, 500, 503, 504].map {
             .init("\($0)", ["$ref": "#/components/responses/failure"])
         }
         let words = [operation.method.lowercased()] + segments.map { String($0.filter { $0.isLetter || $0.isNumber }) }
-        var members: [JSONValue.Member] = [
-            .init("operationId", .string(words.joined(separator: "_"))), .init("summary", .string(operation.summary)),
-            .init("security", security), .init("parameters", .array(parameters)),
-            .init("responses", .object([.init("\(operation.status)", success)] + failures)),
-        ]
-        if let body = operation.body { members.append(.init("requestBody", ["content": .object([member(body)])])) }
+        var members: JSONMembers = .pairs([
+            "operationId": .string(words.joined(separator: "_")), "summary": .string(operation.summary),
+            "security": security, "parameters": .array(parameters),
+            "responses": .object(JSONMembers.pairs(["\(operation.status)": success]) + failures),
+        ])
+        if let body = operation.body { members.value("requestBody", ["content": .object([member(body)])]) }
         return .object(members)
     }
 

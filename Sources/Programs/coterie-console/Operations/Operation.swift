@@ -3,13 +3,16 @@ import Wire
 
 struct Operation: Sendable {
     enum Access {
-        /// The answer tells nothing about the cluster. Service managers and load balancers check health as users of their own.
+        /// No authentication: the answer reveals nothing about the cluster, and service managers and load balancers
+        /// check health under their own user accounts.
         case everyone
         /// Local users whom the console admits, and credentials with `read`.
         case readers
-        /// The same, and other credentials if the node allows them the document.
+        /// Like `readers`, but a credential without the general `read` permission is admitted too. The node then
+        /// decides whether it may read this document.
         case readersOrNode
-        /// Bearer tokens only, because a browser sends a password by itself. The node checks their permissions.
+        /// Bearer tokens only, because a browser sends a Basic password automatically, even for a foreign page. The
+        /// node checks their permissions.
         case token
     }
 
@@ -28,11 +31,12 @@ struct Operation: Sendable {
     var body: Content?
     var status = 200
     let response: Content
-    /// Returns the JSON of the response, or nil if it uses the exchange itself.
+    /// Runs the operation. Returns the JSON of the response, or nil if the operation has sent the response itself.
     let run: @Sendable (Call) async throws -> JSONValue?
 
     static let all: [Operation] =
         reading + jobs + results + runningShards + directShards + queues + locks + manifests + sampleSheets + usage
+        + [timings]
     private static let templates: [[Substring]] = all.map { $0.path.split(separator: "/") }
 
     /// The operations at a path, each with the values of its variables, which are still percent-encoded.

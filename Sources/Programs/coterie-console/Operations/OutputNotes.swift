@@ -1,11 +1,11 @@
-// What the reader of a job's joined output must know beside it, as response headers.
+// Warnings about a job's joined output, which are sent as response headers.
 import Client
 import Model
 import ScatterClient
 import Wire
 
 extension OutputWarnings {
-    /// Looks at the shards that left more than their output.
+    /// Collects the warnings from the shards that left something besides their output, such as standard error or files.
     init(of handle: JobHandle) async throws(CoterieError) {
         self.init()
         let reader = ResultReader(handle, follows: false, onlyNotes: true)
@@ -18,7 +18,7 @@ extension OutputWarnings {
         return files + all.map { ("Coterie-Warning", OutputWarnings.escaped($0)) }
     }
 
-    /// Users' text can neither end a header nor put anything but ASCII into it.
+    /// Percent-encodes the text, so that users' text can neither end a header nor put anything but ASCII into it.
     private static func escaped(_ text: String) -> String {
         text.unicodeScalars.map { $0 != "%" && (32..<127).contains($0.value) ? String($0) : percentEncoded(String($0)) }
             .joined()

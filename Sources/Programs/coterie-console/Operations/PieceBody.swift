@@ -1,6 +1,8 @@
-// A body in which pieces that the caller's jobs have stored before are only named. It is a series of records:
+// Decodes an upload that refers by digest to pieces which the caller's jobs have stored before, instead of repeating
+// them. The body is a series of records, each in one of two forms:
 //
-//     length u32 | bytes            or, with the highest bit of the length set,            length u32 | SHA-256
+//     length u32 | bytes
+//     length u32 with the highest bit set | SHA-256 of a stored piece
 import Model
 import Protocol
 import ScatterClient
@@ -17,7 +19,8 @@ final class PieceBody {
 
     /// - Parameter source: returns the next bytes of the records; empty at the end, however often it is called.
     init(for handle: JobHandle, source: @escaping () async throws(CoterieError) -> [UInt8]) {
-        (self.handle, self.source) = (handle, source)
+        self.handle = handle
+        self.source = source
     }
 
     /// The next bytes that the records stand for; empty at the end.
@@ -25,7 +28,8 @@ final class PieceBody {
         var (given, pieces, size): ([UInt8], [ContentPiece], Int) = ([], [], 0)
         while size < Blob.usualBytes, try await has(1) {
             let word: UInt32 = try await take(4).reduce(0) { $0 << 8 | UInt32($1) }
-            let (count, isNamed): (Int, Bool) = (Int(word & ~PieceBody.referenceBit), word >= PieceBody.referenceBit)
+            let count: Int = Int(word & ~PieceBody.referenceBit)
+            let isNamed: Bool = word >= PieceBody.referenceBit
             let smallest: Int = isNamed ? ContentPiece.smallestBytes : 1
             guard (smallest...ContentPiece.largestBytes).contains(count) else {
                 throw CoterieError(

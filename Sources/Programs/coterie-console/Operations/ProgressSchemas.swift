@@ -1,4 +1,5 @@
-// The documents that say whether work progresses: the list of problems, and the traffic of standing services.
+// The JSON schemas of the cluster's list of problems, of its flows, and of the request statistics of standing services
+// (ScatterGathers whose shards keep running and answer requests).
 
 extension Schema {
     private static let problem: Schema = .document([
@@ -25,4 +26,17 @@ extension Schema {
     ])
 
     static let traffic: Schema = .document([.required("items", .list(serviceTraffic, limit: .max))])
+
+    private static let flow: Schema = .document([
+        .required("object", .document([.required("kind", .string), .required("name", .string)])),
+        .required("container", .nullable(.string)), .required("node", .string), .required("name", .string),
+        .required("unit", .string), .required("policy", .string), .required("taken", .count),
+        .required("delivered", .count), .required("filtered", .count), .required("failed", .count),
+        .required("waiting", .count), .required("unreadBytes", .count), .required("lastError", .nullable(.string)),
+        .required("blocker", .nullable(.string)), .required("trouble", .nullable(.document([]))),
+    ])
+
+    static let flows: Schema = .document([
+        .required("items", .list(flow, limit: .max)), .required("unknown", .list(.string, limit: .max)),
+    ])
 }

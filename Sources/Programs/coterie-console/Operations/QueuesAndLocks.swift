@@ -87,12 +87,11 @@ extension Call {
         }
         let documents: [JSONValue] = jobs.map { job in
             let text = String(validating: job.body, as: UTF8.self)
-            return .object([
-                .init("id", JSONValue(job.id)), .init("lease", JSONValue(job.lease)),
-                .init("priority", JSONValue(job.priority)), .init("ttrMilliseconds", JSONValue(job.ttrMilliseconds)),
-                .init("attempts", JSONValue(job.reserves)),
-                .init(text == nil ? "bodyBase64" : "body", .string(text ?? Base64.encode(job.body))),
-            ])
+            return [
+                "id": JSONValue(job.id), "lease": JSONValue(job.lease), "priority": JSONValue(job.priority),
+                "ttrMilliseconds": JSONValue(job.ttrMilliseconds), "attempts": JSONValue(job.reserves),
+                (text == nil ? "bodyBase64" : "body"): .string(text ?? Base64.encode(job.body)),
+            ]
         }
         return ["jobs": .array(documents)]
     }
@@ -120,7 +119,8 @@ extension Call {
     }
 
     private static func action(_ job: JSONValue) -> QueueAPI.Action {
-        let (lease, priority): (UInt64, UInt32) = (job.number("lease") ?? 0, UInt32(job.number("priority") ?? 1_024))
+        let lease: UInt64 = job.number("lease") ?? 0
+        let priority: UInt32 = UInt32(job.number("priority") ?? 1_024)
         return switch job.string("action") {
         case "release":
             .release(lease: lease, priority: priority, delayMilliseconds: job.number("delayMilliseconds") ?? 0)
@@ -130,13 +130,13 @@ extension Call {
         }
     }
 
-    // Acquiring and renewing ignore the Idempotency-Key: a stored grant would overstate the time that is left, and asking again
-    // is harmless.
+    // Acquiring and renewing ignore the Idempotency-Key. Replaying the stored answer would overstate the lock's
+    // remaining time, and repeating the request is harmless.
 
     fileprivate func acquire() async throws -> JSONValue {
         let holder: String = body.string("holder") ?? ""
         let acquisition: LockAPI.Acquisition = try await waiting {
-            // The prefix keeps one credential from taking over the lock of another by repeating its holder.
+            // The prefix keeps one credential from taking over the lock of another by using the same holder name.
             try await LockAPI(name, client).acquire(
                 holder: "http/\(caller.owner ?? "")/\(holder)", info: ["name": holder],
                 ttlMilliseconds: body.number("ttlMilliseconds") ?? 15_000, wait: $0)

@@ -60,6 +60,7 @@ extension Operation {
         document("pods", "All pods") { _ in .pods },
         document("pods/{name}", "A pod") { .pod($0.name) },
         document("workloads/{kind}", "The workloads of one kind") { .workloads(kind: $0.name) },
+        document("flows", "What containers and Services have delivered and dropped", .flows) { _ in .flows(.cluster) },
         document("services", "All Services") { _ in .services },
         document("services/{name}", "A Service") { .service($0.name) },
         document("traffic", "The last minute of all standing services", .traffic) { _ in .traffic(isLocal: false) },
@@ -99,7 +100,8 @@ extension Operation {
 }
 
 extension Call {
-    /// The path after `/v1/` is the query's own, so the state and the limit are checked in one place.
+    /// The query for a queue's jobs. The URL path after `/v1/` is also the query's path, so `Query` checks the state
+    /// and the limit.
     fileprivate func jobList() throws -> Query {
         try Query(path: exchange.request.path.split(separator: "/").dropFirst().joined(separator: "/"))
     }

@@ -53,14 +53,14 @@ extension Call {
 
     fileprivate func wait() async throws -> JSONValue {
         let end = loop.now + .milliseconds(parameters["timeoutMilliseconds"]?.intValue ?? 60_000)
-        try await withJob { handle in
+        return try await withJob { handle in
             handle.follow()
             while !handle.job.state.isTerminal, loop.now < end {
                 await handle.changed.wait(atMost: end - loop.now, on: loop)
                 try handle.checkOpen()
             }
+            return handle.job.addingLabels(to: try await jobDocument(name))
         }
-        return try await jobDocument(name)
     }
 
     private func awaitSuccess(_ handle: JobHandle) async throws(CoterieError) {
@@ -69,14 +69,15 @@ extension Call {
         try await handle.refresh(whole: true)
         let job = handle.job
         guard job.state == .succeeded || job.state == .partial else {
-            let why = (job.end.failure ?? job.failures.first).map { ": " + $0.error } ?? ""
+            let why = (job.end.failure ?? job.failures.first).map { ": " + job.text(of: $0) } ?? ""
             throw CoterieError(
                 .conflict, "gather \(name) has ended (\(job.state.rawValue))\(why)", hint: "see /v1/gathers/\(name)")
         }
         try await handle.checkOutputIsStored()
     }
 
-    /// Reads the files twice, so that a clash of names is an error instead of a cut response.
+    /// Sends the job's output files as a tar archive. Reads them twice, so that a clash of file names is reported as an
+    /// error before the response begins, instead of truncating it.
     fileprivate func sendFiles(_ handle: JobHandle) async throws {
         try await awaitSuccess(handle)
         var size: Int = 0
@@ -99,9 +100,9 @@ extension Call {
     fileprivate func sendOutput(_ handle: JobHandle) async throws {
         try await awaitSuccess(handle)
         let job: ScatterJob = handle.job
-        let reader = ResultReader(handle, follows: false)
+        let results = JobResults(handle, follows: false)
         var notes = try await OutputWarnings(of: handle)
-        if let merged = try await reader.merged() {
+        if let merged = try await results.merged() {
             try await notes.add(merge: merged)
             return try await send(.output, of: merged, headers: notes.headers)
         }
@@ -109,15 +110,11 @@ extension Call {
             throw CoterieError(
                 .notFound, "results of gather \(name) were delivered, and have been removed to make room")
         }
-        var output = try await JoinedOutput(handle)
-        let (bytes, warning): (Int, String?) = try await output.measure(handle)
+        let (bytes, warning): (Int, String?) = try await results.measure()
         try notes.add(aboutHeaders: warning, of: job)
         exchange.beginStream(type: Call.binary, bytes: bytes, headers: notes.headers)
-        while let result = try await reader.next() {
-            guard result.head.state == .done else { continue }
-            try await output.pass(result) { piece throws(CoterieError) in try await exchange.write(piece) }
-        }
-        if reader.releasedCount > 0 { exchange.abort() }
+        try await results.passShards { piece throws(CoterieError) in try await exchange.write(piece) }
+        if results.reader.releasedCount > 0 { exchange.abort() }
     }
 
     fileprivate func sendPart(_ handle: JobHandle) async throws {
@@ -151,12 +148,17 @@ extension Call {
         try await send(part, of: attempt)
     }
 
-    /// Begins the response, unless it has begun.
+    /// Sends one part of a result. Begins the response first, unless it has begun.
     private func send(_ part: StoredResult.Part, of result: StoredResult, headers: [(name: String, value: String)] = [])
         async throws(CoterieError)
     {
-        exchange.beginStream(type: Call.binary, bytes: result.size(of: part), headers: headers)
-        try await result.read(part) { piece throws(CoterieError) in try await exchange.write(piece) }
+        let size: Int = part == .files ? try await result.archiveBytes() : result.size(of: part)
+        exchange.beginStream(type: Call.binary, bytes: size, headers: headers)
+        try await write(part, of: result, bytes: size)
+    }
+
+    private func write(_ part: StoredResult.Part, of result: StoredResult, bytes: Int) async throws(CoterieError) {
+        try await result.read(part, range: 0..<bytes) { piece throws(CoterieError) in try await exchange.write(piece) }
     }
 
     fileprivate func sendResults(_ handle: JobHandle) async throws {
@@ -169,14 +171,16 @@ extension Call {
         timer.start(every: Call.heartbeat) { [exchange] in if !isInRecord { exchange.send([0, 0, 0, 0]) } }
         do throws(CoterieError) {
             while let result = try await reader.next() {
+                var head: ShardResult = result.head
+                head.facts.fileBytes = try await result.archiveBytes()
                 isInRecord = true
-                try await write(head: Call.head(result.head, position: reader.position, run: handle.job.run + 1))
-                for part in [StoredResult.Part.standardError, .output, .files] {
-                    try await send(part, of: result)
-                }
+                try await write(head: Call.head(head, position: reader.position, run: handle.job.run + 1))
+                for part in [StoredResult.Part.standardError, .output] { try await send(part, of: result) }
+                try await write(.files, of: result, bytes: head.facts.fileBytes)
                 isInRecord = false
             }
-            try await write(head: ["end": try await jobDocument(name), "removed": JSONValue(reader.releasedCount)])
+            let end: JSONValue = handle.job.addingLabels(to: try await jobDocument(name))
+            try await write(head: ["end": end, "removed": JSONValue(reader.releasedCount)])
         } catch {
             guard !isInRecord else { throw error }
             try await write(head: error.document)

@@ -1,4 +1,5 @@
-// The operations that retry a scatter job. The fields for its options are generated.
+// The operations that retry a scatter job. The request fields for what a retry changes are in
+// Generated/RetryFields.swift, which codegen writes.
 import API
 import Model
 import ScatterClient
@@ -23,7 +24,8 @@ extension Operation {
 }
 
 extension Call {
-    /// The answer lists the blobs, so the retry may go to another node.
+    /// Stores the archive of files that a retry will ship. The answer lists the stored blobs. The client passes that
+    /// list in the retry request, which may therefore go to another node.
     fileprivate func storeRetryFiles() async throws -> JSONValue {
         let blobs: [Blob] = try await withJob { handle in
             let read = try upload(to: handle) { [exchange] () throws(CoterieError) in try await exchange.read() }
@@ -45,6 +47,6 @@ extension Call {
         _ = try await withJob { try await api.retry($0, request) { warnings.append(.string($0)) } }
         let document: JSONValue = try await jobDocument(name)
         guard !warnings.isEmpty else { return document }
-        return .object((document.objectValue ?? []) + [.init("warnings", .array(warnings))])
+        return document.adding("warnings", .array(warnings))
     }
 }

@@ -1,4 +1,5 @@
-// Tells a client which files a sample sheet names, so that it needs no reader of its own.
+// Tells a client which files a sample sheet (a table with one row for each shard) refers to, so that the client need
+// not parse the sheet itself.
 import API
 import Model
 import ScatterClient

@@ -6,7 +6,7 @@ indirect enum Schema: Sendable {
     case string
     /// A string such as `1500ms` or `2h`, above zero.
     case duration
-    /// A duration, `auto` or `off`.
+    /// When to start a second attempt at a slow shard: a duration, `auto` or `off`.
     case hedge
     /// An object, or its text in YAML or JSON.
     case manifest
@@ -80,7 +80,7 @@ indirect enum Schema: Sendable {
         switch self {
         case .string, .duration, .hedge: return ["type": "string"]
         case .manifest: return ["anyOf": [["type": "string"], ["type": "object"]]]
-        case .choice(let words): return ["type": "string", "enum": .array(words.map { .string($0) })]
+        case .choice(let words): return ["type": "string", "enum": .strings(words)]
         case .integer(let range):
             return ["type": "integer", "minimum": .int(range.lowerBound), "maximum": .int(range.upperBound)]
         case .number(let range):
@@ -112,7 +112,7 @@ struct Field: Sendable {
     var text: String = ""
 
     fileprivate var document: JSONValue {
-        .object((schema.document.objectValue ?? []) + (text.isEmpty ? [] : [.init("description", .string(text))]))
+        schema.document.adding(text.isEmpty ? [] : .pairs(["description": .string(text)]))
     }
 
     static func required(_ name: String, _ schema: Schema) -> Field {
@@ -123,7 +123,7 @@ struct Field: Sendable {
     }
 }
 
-/// For values that a schema has checked.
+/// Accessors for values that a schema has already checked.
 extension JSONValue {
     func string(_ key: String) -> String? { self[key]?.stringValue }
     func number(_ key: String) -> UInt64? { self[key]?.intValue.map { UInt64(clamping: $0) } }

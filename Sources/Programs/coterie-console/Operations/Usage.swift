@@ -1,4 +1,4 @@
-// The operations that show what nodes, pods and shards use, and the last hour.
+// The operations that show the CPU and memory use of nodes, pods and shards, and the history of the last hour.
 import Protocol
 
 extension Operation {

@@ -16,7 +16,8 @@ final class CertificateFiles {
         }
     }
 
-    /// While the two files do not fit together, as in the middle of a replacement, the old certificate stays.
+    /// Returns the certificate, reloaded if its file has changed. While the certificate and key files do not match, as
+    /// in the middle of a replacement, the old certificate stays in use.
     func current() -> ServerCertificate {
         let now = CertificateFiles.version(of: file)
         if now != version, let new = try? ServerCertificate(file: file, keyFile: keyFile) {

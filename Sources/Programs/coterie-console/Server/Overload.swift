@@ -4,9 +4,11 @@ import Glibc
 import Model
 
 final class Overload {
-    /// One caller's requests share a client, which must never be filled with waiting ones (`RequestEngine.inFlightLimit`).
+    /// The upper bound on connections. All requests of one caller share a cluster client, and waiting requests must
+    /// never fill that client's `RequestEngine.inFlightLimit`.
     private static let mostConnections: Int = 4_096
-    /// A connection with TLS has three descriptors, and its request may watch it and open a stream to the node.
+    /// A connection with TLS needs three descriptors. Its request may need one to watch for a disconnect, and one for a
+    /// stream to the node.
     private static let descriptorsPerConnection: Int = 5
     private static let logInterval: TimeSpan = .seconds(10)
 
@@ -22,7 +24,8 @@ final class Overload {
         (self.loop, self.connectionLimit) = (loop, min(Overload.mostConnections, max(16, possible)))
     }
 
-    /// The error for a refused request. The log gets a line now and then, so that a client cannot fill it.
+    /// The error for a refused request. Logs at most one line in each `logInterval`, so that a client cannot fill the
+    /// log.
     func refusal(_ reason: String, of who: String = "") -> CoterieError {
         refusals += 1
         if loop.now >= nextLine {

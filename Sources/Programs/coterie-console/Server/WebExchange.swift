@@ -1,17 +1,17 @@
-// One request and its response. Both bodies stream through bounded buffers: the library's connection is suspended while the
-// handler has enough of the request, or nothing of the response.
+// One HTTP request and its response. Both bodies stream through bounded buffers. The libmicrohttpd connection is
+// suspended while the request buffer is full, or while the handler has no response data ready.
 import CMicroHTTPD
 import EventLoop
 import Glibc
 import Model
 import Wire
 
-/// Confined to the loop. If the client has gone, the response is dropped.
+/// One request and its response. Confined to the loop. If the client has gone, the response is dropped.
 final class WebExchange {
     static let bufferBytes = 1 << 20
     /// A stream without backpressure is cut off when its client is this far behind.
     static let backlogLimit = 4 << 20
-    /// A body must bring this many bytes in this time.
+    /// The minimum rate of a request body. A client that sends fewer bytes in this time is disconnected.
     static let pace = (bytes: 16 << 10, time: TimeSpan.seconds(10))
     /// A refused body up to this size is read and dropped, because closing the connection early can destroy the response.
     static let drainLimit = 64 << 20
@@ -23,13 +23,14 @@ final class WebExchange {
     var onLost: (() -> Void)? {
         didSet { if onLost != nil { watchClient() } }
     }
-    /// The response needs no waiting, so a client that has closed only its sending side still gets it.
+    /// Whether a client that has closed only its sending side still gets the response. Set it only if the response
+    /// needs no waiting.
     var allowsHalfClose = false
     /// Whether the status has been decided.
     var hasResponse: Bool { response != nil }
 
     private unowned let server: WebServer
-    /// Nil when the library is done with the request.
+    /// The libmicrohttpd connection; nil when the library is done with the request.
     private var link: OpaquePointer?
     private let changed = LoopCondition()
     private var endWatcher: EndWatcher?
@@ -51,7 +52,10 @@ final class WebExchange {
     private var outbound: ArraySlice<UInt8> = []
 
     init(_ request: HTTPRequest, on connection: WebConnection, link: OpaquePointer, server: WebServer) {
-        (self.request, self.connection, self.link, self.server) = (request, connection, link, server)
+        self.request = request
+        self.connection = connection
+        self.link = link
+        self.server = server
         progress = (0, server.loop.now)
     }
 
@@ -85,7 +89,8 @@ final class WebExchange {
 
     func answer(_ response: HTTPResponse) {
         guard self.response == nil else { return }
-        (self.response, hasEnded) = (response, true)
+        self.response = response
+        hasEnded = true
         resume()
     }
 
@@ -94,13 +99,15 @@ final class WebExchange {
     func beginStream(type: String, bytes: Int? = nil, headers: [(name: String, value: String)] = []) {
         guard response == nil else { return }
         var head = HTTPResponse(type: type, body: [])
-        // Otherwise nginx holds events and results back.
+        // For a body of unknown length, turn off buffering in an nginx proxy, which would otherwise delay events and
+        // results.
         head.headers = headers + (bytes == nil ? [("X-Accel-Buffering", "no")] : [])
         (response, isStream, length) = (head, true, (bytes, 0))
         resume()
     }
 
-    /// For a source that cannot wait.
+    /// Sends bytes without backpressure, for a source that cannot wait. Aborts if the client is more than
+    /// `backlogLimit` behind.
     func send(_ bytes: some Collection<UInt8>) {
         guard outbound.count <= WebExchange.backlogLimit else { return abort() }
         guard !isLost, !hasEnded, !bytes.isEmpty else { return }
@@ -110,7 +117,7 @@ final class WebExchange {
         resume()
     }
 
-    /// Waits while the client is behind.
+    /// Sends bytes, but first waits while the buffer is full because the client reads slowly.
     func write(_ bytes: some Collection<UInt8>) async throws(CoterieError) {
         while outbound.count >= WebExchange.bufferBytes, !isLost { await changed.wait() }
         guard !isLost else { throw WebExchange.gone }
@@ -136,7 +143,8 @@ final class WebExchange {
 
     // MARK: - For the server
 
-    /// Takes a piece of the body. Without one, the head or the whole request has arrived. False closes the connection.
+    /// Receives a piece of the body from the library. A nil piece means that the headers, or the whole request, have
+    /// arrived. Returning false closes the connection.
     func advance(_ piece: UnsafeRawBufferPointer?) -> Bool {
         guard !isLost else { return false }
         defer { changed.signal() }
@@ -149,7 +157,8 @@ final class WebExchange {
             inbound += piece
             if inbound.count >= WebExchange.bufferBytes { suspend() }
         } else if isInHead {
-            // A response at this point refuses the body, and closes the connection.
+            // Only the headers have arrived. Responding now makes the library refuse the body and close the connection.
+            // So respond now only if the client waits for "100 Continue", or the body is too large to read and discard.
             let isBodyInDoubt = request.header("expect") != nil || declaredLength > WebExchange.drainLimit
             if isBodyInDoubt, response != nil { return queueResponse() }
             if isBodyInDoubt, !wantsBody { suspend() } else { isInHead = false }
@@ -177,13 +186,16 @@ final class WebExchange {
 
     private func lose() {
         let report = onLost
-        (isLost, onLost, inbound, outbound) = (true, nil, [], [])
+        isLost = true
+        onLost = nil
+        inbound = []
+        outbound = []
         endWatcher?.close()
         changed.signal()
         report?()
     }
 
-    /// The library does not notice that the client of a suspended connection has gone.
+    /// Watches the socket for a disconnect, which libmicrohttpd does not notice while a connection is suspended.
     private func watchClient() {
         guard !isLost else { return lose() }
         guard endWatcher == nil else { return }
@@ -221,9 +233,11 @@ final class WebExchange {
         }
         guard let made else { return false }
         defer { MHD_destroy_response(made) }
-        // The library would send the last chunk of a chunked body also after a HEAD.
+        // Turn chunking off for HEAD, because the library would send the final chunk even though the response has no
+        // body.
         if isStream, length.declared == nil, request.method == "HEAD" { coterie_http_without_chunks(made) }
-        // Browsers do not guess content types, and show nothing of this inside another page.
+        // These headers keep browsers from guessing content types, and from showing the response in a frame of another
+        // page.
         var headers = response.headers
         headers += [
             ("Content-Type", response.type), ("Cache-Control", "no-store"), ("X-Content-Type-Options", "nosniff"),
@@ -235,7 +249,8 @@ final class WebExchange {
         return MHD_queue_response(link, UInt32(response.status), made) == coterie_http_yes
     }
 
-    /// The number of bytes, or the library's codes for the end (-1) and for an error (-2).
+    /// Fills the library's buffer with response data. Returns the number of bytes, or the library's code for the end
+    /// (-1) or an error (-2).
     private func fill(_ buffer: UnsafeMutableRawBufferPointer) -> Int {
         guard !isLost else { return -2 }
         guard !outbound.isEmpty else {

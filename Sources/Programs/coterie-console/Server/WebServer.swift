@@ -1,5 +1,5 @@
-// Runs libmicrohttpd on the event loop. The library parses requests and writes responses. This class accepts connections, ends
-// TLS with the same OpenSSL as everything else, and closes connections that are too slow.
+// Runs libmicrohttpd on the event loop. The library parses requests and writes responses. This class accepts
+// connections, terminates TLS with the same OpenSSL as everything else, and closes connections that are too slow.
 import CMicroHTTPD
 import EventLoop
 import Glibc
@@ -9,7 +9,7 @@ import Transport
 import Wire
 
 final class WebConnection {
-    /// The library's end, which it closes.
+    /// The descriptor that libmicrohttpd uses for this connection, and closes.
     let descriptor: Int32
     let isLoopback: Bool
     /// The user at the other end, if the client runs on this machine and in this network namespace.
@@ -18,14 +18,15 @@ final class WebConnection {
     fileprivate var relay: Relay?
     fileprivate var target = ""
     fileprivate var exchange: WebExchange?
-    /// By when the head of the next request must have arrived.
+    /// The time by which the headers of the next request must have arrived.
     fileprivate var deadline: MonotonicTime
     fileprivate var idleSince: MonotonicTime
-    /// It arrived while the server was full.
+    /// Whether the connection arrived while the server was full, and so is only answered with 503.
     fileprivate var isSpare: Bool = false
 
     fileprivate init(_ stream: ByteStream, descriptor: Int32, now: MonotonicTime) {
-        (self.stream, self.descriptor) = (stream, descriptor)
+        self.stream = stream
+        self.descriptor = descriptor
         (deadline, idleSince) = (now + WebServer.firstRequestTimeout, now)
         isLoopback = stream.peerAddress?.isLoopback ?? false
     }
@@ -34,7 +35,7 @@ final class WebConnection {
 final class WebServer {
     /// Connections beyond the limit that are accepted only to be answered with 503.
     static let spareConnections: Int = 8
-    /// For the head of a request, and the buffer for its body.
+    /// The memory that libmicrohttpd may use for each connection: for a request's headers and the buffer for its body.
     static let connectionBytes = 128 << 10
     static let firstRequestTimeout = TimeSpan.seconds(10)
     static let idleSeconds: UInt32 = 60
@@ -58,7 +59,10 @@ final class WebServer {
         throws(CoterieError)
     {
         self.overload = overload
-        (self.loop, self.listener, self.certificate, self.handler) = (loop, listener, certificate, handler)
+        self.loop = loop
+        self.listener = listener
+        self.certificate = certificate
+        self.handler = handler
         timer = LoopTimer(loop: loop)
         daemon = coterie_http_start(
             Unmanaged.passUnretained(self).toOpaque(),
@@ -71,7 +75,8 @@ final class WebServer {
                 return nil
             }, { context, link, _, _ in serverAt(context).completed(link) },
             { context, link, _, event in if event == coterie_http_closed { serverAt(context).closed(link) } },
-            // Descriptors of closed connections count until the library has released them.
+            // Give the library twice the connection limit, because it counts closed connections until it has released
+            // them.
             UInt32(2 * (overload.connectionLimit + WebServer.spareConnections)), WebServer.connectionBytes,
             WebServer.idleSeconds)
         guard let daemon else { throw CoterieError(.failed, "cannot start libmicrohttpd: \(errnoText())") }
@@ -156,8 +161,10 @@ final class WebServer {
         guard let connection = connections.removeValue(forKey: coterie_http_descriptor(link)) else { return }
         connection.exchange?.completed()
         guard let relay = connection.relay else { return connection.stream.close() }
-        // The relay may still have the end of a response, and would then wait for the client to close.
-        let (linger, end) = (LoopTimer(loop: loop), loop.now + .seconds(Int64(WebServer.idleSeconds)))
+        // The TLS relay may still hold the end of a response. Close it when that is sent or after a timeout, because it
+        // would otherwise wait for the client to close.
+        let linger = LoopTimer(loop: loop)
+        let end = loop.now + .seconds(Int64(WebServer.idleSeconds))
         linger.start(every: .seconds(1)) { [loop] in
             guard connection.stream.queuedBytes == 0 || connection.stream.isClosed || loop.now > end else { return }
             linger.close()

@@ -1,5 +1,7 @@
-// The rules of the result cache and of chains. Like ``ScatterLedger``, it keeps its own account from the committed commands and from
-// what leaves do.
+// Checks the rules of the result cache, and of chains, in which a job reads the results of other jobs (its sources).
+// Like ``ScatterLedger``, this ledger keeps its own record, from the committed commands and from the results that leaf
+// pods produce. A job's root pod claims the job, which means that it registers as the job's coordinator. Results are
+// stored in files called blobs. A job with the option `refresh` ignores cached results and invalidates them.
 import Model
 import NodeCore
 import Protocol
@@ -17,28 +19,34 @@ struct ChainLedger {
     }
 
     private struct Job {
-        /// As submitted, with the leaf command of its last retry.
-        var seed: ScatterJob
+        /// The job as submitted, but with the leaf command of its last retry.
+        var definition: ScatterJob
         var claimedAt: Int = 0
-        /// The shards below this have had their keys committed, or have been refreshed without.
+        /// For a job with `refresh`: the number of shards, counted from 0, whose refresh is already recorded in
+        /// `refreshes`. A shard's refresh is recorded when its cache key is committed, or when the job ends.
         var keyed: Int = 0
         var results: [Int: UInt64] = [:]
         var hasSucceeded: Bool = false
     }
 
-    /// The data of each job, by its key: one value for each shard, and one for all files.
+    /// Stand-ins for each job's data, by the job's key. `inputs` has one number for each shard's input, and `files` one
+    /// number for all files shipped with the job.
     var inputs: [UInt64: [UInt64]] = [:]
     var files: [UInt64: UInt64] = [:]
-    /// For each blob of references, the blob with each shard's result.
+    /// A blob of reused results may hold only references to other blobs. For each such blob, this maps a shard to the
+    /// blob that contains the shard's actual result.
     var bodies: [ContentDigest: [Int: ContentDigest]] = [:]
 
-    /// Orders claims, results and refreshes.
+    /// For each job with references, the blobs of its sources to which they point.
+    var references: [UInt64: Set<ContentDigest>] = [:]
+
+    /// A logical clock that orders the claims of roots, the production of results, and refreshes.
     private var clock: Int = 0
-    /// By key, also those that have been deleted.
+    /// All jobs by key, including deleted ones.
     private var jobs: [UInt64: Job] = [:]
     private var made: [UInt64: (work: Work, at: Int)] = [:]
     private var refreshes: [Work: [Int]] = [:]
-    /// After the last entry of the log: what each source had, and who needed it.
+    /// As of the last log entry: each job that still needs a source's results, and the record of that source.
     private var needs: [(consumer: UInt64, source: ScatterJob)] = []
 
     private mutating func tick() -> Int {
@@ -53,12 +61,13 @@ struct ChainLedger {
             input: values[shard])
     }
 
-    /// - Parameter job: what the leaf's program was set up for.
+    /// Records the result that a leaf has produced for a shard.
+    /// - Parameter job: the job record with which the leaf's program was set up.
     mutating func produced(_ value: UInt64, for shard: Int, of job: ScatterJob) {
         if let work = work(of: shard, in: job) { made[value] = (work, tick()) }
     }
 
-    /// A root has read the results of a source.
+    /// Checks the results of a source job that a root pod has read.
     func check(_ values: [UInt64], of source: JobSource) throws {
         guard let job = jobs[source.key], job.hasSucceeded, values == job.results.sorted(by: <).map(\.value) else {
             throw Violation("a root does not get the results of its source, gather \(source.id)")
@@ -69,7 +78,7 @@ struct ChainLedger {
 
     /// Notes a command that was executed for the first time.
     mutating func executed(
-        _ item: SavedState.Applied, values: [ContentDigest: [Int: UInt64]], figures: inout World.Figures
+        _ item: SavedState.Applied, values: [ContentDigest: [Int: UInt64]], statistics: inout World.Statistics
     )
         throws
     {
@@ -77,51 +86,55 @@ struct ChainLedger {
             return
         }
         switch (command.action, result) {
-        case (.create(let seed), .created): jobs[seed.key] = Job(seed: seed)
+        case (.create(let definition), .created): jobs[definition.key] = Job(definition: definition)
         case (.claim, .created):
-            for source in jobs[command.key]?.seed.chain.sources ?? [] {
+            for source in jobs[command.key]?.definition.chain.sources ?? [] {
                 guard jobs[source.key]?.hasSucceeded == true else {
                     throw Violation("gather \(command.id) starts before its source, gather \(source.id), has succeeded")
                 }
-                figures.chainedRoots += 1
+                statistics.chainedRoots += 1
             }
             let now: Int = tick()
             jobs[command.key]?.claimedAt = now
+        case (.feed(let feed), .done): statistics.borrowedBlobs += feed.borrowed.count
         case (.commit(let commit), .done):
-            refresh(command.key, upTo: commit.cacheKeys.endShard, figures: &figures)
+            refresh(command.key, upTo: commit.cacheKeys.endShard, statistics: &statistics)
             for batch in commit.batches {
                 for shard in batch.done.ranges.joined() {
                     let value: UInt64? = batch.blobs.first.flatMap { values[$0.digest]?[shard] }
                     if batch.reused > 0 { try checkHit(value, for: shard, of: command.key) }
                     jobs[command.key]?.results[shard] = value
                 }
-                figures.reusedShards += batch.reused
+                statistics.reusedShards += batch.reused
             }
         case (.finish(_, let end), .done): jobs[command.key]?.hasSucceeded = end.state == .succeeded
         case (.retry(let retry), .done):
-            guard let leaf = retry.leaf, leaf != jobs[command.key]?.seed.spec.leaf else { break }
-            jobs[command.key]?.seed.spec.leaf = leaf
+            guard let leaf = retry.leaf, leaf != jobs[command.key]?.definition.spec.leaf else { break }
+            jobs[command.key]?.definition.spec.leaf = leaf
             jobs[command.key]?.keyed = 0
         default: break
         }
     }
 
-    /// The job runs, or would have run, the shards below `end` that have no result yet.
-    private mutating func refresh(_ key: UInt64, upTo end: Int, figures: inout World.Figures) {
-        guard let job = jobs[key], job.seed.spec.refresh, end > job.keyed else { return }
+    /// Records that a job with `refresh` has invalidated the cached results of its shards below `end`. Shards that
+    /// already have a result in this job are skipped. The job runs the other shards again, or would have if it had not
+    /// ended.
+    private mutating func refresh(_ key: UInt64, upTo end: Int, statistics: inout World.Statistics) {
+        guard let job = jobs[key], job.definition.spec.refresh, end > job.keyed else { return }
         jobs[key]?.keyed = end
         for shard in job.keyed..<end where job.results[shard] == nil {
-            guard let work = work(of: shard, in: job.seed) else { continue }
+            guard let work = work(of: shard, in: job.definition) else { continue }
             let now: Int = tick()
             refreshes[work, default: []].append(now)
-            figures.refreshedShards += 1
+            statistics.refreshedShards += 1
         }
     }
 
-    /// A root that has started before a refresh may have looked the key up before it.
+    /// Checks that a cached result was produced from the same ``Work``, and that no refresh has invalidated it since.
+    /// Refreshes after the job's root started do not count, because the root may have read the cache before them.
     private func checkHit(_ value: UInt64?, for shard: Int, of key: UInt64) throws {
-        guard let job = jobs[key], let work = work(of: shard, in: job.seed) else { return }
-        let what: String = "gather \(job.seed.id) reuses a result for shard \(shard)"
+        guard let job = jobs[key], let work = work(of: shard, in: job.definition) else { return }
+        let what: String = "gather \(job.definition.id) reuses a result for shard \(shard)"
         guard let origin = value.flatMap({ made[$0] }), origin.work == work else {
             throw Violation("\(what) that was made from other data, in another way or for another credential")
         }
@@ -130,8 +143,9 @@ struct ChainLedger {
         }
     }
 
-    /// Checks the records after an entry of the log.
-    mutating func check(_ machine: ScatterJobMachine, figures: inout World.Figures) throws {
+    /// Checks the replicated job records after a log entry was applied: results that another job still needs must be
+    /// kept.
+    mutating func check(_ machine: ScatterJobMachine, statistics: inout World.Statistics) throws {
         for (consumer, before) in needs {
             guard let job = machine.job(withKey: consumer), mayYetRead(job, before.key) else { continue }
             guard let source = machine.job(withKey: before.key) else {
@@ -141,12 +155,15 @@ struct ChainLedger {
             guard keptOutput(of: source).isSuperset(of: keptOutput(of: before)) else {
                 throw Violation("results of gather \(before.id) are released, and gather \(job.id) needs them")
             }
-            if source.isDeleted, !before.isDeleted { figures.keptSources += 1 }
+            if source.isDeleted, !before.isDeleted { statistics.keptSources += 1 }
         }
         needs = []
         for job in machine.jobs {
-            if job.state.isTerminal, !job.awaitsSources { refresh(job.key, upTo: job.shardCount, figures: &figures) }
+            if job.state.isTerminal, !job.awaitsSources {
+                refresh(job.key, upTo: job.shardCount, statistics: &statistics)
+            }
             try checkReferences(of: job)
+            try checkBorrowed(by: job)
             for named in job.chain.sources where mayYetRead(job, named.key) {
                 if let source = machine.job(withKey: named.key) { needs.append((job.key, source)) }
             }
@@ -155,7 +172,7 @@ struct ChainLedger {
 
     private func mayYetRead(_ job: ScatterJob, _ source: UInt64) -> Bool {
         guard job.isSubmitted || !job.state.isTerminal else { return false }
-        return job.chain.input?.key == source && !job.inputEnded
+        return job.chain.inputSources.contains { $0.key == source } && !job.inputEnded
             || job.chain.files.contains { $0.key == source } && job.chain.archive.isEmpty
     }
 
@@ -163,7 +180,18 @@ struct ChainLedger {
         Set((job.results.flatMap(\.blobs) + job.referred).filter { !$0.isReleased }.map(\.digest))
     }
 
-    /// ``ScatterLedger`` checks that the blobs which a record keeps are on a node.
+    /// Checks that a job which no longer holds its sources has their blobs itself, for as long as a shard may run.
+    private func checkBorrowed(by job: ScatterJob) throws {
+        guard let needed = references[job.key], job.state != .succeeded, job.isSubmitted,
+            !job.chain.sources.contains(where: { mayYetRead(job, $0.key) })
+        else { return }
+        guard needed.allSatisfy({ job.borrowedBlob($0)?.isReleased == false }) else {
+            throw Violation("gather \(job.id) refers to data of a source, and does not keep it")
+        }
+    }
+
+    /// Checks that a job with reused results also keeps the blobs to which those results refer. ``ScatterLedger``
+    /// checks that the kept blobs exist on a node.
     private func checkReferences(of job: ScatterJob) throws {
         for blob in job.results.flatMap(\.blobs) where !blob.isReleased {
             guard let needed = bodies[blob.digest]?.values, !keptOutput(of: job).isSuperset(of: needed) else {
@@ -175,7 +203,8 @@ struct ChainLedger {
 }
 
 extension ClusterOracle {
-    /// A node gives this answer after a read, so the command is in no log.
+    /// Whether a job's creation was refused because one of its sources was deleted. A node gives this answer after a
+    /// read, without writing the command to the log.
     func isRefusedForDeletedSource(_ command: StateCommand, _ result: StateResult) -> Bool {
         guard case .scatter(let scatter) = command, case .create(let job) = scatter.action,
             case .scheduling(.notFound) = result

@@ -1,14 +1,17 @@
-// The rules for the runs of shards in a healthy cluster: each shard runs once, and no credential waits for long.
+// Checks two rules for scatter jobs in a simulation without faults: each shard runs only once, and no job owner (a
+// credential) waits long for one of its shards to start.
 import Model
 import ScatterJobs
 
 struct RunLedger {
-    /// This covers a turn of each other job in room that is too small for all, and the start of a root and a leaf.
+    /// The longest time that a credential may wait for one of its shards to start. On nodes that are too small for all
+    /// jobs, the jobs take turns. The limit allows for one turn of every other job, plus the start of a root pod and a
+    /// leaf pod.
     static let longestWait: TimeSpan = .seconds(5)
 
-    /// The shards that have reached a program, by the key of their job.
+    /// The shards that a leaf has started, by the key of their job.
     private var shards: [UInt64: Set<Int>] = [:]
-    /// Since when a credential has had shards to run, and none has started.
+    /// For each credential that has shards to run: since when it has waited without any of them starting.
     private var waitingSince: [String: MonotonicTime] = [:]
 
     mutating func started(_ shard: Int, of job: ScatterJob, isHealthy: Bool) throws {

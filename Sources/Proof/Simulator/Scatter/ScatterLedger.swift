@@ -1,5 +1,7 @@
-// The rules of scatter jobs. The ledger keeps its own account of each job, from the committed commands and from what roots
-// and readers do, and compares the replicated record with it.
+// Checks the rules of scatter jobs. A job's root pod claims the job (registers as its coordinator, under a new epoch
+// number), hands shards to leaf pods and commits their results. Readers fetch and acknowledge the results, after which
+// the cluster may release (delete) them. Each retry of a job begins a new run. The ledger keeps its own account of each
+// job, from the committed commands and from what roots and readers do, and compares the replicated record with it.
 import Model
 import NodeCore
 import ScatterJobs
@@ -14,25 +16,28 @@ struct ScatterLedger {
 
     private struct Job {
         var key: UInt64
-        /// The epoch of the last claim, and whether a retry has fenced that root.
+        /// `epoch` is the epoch of the last root that claimed the job. `hasRoot` says whether that root may still
+        /// commit. It is false before the first claim, and from a retry until the next claim.
         var epoch = 0
         var hasRoot = false
         /// The number of retries.
         var run: Int = 0
         /// The committed result of every shard that succeeded.
         var results: [Int: (epoch: Int, value: UInt64?)] = [:]
-        /// The shards whose results a reader has got, and those of them that an acknowledgement has followed.
+        /// The shards whose results a reader has got, and the subset that was read before the last acknowledgement.
         var read: Set<Int> = []
         var acknowledged: Set<Int> = []
-        /// The longest output of each run that a reader has got from the beginning.
+        /// For each run, the longest sequence of outputs that any reader has read from the beginning. Other readers
+        /// must get the same sequence.
         var outputs: [Int: [Output]] = [:]
-        /// A node has asked for the room of its results: for the job's own stream, or below feature level 3.
+        /// Whether a node has asked to reclaim the disk space of this job's results. From feature level 3 on, such a
+        /// request names the job; below that level it may affect any job.
         var wasAskedForRoom = false
-        /// As of the last entry of the log.
+        /// Whether the job's record showed released results after the last log entry.
         var hasReleasedResults = false
     }
 
-    /// The shard, and the run of its job, for which a leaf's program has given a value.
+    /// Where a result value came from: the job, the run and the shard for which a leaf produced it.
     private struct Origin: Equatable {
         var key: UInt64
         var run: Int
@@ -46,19 +51,20 @@ struct ScatterLedger {
 
     /// Notes a command that was executed for the first time.
     mutating func executed(
-        _ item: SavedState.Applied, level: Int, values: [ContentDigest: [Int: UInt64]], figures: inout World.Figures
+        _ item: SavedState.Applied, level: Int, values: [ContentDigest: [Int: UInt64]],
+        statistics: inout World.Statistics
     ) throws {
         guard case .scheduling(let result) = item.result else { return }
         if case .scheduling(.forgetGather(let id)) = item.command.command, result == .done { jobs[id] = nil }
         guard case .scatter(let command) = item.command.command else { return }
         let id = command.id
         switch (command.action, result) {
-        case (.create(let seed), .created): jobs[id] = Job(key: seed.key)
+        case (.create(let definition), .created): jobs[id] = Job(key: definition.key)
         case (.claim, .created(let epochs)):
             guard let job = jobs[id], let epoch = epochs.first.map({ Int($0) }), epoch > job.epoch else {
                 throw Violation("gather \(id): a root gets the epoch \(epochs), which is not new")
             }
-            if job.hasRoot { figures.replacedRoots += 1 }
+            if job.hasRoot { statistics.replacedRoots += 1 }
             jobs[id]?.epoch = epoch
             jobs[id]?.hasRoot = true
         case (.commit(let commit), .done):
@@ -70,10 +76,10 @@ struct ScatterLedger {
                         throw Violation("gather \(id): shard \(shard) has two results")
                     }
                     if batch.reused == 0 { try checkOrigin(of: value, for: shard, of: id) }
-                    figures.committedShards += 1
+                    statistics.committedShards += 1
                 }
             }
-        case (.commit(let commit), .refused): if !isNewest(commit.epoch, of: id) { figures.fencedCommits += 1 }
+        case (.commit(let commit), .refused): if !isNewest(commit.epoch, of: id) { statistics.fencedCommits += 1 }
         case (.finish(let epoch, _), .done): try checkIsNewest(epoch, of: id)
         case (.retry, .done):
             if level >= 3, jobs[id]?.hasReleasedResults == true {
@@ -81,12 +87,12 @@ struct ScatterLedger {
             }
             jobs[id]?.hasRoot = false
             jobs[id]?.run += 1
-            figures.retriedGathers += 1
+            statistics.retriedGathers += 1
         case (.reclaim(let request), .done):
             for (id, job) in jobs where level < 3 || request.streams.contains(job.key) {
                 jobs[id]?.wasAskedForRoom = true
             }
-            figures.reclaims += 1
+            statistics.reclaims += 1
         default: break
         }
     }
@@ -99,7 +105,8 @@ struct ScatterLedger {
         if !isNewest(epoch, of: id) { throw Violation("gather \(id): the deposed root of epoch \(epoch) commits") }
     }
 
-    /// A retry may have another command, so nothing that ran for a root which it has fenced may count.
+    /// Checks that a committed result was produced for this shard in the job's current run. A retry may change the
+    /// job's command, so results of an earlier run must not be committed.
     private func checkOrigin(of value: UInt64?, for shard: Int, of id: String) throws {
         guard let job = jobs[id] else { return }
         guard let origin = value.flatMap({ origins[$0] }), origin.key == job.key, origin.shard == shard else {
@@ -109,7 +116,7 @@ struct ScatterLedger {
         throw Violation("gather \(id): run \(job.run) commits what shard \(shard) gave in run \(origin.run)")
     }
 
-    /// Checks the records after an entry of the log.
+    /// Compares the replicated job records with this ledger, after a log entry was applied.
     mutating func check(_ machine: ScatterJobMachine, stores: [SimulatedContent]) throws {
         for (id, job) in jobs.sorted(by: { $0.key < $1.key }) {
             guard let record = machine[id] else { throw Violation("gather \(id) is gone, and nobody has deleted it") }
@@ -142,19 +149,22 @@ struct ScatterLedger {
 
     // MARK: - Leaves, roots and readers
 
-    /// - Parameter job: what the leaf's program was set up for.
+    /// Records the result that a leaf has produced for a shard.
+    /// - Parameter job: the job record with which the leaf's program was set up.
     mutating func produced(_ value: UInt64, for shard: Int, of job: ScatterJob) {
         origins[value] = Origin(key: job.key, run: job.run, shard: shard)
     }
 
-    /// A root starts or adopts an attempt. A deposed root cannot know what its successors have committed.
+    /// Checks that a root does not start or adopt an attempt of a shard that it or an earlier root has committed.
+    /// Commits of later roots do not count, because a deposed root cannot know them.
     func started(_ shard: Int, of id: String, epoch: Int) throws {
         guard let earlier = jobs[id]?.results[shard]?.epoch, earlier <= epoch else { return }
         throw Violation("gather \(id): root \(epoch) starts shard \(shard), which root \(earlier) has committed")
     }
 
-    /// A reader has come to a shard.
-    /// - Parameter place: the run, and the position in its output, if the reader has got all of that output so far.
+    /// Checks a shard's output that a reader has got, against the committed result and against earlier readers.
+    /// - Parameter place: the job's run, and the index of this output in that run's sequence. Nil if the reader has not
+    ///   read the sequence from its beginning, in which case the order is not checked.
     mutating func reached(_ output: Output, of id: String, at place: (run: Int, number: Int)?) throws {
         guard let job = jobs[id] else { return }
         if output.value != nil, job.results[output.shard]?.value != output.value {
@@ -173,13 +183,14 @@ struct ScatterLedger {
 
     mutating func read(_ shard: Int, of id: String) { jobs[id]?.read.insert(shard) }
 
-    /// A reader is about to send an acknowledgement.
+    /// Records that a reader is about to acknowledge the results read so far.
     mutating func acknowledge(_ id: String) {
         let read = jobs[id]?.read ?? []
         jobs[id]?.acknowledged = read
     }
 
-    /// A job has succeeded, and a last reader has taken what was still there.
+    /// Checks that every shard's result was read. Called when a job has succeeded and a last reader has fetched the
+    /// remaining results.
     func checkIsRead(_ id: String, shards: Int) throws {
         guard let shard = (0..<shards).first(where: { jobs[id]?.read.contains($0) != true }) else { return }
         throw Violation("gather \(id) has succeeded, and no reader has got the result of shard \(shard)")
@@ -192,12 +203,12 @@ extension ClusterOracle {
         guard world.settings.scatterJobs else { return }
         let scene = world.scatter
         for item in applied where !item.isReplay {
-            try scene.ledger.executed(item, level: replica.level, values: scene.values, figures: &world.figures)
+            try scene.ledger.executed(item, level: replica.level, values: scene.values, statistics: &world.statistics)
             if world.settings.chainsJobs {
-                try scene.chains.executed(item, values: scene.values, figures: &world.figures)
+                try scene.chains.executed(item, values: scene.values, statistics: &world.statistics)
             }
         }
-        if world.settings.chainsJobs { try scene.chains.check(replica.scatterJobs, figures: &world.figures) }
+        if world.settings.chainsJobs { try scene.chains.check(replica.scatterJobs, statistics: &world.statistics) }
         try scene.ledger.check(replica.scatterJobs, stores: scene.stores)
     }
 }

@@ -1,5 +1,7 @@
-// The content stores of nodes. Replaces `ContentDisk`, `ContentCopies` and `ContentKeeper` around the real ``ContentPlan``,
-// ``StorageShares`` and ``RoomPlan``. A file is synced when it is written, so it survives crashes and power cuts.
+// Simulates the nodes' content stores, which keep the input and results of scatter jobs as files (blobs), with two
+// copies each. Each node has a storage budget, which the jobs' owners (credentials) share. This replaces `ContentDisk`,
+// `ContentCopies` and `ContentController`, but uses the real ``ContentPlan``, ``StorageShares`` and ``RoomPlan``. A
+// file is synced when it is written, so it survives crashes and power cuts.
 import Model
 import NodeCore
 import Protocol
@@ -7,19 +9,21 @@ import ScatterJobs
 import Wire
 
 final class SimulatedContent {
-    /// A node's copies are replaced when it has been down for this long.
+    /// When a node has been down for this long, its blobs are copied to other nodes.
     static let grace = TimeSpan.milliseconds(700)
 
-    /// Every budget leaves this much to a credential that has nothing.
-    static let smallBytes: Int = 100
-    /// A write that has not been repeated for this long no longer waits for room.
+    /// An owner who has stored nothing must find room for input of the budget divided by this number. The two other
+    /// owners leave at least half of the reserve, 1/32 of the budget, and input may fill 60 % of half of that.
+    static let newcomerParts: Int = 128
+    /// A refused write counts as waiting for disk space for this long after its last attempt.
     static let refusalLifetime: TimeSpan = .milliseconds(500)
 
-    /// By the key of their job and their name.
+    /// The stored blobs, by the key of their job and then by file name.
     private(set) var files: [UInt64: [String: (size: Int, writtenAt: MonotonicTime)]] = [:]
-    /// The latest write of each job that found too few nodes with room, this one being full.
+    /// For each job, the latest write that failed because too few nodes had room, and for which this node was full.
     var refused: [UInt64: (write: RoomPlan.RefusedWrite, at: MonotonicTime)] = [:]
-    /// What the keeper remembers in this life of the process.
+    /// The in-memory state of the content controller. `life` identifies the process run to which it belongs; a restart
+    /// resets the state.
     var life = 0
     var known: Set<UInt64> = []
     var lastAlive: [NodeID: MonotonicTime] = [:]
@@ -52,38 +56,50 @@ extension World {
     func isWorking(_ i: Int) -> Bool { hosts[i].isUp && hosts[i].pausedUntil <= now }
     func canTalk(_ i: Int, _ j: Int) -> Bool { isWorking(i) && isWorking(j) && reaches(i, j) && reaches(j, i) }
 
-    /// Node `i`, and then in random order the nodes that it knows as alive and that answer, as far as their standings allow.
+    /// The nodes that may get a copy of a blob: node `i`, and then in random order the reachable nodes that it knows as
+    /// alive. Worker nodes are left out, and for a repair so are all nodes that keep no copies. The rest is sorted by
+    /// ``StoreRole``.
     private func contentPeers(of i: Int, isRepair: Bool) -> [Int] {
         guard isWorking(i), !hosts[i].isCopy, let view = hosts[i].core?.contentView else { return [] }
         let alive = Set(view.peers.filter(\.isAlive).map(\.id))
         let others: [Int] = hosts.indices.filter { alive.contains(hosts[$0].id) && !hosts[$0].isCopy && canTalk(i, $0) }
-        func standing(_ host: Int) -> ContentStanding { view.stores[hosts[host].id] ?? .store }
+        func role(_ host: Int) -> StoreRole { view.stores[hosts[host].id] ?? .store }
         let all: [Int] = [i] + others.shuffled(using: &generator)
-        return all.filter { isRepair ? standing($0).keepsCopies : standing($0) != .worker }.sorted {
-            standing($0) < standing($1)
+        return all.filter { isRepair ? role($0).keepsCopies : role($0) != .worker }.sorted {
+            role($0) < role($1)
         }
     }
 
-    /// The bytes that must leave a node before a write fits into its budget. Faults leave blobs behind that no job names, and
-    /// that stay until their job ends. So after faults the operator lifts the budget.
+    /// The number of bytes that a node must free before a write fits into its budget. In a simulation with faults, the
+    /// budget is lifted once the faults are over. Faults leave unreferenced blobs behind until their job ends, and
+    /// those could otherwise keep the job from finishing.
     private func shortage(of size: Int, as contentClass: ContentClass, for key: UInt64, at i: Int) throws -> Int {
         guard settings.isHealthy || !stragglersAreIn, let owner = scatter.ownerOfJob[key] else { return 0 }
         let own: Int = scatter.stores[i].bytes { scatter.ownerOfJob[$0] == owner }
         let all: Int = scatter.stores[i].bytes { _ in true }
         let shortages: [StorageShares.Shortage] = StorageShares(budget: settings.storageBudget, owner: owner)
             .shortages(of: size, percent: contentClass.percent, own: own, all: all)
-        let isLockedOut: Bool = own == 0 && size <= SimulatedContent.smallBytes
-        guard shortages.isEmpty ? all + size <= settings.storageBudget : !isLockedOut else {
-            throw Violation(
-                "node \(i) exceeds its budget, or leaves \(owner) no room: \(own) of \(all) bytes are its own")
+        guard !shortages.isEmpty || all + size <= settings.storageBudget else {
+            throw Violation("node \(i) exceeds its budget: it adds \(size) bytes to \(all)")
+        }
+        guard own > 0 || hasRoom(forNewcomer: owner, beside: all) else {
+            throw Violation("node \(i) leaves \(owner) no room: others use \(all) of \(settings.storageBudget) bytes")
         }
         return shortages.map(\.bytes).max() ?? 0
     }
 
-    /// Whether a write waits for room, which clients can make by reading their results.
+    /// Counts a simulated byte as a MiB, because the real limits are rounded down to multiples of 100 bytes.
+    private func hasRoom(forNewcomer owner: String, beside used: Int) -> Bool {
+        let budget: Int = settings.storageBudget << 20
+        return StorageShares(budget: budget, owner: owner).shortages(
+            of: budget / SimulatedContent.newcomerParts, percent: StorageShares.Percent.input, own: 0, all: used << 20
+        ).isEmpty
+    }
+
+    /// Whether any write waits for disk space. Clients can free space by reading and acknowledging their results.
     var isShortOfRoom: Bool { scatter.stores.contains { !$0.waitingWrites(now: now).isEmpty } }
 
-    /// Stores a new blob on two nodes through node `i`. Nil if there are too few.
+    /// Stores a new blob on two nodes through node `i`. Nil if too few nodes are reachable and have room.
     func store(_ values: [Int: UInt64], size: Int, as contentClass: ContentClass, of job: ScatterJob, through i: Int)
         throws -> Blob?
     {
@@ -97,7 +113,8 @@ extension World {
         return blob
     }
 
-    /// Makes a blob of another job a part of this one. Unlike a hard link, it takes room again. Nil if too few nodes have that.
+    /// Adds a blob of another job to this job. Unlike the real hard link, the simulated link takes disk space again.
+    /// Nil if too few nodes have that space.
     func link(_ blob: Blob, to job: ScatterJob, through i: Int) throws -> Blob? {
         try copy(blob, as: .next, of: job.key, from: i, count: 2, besides: []).map {
             Blob(digest: blob.digest, size: blob.size, holders: $0)
@@ -117,7 +134,7 @@ extension World {
             for (node, shortage) in peers where shortage > 0 {
                 let write: RoomPlan.RefusedWrite = .init(key: key, shortage: shortage, isNext: contentClass == .next)
                 scatter.stores[node].refused[key] = (write, now)
-                figures.refusedWrites += 1
+                statistics.refusedWrites += 1
             }
             return nil
         }
@@ -135,7 +152,8 @@ extension World {
         job.blobs.allSatisfy { blob in blob.isReleased || scatter.stores.count { $0.has(blob, of: job.key) } >= 2 }
     }
 
-    /// Empties a node's store, unless it has the last copy of something: then an earlier loss is not repaired yet.
+    /// Empties a node's store, as a fault. Does nothing if the store has the last copy of a blob, which happens while
+    /// an earlier loss is not repaired yet.
     func loseContent(of i: Int) {
         guard settings.scatterJobs else { return }
         let store = scatter.stores[i]
@@ -146,22 +164,26 @@ extension World {
         guard isRedundant, !store.files.isEmpty else { return }
         note(40, UInt64(i), text: "node \(i) loses its job data")
         store.wipe()
-        figures.lostStores += 1
+        statistics.lostStores += 1
     }
 
-    /// One turn of a node's keeper.
+    /// Runs one round of a node's content controller: removes, fetches and repairs blobs, and reclaims space.
     func keepContent(of i: Int) throws {
-        let (host, store) = (hosts[i], scatter.stores[i])
+        let host = hosts[i]
+        let store = scatter.stores[i]
         guard isWorking(i), !host.isCopy, !host.isFlushScheduled, let view = host.core?.contentView else { return }
         if store.life != host.life {
-            (store.life, store.known, store.lastAlive) = (host.life, [], [:])
+            store.life = host.life
+            store.known = []
+            store.lastAlive = [:]
             store.indexes = [:]
         }
         for peer in view.peers where peer.isAlive || store.lastAlive[peer.id] == nil { store.lastAlive[peer.id] = now }
         guard view.isCurrent else { return }
         view.jobs.checkInvariants()
         let living = view.peers.map(\.id).filter { now - (store.lastAlive[$0] ?? now) < SimulatedContent.grace }
-        // The agent waits ten minutes before it calls a file old, which is longer than all faults of a world.
+        // A real agent removes an unreferenced file only when it is old, which means ten minutes. That is longer than
+        // all faults of a simulation last, so here files count as old only after the faults are over.
         let stored = store.files.mapValues { files in
             files.mapValues {
                 ContentPlan.Stored(size: $0.size, isOld: stragglersAreIn && now - $0.writtenAt >= World.stragglers)
@@ -177,7 +199,7 @@ extension World {
                 try shortage(of: blob.size, as: .next, for: key, at: i) == 0
             else { continue }
             store.write(blob, of: key, now: now)
-            figures.restoredCopies += 1
+            statistics.restoredCopies += 1
         }
         for job in view.jobs.jobs {
             let moved = try plan.repairs.filter { $0.job == job.id }.compactMap { repair in
@@ -187,7 +209,7 @@ extension World {
                 )
                 .map { repair.repaired(adding: $0) }
             }
-            figures.movedCopies += moved.count
+            statistics.movedCopies += moved.count
             if !moved.isEmpty { tell(i, ScatterJobCommand(job.id, key: job.key, .relocate(moved))) }
         }
         var wish = ScatterJobCommand.Reclaim(node: host.id, bytes: 1 + Int(generator.next() % 500), owner: nil)
@@ -218,7 +240,8 @@ extension World {
         scatter.stores[i].remove(names, of: key)
     }
 
-    /// A keeper's command to its own node. It ignores the answer, and plans again.
+    /// Sends a command of the content controller to its own node. The controller ignores the answer, and plans again in
+    /// its next round.
     private func tell(_ i: Int, _ command: ScatterJobCommand) { tell(i, .scatter(command)) }
 
     func tell(_ i: Int, _ command: StateCommand) {

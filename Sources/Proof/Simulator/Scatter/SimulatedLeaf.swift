@@ -1,11 +1,13 @@
-// A leaf of a scatter job. Replaces `GatherLeaf` and the job's program around the real ``LeafMachine``. It runs wherever the leader
-// has placed a leaf pod, dies with its node, and may outlive its pod for a while.
+// A simulated leaf, the pod that runs shards of a scatter job and sends the results to the job's root pod. Replaces
+// `GatherLeaf` and the job's program around the real ``LeafMachine``. It runs wherever the leader has placed a leaf
+// pod, dies with its node, and may outlive its pod for a while.
 import Model
 import ScatterCore
 import ScatterJobs
 
 final class SimulatedLeaf {
-    /// The leaf stores results of these sizes itself. The simulated store then fails it, so they pass through the root.
+    /// A real leaf writes results of these sizes directly to the cluster's storage. In the simulation that write always
+    /// fails, so the leaf falls back to sending the result to the root.
     static let storedResultBytes: ClosedRange<Int> = 1_000...1_000_000
     static let rootSilence: TimeSpan = .milliseconds(2_500)
     static let largestStreamWindow: Int = 8
@@ -21,34 +23,37 @@ final class SimulatedLeaf {
     let place: PodPlace
     let pod: String
     let jobID: String
-    /// False for a leaf of an earlier release.
+    /// Whether the leaf runs the current release, rather than an earlier one.
     let isCurrent: Bool
     var machine: LeafMachine
-    /// What the program was set up for.
+    /// The job record with which the leaf's program was set up.
     var job: ScatterJob?
     var tasks: [LeafTaskID: Task] = [:]
-    /// The program works on the first of these.
+    /// The tasks that were passed to the program, which works on the first one.
     var running: [LeafTaskID] = []
     var window: Int = 1
-    /// Rises whenever the program begins or abandons a shard, so that the end of an earlier one is ignored.
+    /// A generation counter that rises whenever the program begins or abandons a shard. A scheduled end of a shard is
+    /// ignored if the counter has changed since.
     var work: Int = 0
 
     var root: (out: SimulatedPipe<GatherMessage>, in: SimulatedPipe<GatherMessage>)?
     var lastHeard: MonotonicTime = .zero
     var owesAnswerToRecall: Bool = false
     var slots: (out: SimulatedPipe<SlotRequest>, in: SimulatedPipe<SlotEvent>)?
-    /// The program's present work began while the leaf had a stream for slots.
+    /// Whether the program's current shard occupies a slot (one of the cores that the node grants to leaves). That is
+    /// so if the shard started while the leaf was connected to its node's slot service.
     var usesSlot: Bool = false
     /// The time for which the leaf has held a slot without work.
     var idleInSlot: TimeSpan = .zero
 
     var awaitsEndOfTurn: Bool = false
-    /// By the machine's clock.
+    /// When the state machine wants to be woken, by the host's clock.
     var wakeAt: MonotonicTime?
     var beatAt: MonotonicTime = .zero
     /// When the process is stopped, once its pod is gone.
     var stopsAt: MonotonicTime?
-    /// Its machine was paused, or its pod was taken by an order, so it may overlap with the next attempt of its shard.
+    /// Whether the leaf is exempt from the check that two leaves never run the same shard at once. It becomes exempt
+    /// when its host is paused or its pod is told to stop.
     var isExempt: Bool = false
     var isGone: Bool = false
 
@@ -68,7 +73,7 @@ extension World {
     /// A machine that is paused for longer counts as frozen.
     private static let shortPause: TimeSpan = .milliseconds(200)
 
-    /// Starts and ends the processes of leaf pods, and lets time pass for them.
+    /// Starts and ends the processes of leaf pods, and runs their timers.
     func runLeaves(in pods: [(place: PodPlace, name: String)]) throws {
         for (place, name) in pods where !scatter.startedPods.contains(place) {
             guard let job = hosts[place.host].core?.scatterJob(ofPod: name), name != ScatterPods.rootName(job.id)
@@ -98,12 +103,13 @@ extension World {
 
     private func tend(_ leaf: SimulatedLeaf, hasPod: Bool) throws {
         if !hasPod, leaf.stopsAt == nil {
-            // A real pod is reported as gone only when its processes are, and a job with `here` relies on that.
+            // A real pod is reported as gone only when its processes have ended, and a job in a shared directory
+            // (`here`) relies on that. So only leaves of other jobs may outlive their pods.
             leaf.stopsAt = now + (!isCalm && leaf.job?.spec.here == nil && chance(0.5) ? random(0..<2_000_000) : .zero)
         }
         if let time = leaf.stopsAt, time <= now { return try change(leaf) { machine, _ in machine.stop(code: 143) } }
         if !isCalm, chance(0.001) {
-            // The pod starts its container again.
+            // The leaf crashes, and its pod starts the container again.
             scatter.startedPods.remove(leaf.place)
             leaf.root?.out.loseUnwritten()
             return end(leaf, isNoticed: true)
@@ -123,7 +129,8 @@ extension World {
         }
     }
 
-    /// - Parameter isNoticed: the machine closes the streams of the process.
+    /// Ends the leaf's process.
+    /// - Parameter isNoticed: whether the host closes the streams of the process, so that the root notices the end.
     private func end(_ leaf: SimulatedLeaf, isNoticed: Bool) {
         note(45, UInt64(leaf.place.host), text: "\(leaf.pod) ends on \(leaf.place.host)")
         leaf.isGone = true
@@ -134,9 +141,9 @@ extension World {
         closeSlots(of: leaf)
     }
 
-    // MARK: - The machine
+    // MARK: - The state machine
 
-    /// Passes one input to the machine, as the only one of its turn.
+    /// Passes one input to the leaf's state machine, and then ends its turn of the event loop.
     func change(_ leaf: SimulatedLeaf, _ input: (inout LeafMachine, MonotonicTime) -> Void) throws {
         try pass(to: leaf, input)
         try endTurn(of: leaf)
@@ -208,7 +215,8 @@ extension World {
             leaf.tasks[id]?.isBodySent = false
         case .drop(let id, _):
             leaf.tasks[id] = nil
-            // A stream leaf's program cannot forget a request.
+            // Cancel the running shard only if the job starts a process for each shard. With `streamLeaf`, one
+            // long-running process answers all shards, and cannot abandon one.
             if leaf.running.first == id, leaf.job?.spec.streamLeaf == false {
                 finishWork(at: leaf, as: .cancelled, after: random(100..<40_000))
             }
@@ -217,7 +225,7 @@ extension World {
         case .wake(let time): leaf.wakeAt = time
         case .exit(let code):
             if code == LeafMachine.fencedCode {
-                figures.fencedLeaves += 1
+                statistics.fencedLeaves += 1
                 scatter.startedPods.remove(leaf.place)
             }
             if code == 0 { hosts[leaf.place.host].pods?.take(leaf.place.key, .ends) }
@@ -227,7 +235,8 @@ extension World {
         }
     }
 
-    /// A read is linearizable, and waits while the leaf's node knows no leader.
+    /// Reads the job's record for the leaf. The read is linearizable, so it waits while the leaf's node knows no
+    /// leader.
     private func readRecord(for leaf: SimulatedLeaf, then: @escaping (inout LeafMachine, ScatterJob?) -> Void) {
         onMachine(leaf.place.host, after: random(500..<30_000)) { world in
             guard world.isAlive(leaf) else { return }
@@ -241,16 +250,17 @@ extension World {
 
     // MARK: - The root
 
-    /// The leaf's node may still take a deposed root for the job's.
+    /// Connects the leaf to a root of its job. Sometimes picks a deposed root, because the leaf's node may not know the
+    /// new root yet.
     private func dialRoot(for leaf: SimulatedLeaf) throws {
         let here: Int = leaf.place.host
         let roots: [SimulatedRoot] = scatter.roots.filter {
-            $0.job.id == leaf.jobID && $0.dispatcher != nil && !$0.client.isDone && canTalk(here, $0.place.host)
+            $0.job.id == leaf.jobID && $0.machine != nil && !$0.client.isDone && canTalk(here, $0.place.host)
         }
         guard let root = isCalm || chance(0.7) ? roots.last : roots.first else { return }
         let out: SimulatedPipe<GatherMessage> = SimulatedPipe(from: here, to: root.place.host)
         let back: SimulatedPipe<GatherMessage> = SimulatedPipe(from: root.place.host, to: here)
-        // Two releases speak the protocol of the older one.
+        // If leaf and root run different releases, they speak the protocol of the older release.
         let isCurrent: Bool = leaf.isCurrent && root.isCurrent
         back.onMessage = { [weak leaf] world, message in
             guard let leaf else { return }
@@ -278,7 +288,9 @@ extension World {
         guard let task = leaf.tasks[id], let root = leaf.root else {
             throw Violation("\(leaf.pod) sends a result that it does not have, or has no root for")
         }
-        guard !task.isBodySent else { return leaf.machine.bodySent(id, task.outcome, AttemptFacts()) }
+        var facts = AttemptFacts()
+        facts.outputBytes = MemoryLayout<UInt64>.size
+        guard !task.isBodySent else { return leaf.machine.bodySent(id, task.outcome, facts) }
         leaf.tasks[id]?.isBodySent = true
         write(.output(task.attempt, withUnsafeBytes(of: task.value) { Array($0) }), to: root.out)
     }
@@ -311,13 +323,13 @@ extension World {
     private func beginWork(at leaf: SimulatedLeaf) {
         if lacksProgram(leaf.place.host) { return finishWork(at: leaf, as: .exited(127), after: random(100..<4_000)) }
         let usual: Range<Int64> = leaf.job?.spec.leaf == Submission.quickCommand ? 100..<4_000 : 0..<60_000
-        // Some shards outlast the grace period of a silent node.
+        // Make some shards run longer than the cluster waits for a node that has stopped answering.
         let isLong: Bool = leaf.job?.spec.here != nil && !isCalm && chance(settings.hasLongOutages ? 0.5 : 0.1)
         let span: TimeSpan =
             isLong
             ? random(3_000_000..<8_000_000)
             : random(chance(0.04) ? 100_000..<(chance(0.2) ? 1_200_000 : 400_000) : usual)
-        // Exit code 65 is final, and 1 is tried again.
+        // Exit code 65 fails the shard for good, while exit code 1 causes another attempt.
         finishWork(at: leaf, as: .exited(isCalm || chance(0.97) ? 0 : chance(0.4) ? 65 : 1), after: span)
     }
 

@@ -1,18 +1,21 @@
-// How a root gets results from the cache. Replaces `CacheLookup` and `ResultCache` around the real ``CacheIndex``. The root's node
-// answers from its own state, which may be behind, and loses its indexes with its process.
+// Simulates how a scatter job's root pod looks up results of earlier jobs in the cache. Replaces `CacheLookup` and
+// `ResultCache`, but uses the real ``CacheIndex``. The root's node answers from its own copy of the replicated state,
+// which may be behind. Its cache indexes are in memory, so a restart loses them.
 import Model
 import NodeCore
 import ScatterJobs
 
 extension World {
-    /// The most shards in one question, so that a job commits several lists of keys.
-    private static let questionShards: Int = 4
+    /// The maximum number of shards in one lookup. It is small, so that even a small job needs several lookups and
+    /// commits.
+    private static let requestShards: Int = 4
 
     private func digest(_ first: UInt64, _ second: UInt64) -> ContentDigest {
         ContentDigest(digits: String(repeating: hexadecimal(first) + hexadecimal(second), count: 2)) ?? .absent
     }
 
-    /// The next command of a root with shards that have not been looked up: reused results, and then the keys. Nil if it must wait.
+    /// The next command of a root that has shards to look up. The root first commits the reused results, and then the
+    /// shards' cache keys. Nil if the root must wait.
     func lookUp(for root: SimulatedRoot) throws -> ScatterJobCommand.Action? {
         let job: ScatterJob = root.job
         guard !job.awaitsSourceFiles, job.runnableCount < job.shardCount, let view = view(of: root),
@@ -21,7 +24,7 @@ extension World {
         else { return nil }
         let files: UInt64 = scatter.chains.files[job.key] ?? 0
         let isAnswered: Bool = root.lookedUp > job.runnableCount
-        let end: Int = isAnswered ? root.lookedUp : min(job.runnableCount + World.questionShards, job.shardCount)
+        let end: Int = isAnswered ? root.lookedUp : min(job.runnableCount + World.requestShards, job.shardCount)
         if !isAnswered {
             root.keys = (job.runnableCount..<end).filter { !job.isSettled($0) }.map {
                 ($0, CacheKey(digest(inputs[$0], files)))
@@ -30,7 +33,7 @@ extension World {
         let context: ContentDigest = digest(0, files)
         let peers: [ScatterJob] = view.jobs.cachePeers(of: known, context: context)
         let index: CacheIndex = try index(of: job.owner, reading: peers, at: root.place.host)
-        var commit: ScatterJobCommand.Commit = ScatterJobCommand.Commit()
+        var commit = ScatterJobCommand.Commit()
         commit.epoch = root.epoch
         if job.spec.refresh {
             commit.superseded = index.superseded(by: root.keys.map(\.key), among: peers)
@@ -65,7 +68,8 @@ extension World {
         return index
     }
 
-    /// Adds a batch of the results that can be read. Returns false if there is no room for it.
+    /// Adds to the commit a batch with the cached results that can be read. Returns false if there is no disk space for
+    /// the batch.
     private func reuse(
         _ places: [[CacheIndex.Place]], among peers: [ScatterJob], refers: Bool, for root: SimulatedRoot,
         in commit: inout ScatterJobCommand.Commit
@@ -89,7 +93,7 @@ extension World {
         let size: Int = SimulatedRoot.resultBytes * values.count
         guard let blob = try store(values, size: size, as: .next, of: root.job, through: host) else { return false }
         if refers { scatter.chains.bodies[blob.digest] = bodies }
-        var batch: ResultBatch = ResultBatch()
+        var batch = ResultBatch()
         batch.blobs = [blob]
         batch.done = ShardSet(values.keys.sorted())
         batch.reused = values.count
@@ -100,7 +104,8 @@ extension World {
         return true
     }
 
-    /// A stored result, and the blob that has its body. Nil if it cannot be read.
+    /// Reads a shard's stored result. Also returns the stored file (blob) that contains the result's bytes, which for a
+    /// reused result may have come from an earlier job. Nil if the result cannot be read.
     func result(of shard: Int, in batch: Int, of job: ScatterJob, through host: Int) -> (value: UInt64, body: Blob)? {
         let blob: Blob = job.results[batch].blobs[0]
         let name: ContentDigest = scatter.chains.bodies[blob.digest]?[shard] ?? blob.digest
@@ -110,7 +115,8 @@ extension World {
         return scatter.values[blob.digest]?[shard].map { ($0, body) }
     }
 
-    /// What the root's node knows, once that includes the root's claim.
+    /// The jobs and stores as the root's node sees them. Nil until that node has applied the command with which this
+    /// root took over the job.
     func view(of root: SimulatedRoot) -> ContentView? {
         guard isWorking(root.place.host), let view = hosts[root.place.host].core?.contentView else { return nil }
         return view.jobs.job(withKey: root.job.key)?.epoch == root.epoch ? view : nil

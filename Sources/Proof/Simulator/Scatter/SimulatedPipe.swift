@@ -5,7 +5,7 @@ import Model
 final class SimulatedPipe<Message> {
     let from: Int
     let to: Int
-    /// Gets each message, and nil at the end of the stream. The receiver closes its end by removing it.
+    /// Gets each message, and nil at the end of the stream. The receiver closes its end by setting this handler to nil.
     var onMessage: ((World, Message?) throws -> Void)?
     /// Called when the messages that arrived together have been passed on.
     var onTurnEnd: ((World) throws -> Void)?
@@ -16,14 +16,14 @@ final class SimulatedPipe<Message> {
         self.to = to
     }
 
-    /// The sender has died before it wrote these messages out.
+    /// Drops the messages in transit, as if the sender had died before it wrote them out.
     func loseUnwritten() { underWay = [] }
 }
 
 extension World {
     private static let pollPause: TimeSpan = .milliseconds(20)
 
-    /// - Parameter message: nil ends the stream.
+    /// - Parameter message: the message to send; nil ends the stream.
     func write<Message>(_ message: Message?, to pipe: SimulatedPipe<Message>) {
         guard pipe.onMessage != nil else { return }
         pipe.underWay.append(message)
@@ -45,7 +45,7 @@ extension World {
         }
     }
 
-    /// Does something on a machine after a while, and later if the machine is paused then.
+    /// Runs an action on a machine after a delay. If the machine is paused at that time, the action is postponed.
     func onMachine(_ i: Int, after delay: TimeSpan, _ action: @escaping (World) throws -> Void) {
         schedule(
             after: delay,

@@ -1,53 +1,113 @@
-// The root of a scatter job. Replaces `GatherRoot` and `ResultWriter`. It runs where the leader has placed the root pod and
-// talks to that node only. Its process may outlive the pod, and it hardly watches the job, so a deposed root keeps committing
-// until it is refused.
+// A simulated root, the pod that coordinates a scatter job. It claims the job, which gives it a new epoch number and
+// deposes any earlier root. It then hands the shards to leaf pods and commits their results. Replaces `GatherRoot`,
+// `Dispatcher` and `ResultWriter` around the real ``RootMachine``. It runs where the leader has placed the root pod and
+// talks to that node only. Its process may outlive the pod, and it rarely reads the job's record, so a deposed root
+// keeps committing until it is refused.
 import Model
 import Protocol
 import ScatterCore
 import ScatterJobs
 
 final class SimulatedRoot {
-    /// The most results in one blob, and the room that each takes there.
+    /// The maximum number of results in one blob (a stored file), and the bytes that each result takes there.
     static let batchResults: Int = 8
     static let resultBytes: Int = 24
     static let statusInterval: TimeSpan = .milliseconds(500)
+    /// The timeouts for silent leaves are shorter than those of a real root, so that they expire within a simulation.
+    static let leafSilence: TimeSpan = .milliseconds(1_200)
+    static let silentGrace: TimeSpan = .seconds(3)
+
+    final class Link {
+        let id: LeafID
+        let incoming: SimulatedPipe<GatherMessage>
+        let outgoing: SimulatedPipe<GatherMessage>
+        /// The start count of the agent on the root's node when this link was opened. The stream passes through that
+        /// agent, and breaks when it restarts.
+        let life: Int
+        var lastHeard: MonotonicTime
+        /// Whether a step of a transfer is under way.
+        var isTransferring: Bool = false
+
+        init(
+            _ id: LeafID, incoming: SimulatedPipe<GatherMessage>, outgoing: SimulatedPipe<GatherMessage>, life: Int,
+            now: MonotonicTime
+        ) {
+            self.id = id
+            self.incoming = incoming
+            self.outgoing = outgoing
+            self.life = life
+            lastHeard = now
+        }
+    }
+
+    /// A result that is not committed yet. The value is nil for a shard that failed.
+    struct Result {
+        var value: UInt64?
+        var holder: (leaf: LeafID, attempt: AttemptID)?
+    }
 
     let place: PodPlace
     let client: SimulatedClient
-    /// False for a root of an earlier release.
+    /// Whether the root runs the current release, rather than an earlier one.
     let isCurrent: Bool
     var job: ScatterJob
-    /// Zero before the claim.
+    /// The epoch that the root got by claiming the job. Zero before the claim.
     var epoch = 0
-    var dispatcher: SimulatedDispatcher?
+    /// Nil until the root has claimed the job and read its record.
+    var machine: RootMachine?
+    var ledger: RootLedger
+    var links: [Link] = []
+    /// The links on which the transfer of a shard has begun since the root last began to end a turn.
+    var assignedLinks: Set<LeafID> = []
+    /// The attempts that this root has assigned or adopted.
+    var begunAttempts: Set<AttemptID> = []
+    /// The values that leaves have sent as the results of attempts.
+    var bodies: [AttemptID: UInt64] = [:]
+    /// The uncommitted results, by shard.
+    var results: [Int: Result] = [:]
+    var hasAllResults: Bool = false
+    var awaitsEndOfTurn: Bool = false
+    /// When the state machine wants to be woken, and when its next heartbeat is due, by the host's clock.
+    var wakeAt: MonotonicTime?
+    var beatAt: MonotonicTime = .zero
     var followAt = MonotonicTime.zero
     /// When the cluster last confirmed the epoch, by the machine's clock.
     var confirmedAt: MonotonicTime = .zero
-    /// The commit that is sent until it is answered, and the number of batches before it.
+    /// `commit` is the pending commit, which is resent until it is answered. `position` is the number of result batches
+    /// that the job has before that commit.
     var commit: ScatterJobCommand.Commit?
     var position = 0
-    /// A command with data of the sources or the cache, which is sent until it is answered. The next one needs a newer ``job``.
+    /// `step` is a pending command that adds data to the job, either from the result cache or from the earlier jobs
+    /// that it reads. It is resent until it is answered. `isBehind` is then set, because ``job`` is outdated and must
+    /// be read again before the next such command.
     var step: ScatterJobCommand.Action?
     var isBehind: Bool = false
-    /// The keys that come next, and the end of the shards whose results the cache has been asked for.
+    /// `keys` are the cache keys to commit next. `lookedUp` is the end of the range of shards that have been looked up
+    /// in the cache.
     var keys: [(shard: Int, key: CacheKey)] = []
     var lookedUp: Int = 0
-    /// The shards that are settled in the record.
+    /// The shards whose outcome is committed in the job's record.
     var committed: ShardSet = ShardSet()
     var told: (status: RootStatus, at: MonotonicTime) = (RootStatus(), .zero)
     /// When the process ends, once its pod is gone.
     var diesAt: MonotonicTime?
-    /// The job has ended, or has a newer root.
+    /// Whether the job has ended, or has a newer root.
     var isOver = false
 
     init(_ job: ScatterJob, at place: PodPlace, client: SimulatedClient, isCurrent: Bool) {
-        (self.job, self.place, self.client) = (job, place, client)
+        self.job = job
+        self.place = place
+        self.client = client
         self.isCurrent = isCurrent
+        ledger = RootLedger(job: job.id)
     }
+
+    func link(_ id: LeafID) -> Link? { links.first { $0.id == id } }
 }
 
 extension World {
-    func time(at root: SimulatedRoot) -> MonotonicTime { hosts[root.place.host].localTime(now) }
+    /// The host's clock, set ahead so that a lease can have expired early in a simulation.
+    func time(at root: SimulatedRoot) -> MonotonicTime { hosts[root.place.host].localTime(now) + RootMachine.lease }
 
     func runRoots(in pods: [(place: PodPlace, name: String)]) throws {
         for (place, name) in pods {
@@ -70,11 +130,11 @@ extension World {
             if root.isOver || isKilled || !host.isPowered || root.diesAt.map({ $0 <= now }) ?? false {
                 if hasPod { host.pods?.take(root.place.key, root.isOver ? .ends : .gone) }
                 note(43, UInt64(root.client.index), text: "root \(root.epoch) of \(root.job.id) ends")
-                for link in root.dispatcher?.links ?? [] { close(link, of: root) }
+                for link in root.links { close(link, of: root) }
                 kill(root.client)
                 continue
             }
-            try dispatch(root)
+            try runTimers(of: root)
             if root.client.active == 0 { try speak(root) }
         }
         scatter.roots.removeAll { $0.client.isDone }
@@ -92,15 +152,16 @@ extension World {
         guard !root.isBehind, root.job.epoch == root.epoch else { return refresh(root) }
         if root.step == nil, root.commit == nil { root.step = try takeFromSources(for: root) ?? lookUp(for: root) }
         if let step = root.step { return send(step, of: root) }
-        guard let dispatcher = root.dispatcher else { return refresh(root) }
-        // New input must not wait until no result is left to commit.
+        guard root.machine != nil else { return refresh(root) }
+        // Read the job's record periodically while input still arrives, so that new input does not wait until all
+        // results are committed.
         if now >= root.followAt, !root.job.inputEnded { return refresh(root) }
-        if root.commit == nil { root.commit = try nextCommit(of: root, dispatcher) }
+        if root.commit == nil { root.commit = try nextCommit(of: root) }
         if let commit = root.commit {
-            send(commit, of: root, dispatcher)
-        } else if dispatcher.machine.state.isTerminal, dispatcher.results.isEmpty {
-            for link in dispatcher.links { write(.stop, to: link.outgoing) }
-            ask(root.client, about: root.job, .finish(epoch: root.epoch, JobEnd(dispatcher.machine.state))) {
+            send(commit, of: root)
+        } else if root.hasAllResults, root.results.isEmpty, let end = root.machine?.end(of: root.job) {
+            try change(root) { machine, _ in machine.dismissLeaves() }
+            ask(root.client, about: root.job, .finish(epoch: root.epoch, end)) {
                 if $0 != nil { root.isOver = true }
             }
         } else if now >= root.followAt {
@@ -120,50 +181,55 @@ extension World {
         }
     }
 
-    /// Stores the results with the lowest shards. Nil if there is nothing to tell the cluster.
-    private func nextCommit(of root: SimulatedRoot, _ dispatcher: SimulatedDispatcher) throws
-        -> ScatterJobCommand.Commit?
-    {
-        var commit: ScatterJobCommand.Commit = ScatterJobCommand.Commit()
+    /// Stores the uncommitted results with the lowest shard numbers, and returns the commit for them. Nil if there are
+    /// neither results nor a new status to commit.
+    private func nextCommit(of root: SimulatedRoot) throws -> ScatterJobCommand.Commit? {
+        var commit = ScatterJobCommand.Commit()
         commit.epoch = root.epoch
         commit.position = root.position
-        let shards: [Int] = Array(dispatcher.results.keys.sorted().prefix(SimulatedRoot.batchResults))
+        let shards: [Int] = Array(root.results.keys.sorted().prefix(SimulatedRoot.batchResults))
         var values: [Int: UInt64] = [:]
-        for shard in shards { values[shard] = dispatcher.results[shard]?.value }
+        for shard in shards { values[shard] = root.results[shard]?.value }
         let size: Int = ResultBlob.prefixBytes + SimulatedRoot.resultBytes * values.count
         if let lowest = shards.first, case let isNext = lowest <= root.committed.firstMissing,
             let blob = try store(
                 values, size: size, as: isNext ? .next : .result, of: root.job, through: root.place.host)
         {
-            var batch: ResultBatch = ResultBatch()
+            var batch = ResultBatch()
             batch.blobs = [blob]
             batch.done = ShardSet(shards.filter { values[$0] != nil })
             batch.failed = ShardSet(shards.filter { values[$0] == nil })
             commit.batches = [batch]
         }
         guard !commit.batches.isEmpty || now - root.told.at >= SimulatedRoot.statusInterval else { return nil }
-        commit.status = dispatcher.status(now: time(at: root))
+        commit.status = root.machine?.status(blocker: nil, now: time(at: root)) ?? RootStatus()
         defer { root.told = (commit.status, now) }
         return commit.batches.isEmpty && commit.status == root.told.status ? nil : commit
     }
 
-    private func send(_ commit: ScatterJobCommand.Commit, of root: SimulatedRoot, _ dispatcher: SimulatedDispatcher) {
+    private func send(_ commit: ScatterJobCommand.Commit, of root: SimulatedRoot) {
         ask(root.client, about: root.job, .commit(commit)) { [weak self, sentAt = time(at: root)] result in
             guard let self, let result else { return }
             guard result.error == nil else { return root.isOver = true }
             root.commit = nil
             root.position += commit.batches.count
-            root.confirmedAt = sentAt
+            confirm(root, askedAt: sentAt)
             for shards in commit.batches.flatMap({ [$0.done, $0.failed] }) {
                 root.committed.formUnion(shards)
                 for shard in shards.ranges.joined() {
-                    guard let holder = dispatcher.results.removeValue(forKey: shard)?.holder,
-                        let link = dispatcher.link(holder.leaf)
-                    else { continue }
-                    write(.release([holder.attempt]), to: link.outgoing)
+                    guard let holder = root.results.removeValue(forKey: shard)?.holder else { continue }
+                    try change(root) { machine, _ in machine.release([holder.attempt], at: holder.leaf) }
                 }
             }
         }
+    }
+
+    /// Now and then an answer counts as having taken a whole lease. Real outages are rarely that long while a root still
+    /// has both leaves and shards.
+    private func confirm(_ root: SimulatedRoot, askedAt: MonotonicTime) {
+        let isLate: Bool = !settings.isHealthy && chance(0.05)
+        root.confirmedAt = isLate ? askedAt - RootMachine.lease : askedAt
+        if isLate { root.followAt = min(root.followAt, now + .milliseconds(100)) }
     }
 
     private func refresh(_ root: SimulatedRoot) {
@@ -173,11 +239,11 @@ extension World {
             root.job = job
             guard root.epoch > 0 else { return }
             guard job.epoch == root.epoch, !job.state.isTerminal else { return root.isOver = true }
-            root.confirmedAt = sentAt
+            confirm(root, askedAt: sentAt)
             root.isBehind = false
             guard !job.awaitsSourceFiles else { return }
-            if let dispatcher = root.dispatcher { return dispatcher.machine.follow(job, now: time(at: root)) }
-            root.dispatcher = SimulatedDispatcher(claiming: job, now: time(at: root))
+            guard root.machine == nil else { return try change(root) { $0.follow(job, now: $1) } }
+            try startMachine(of: root)
             root.position = job.results.count
             for shards in [job.done, job.failed, job.timedOut] { root.committed.formUnion(shards) }
         }

@@ -1,13 +1,16 @@
-// The slots of one node. Replaces `SlotBroker` around the real ``SlotShares``, which gets its limits from the node's own
-// ``LeafAllotment``. It keeps a separate account of who waits and who holds, and checks the rules of slots against that.
+// The slots of one simulated node: the cores that it grants to leaf pods, which need a slot to run a shard. Slots are
+// shared fairly among the jobs' owners (credentials). This replaces `SlotBroker`, but uses the real ``SlotShares``,
+// which gets its limits from the node's own ``LeafAllotment``. It also keeps its own account of which leaves wait for a
+// slot and which hold one, and checks the grants against that account.
 import Model
 import ScatterCore
 import ScatterJobs
 
 final class SimulatedSlots {
-    /// A leaf may keep a slot without work for its time slice, and notices the end of that at its next heartbeat.
+    /// The longest time that a leaf may hold a slot without work: it may keep the slot for its time slice, and notices
+    /// the end of the slice at its next heartbeat.
     static let longestIdleHold: TimeSpan = .milliseconds(600)
-    /// How many grants may go to others while a credential without a slot waits for one.
+    /// How many grants may go to other credentials while a credential without a slot waits for one.
     static let overtakingLimit: Int = 3
     static let updateInterval: TimeSpan = .milliseconds(500)
 
@@ -26,7 +29,7 @@ final class SimulatedSlots {
     var seats: [UInt64: Seat] = [:]
     var nextSeat: UInt64 = 1
     var updateAt: MonotonicTime = .zero
-    /// By credential.
+    /// For each waiting credential, the number of grants in a row that went to other credentials.
     var overtaken: [String: Int] = [:]
 
     init(life: Int) { self.life = life }
@@ -35,7 +38,7 @@ final class SimulatedSlots {
 extension World {
     private func slots(of i: Int) -> SimulatedSlots {
         if let slots = scatter.slots[i], slots.life == hosts[i].life { return slots }
-        let slots: SimulatedSlots = SimulatedSlots(life: hosts[i].life)
+        let slots = SimulatedSlots(life: hosts[i].life)
         slots.shares.slots = settings.cores
         scatter.slots[i] = slots
         return slots
@@ -67,7 +70,7 @@ extension World {
         write(nil, to: slots.out)
     }
 
-    /// The stream breaks, as when the agent is replaced.
+    /// Breaks the leaf's stream to its node's slot service, as when the agent is replaced.
     func loseSlots(of leaf: SimulatedLeaf) throws {
         closeSlots(of: leaf)
         dialSlots(for: leaf, after: .seconds(1))
@@ -107,7 +110,7 @@ extension World {
             node.seats[id] = nil
         }
         try grantSlots(of: i)
-        if request == .want, node.seats[id]?.state == .waiting { figures.slotWaits += 1 }
+        if request == .want, node.seats[id]?.state == .waiting { statistics.slotWaits += 1 }
     }
 
     private func grantSlots(of i: Int) throws {
@@ -116,7 +119,7 @@ extension World {
         for id in node.shares.dismiss(now: time) {
             guard let seat = node.seats.removeValue(forKey: id) else { continue }
             note(47, UInt64(i), id, text: "node \(i) dismisses \(seat.leaf.pod)")
-            figures.dismissedLeaves += 1
+            statistics.dismissedLeaves += 1
             write(.dismissed, to: seat.pipe)
         }
         while let id = node.shares.grant(now: time) {
@@ -135,7 +138,7 @@ extension World {
         }
     }
 
-    /// Lets time pass for a node's slots.
+    /// Advances the time of a node's slots: checks for slots that are held without work, and updates the limits.
     func keepSlots(of i: Int, elapsed: TimeSpan) throws {
         guard isWorking(i), case let node = slots(of: i), !node.seats.isEmpty else { return }
         for (_, seat) in node.seats.sorted(by: { $0.key < $1.key })
@@ -152,7 +155,8 @@ extension World {
 
     // MARK: - Rules
 
-    /// The programs that work on a node fit into its slots, unless one works alone.
+    /// Checks that the shards that run on a node fit into its slots. A shard that runs alone may need more slots than
+    /// the node has.
     func checkSlots(afterStartAt leaf: SimulatedLeaf) throws {
         leaf.idleInSlot = .zero
         guard leaf.slots != nil, leaf.job?.spec.sharesSlots == true else { return }
@@ -165,7 +169,9 @@ extension World {
         throw Violation("\(leaf.pod) shares a slot: shards of \(weights) slots run on \(settings.cores) cores")
     }
 
-    /// A shard that needs several slots may wait for as long as a slow one runs, so only the others count.
+    /// Checks that a waiting credential does not see too many grants in a row go to other credentials. Only waiting
+    /// shards that need one slot count. A shard that needs several slots may legitimately wait longer, until a slow
+    /// shard has ended.
     private func checkTurn(of served: String, at i: Int) throws {
         let node: SimulatedSlots = slots(of: i)
         for owner in ScatterScene.owners {

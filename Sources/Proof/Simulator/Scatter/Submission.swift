@@ -1,38 +1,42 @@
-// The program of submitters: each creates one scatter job after another, feeds it, reads and acknowledges its results,
-// retries it until it succeeds or has lost results to its own stream, and deletes it. Now and then it cancels the job or deletes its root pod.
+// The simulated clients that submit scatter jobs, one after another. A client creates a job, feeds it its input, reads
+// and acknowledges its results, and deletes it. It retries a failed job until the job succeeds or the cluster refuses
+// the retry. A refusal is legitimate only if the cluster has dropped results to make room for that job's own data. Now
+// and then a client cancels the job or deletes its root pod.
 import Model
 import ScatterCore
 import ScatterJobs
 import Scheduling
 
 final class Submission {
-    /// The shards of this command take a few milliseconds, so leaves hold many ahead.
+    /// The shards of this command take a few milliseconds, so leaves fetch many shards in advance.
     static let quickCommand: String = "quick"
 
     enum Stage { case creating, feeding, reading, deleting }
 
-    /// Stands for one `gather attach` or `gather result`. A retry comes from elsewhere, so a reader may outlive its run.
+    /// Simulates one command that reads a job's results: `gather attach` or `gather result`. `run` is the job's retry
+    /// count when the reader started. The job may be retried while the reader is still reading.
     struct Reader {
         var cursor: ResultCursor
         let run: Int
         let isFromStart: Bool
         var count = 0
-        /// The shards whose successful result it has come to.
+        /// The shards whose successful result the reader has got.
         var done: Set<Int> = []
         var acknowledged: Int
     }
 
-    /// The follower's copy of the record.
+    /// The submitter's copy of the job's record, which it updates by polling.
     var job: ScatterJob
     let shards: Int
-    /// Nobody reads the result until the faults are over.
+    /// If set, the submitter does not read the results until the faults are over.
     let isDetached: Bool
     var stage = Stage.creating
-    /// The part of the input that is sent until it is answered, and what came before it.
+    /// `feed` is the part of the input that is sent again until it is answered. `fed` counts the input that was sent
+    /// before it.
     var feed: ScatterJobCommand.Feed?
     var fed = (segments: 0, bytes: 0)
     var reader: Reader?
-    /// The whole result was acknowledged, which ``job`` does not show yet.
+    /// True after the client has acknowledged the whole result, until ``job`` has been read again and shows that.
     var isStale = false
 
     init(id: String, owner: String, using generator: inout SeededGenerator) {
@@ -51,22 +55,23 @@ final class Submission {
         job.key = generator.next() | 1
         var containers = [ContainerSpec(name: "main", image: "localhost/host")]
         job.rootPod = PodSpec(name: "root", containers: containers, restartPolicy: .never)
-        // Leaves that reserve much of a node's memory must take turns in it.
+        // Some leaves reserve most of a node's memory, so that jobs must take turns on the nodes.
         if generator.chance(0.5) { containers[0].resources.memoryBytes = ScatterScene.memoryBytes / 4 * 3 }
         job.leafPod = PodSpec(name: "leaf", containers: containers, restartPolicy: .onFailure)
     }
 
-    /// For a job that is neither followed nor read as a reader does.
-    init(_ seed: ScatterJob, shards: Int) {
+    /// Creates a submission for a job whose record is not polled and whose results no ``Reader`` reads.
+    init(_ definition: ScatterJob, shards: Int) {
         let containers: [ContainerSpec] = [ContainerSpec(name: "main", image: "localhost/host")]
         self.shards = shards
         isDetached = true
-        job = seed
+        job = definition
         job.rootPod = PodSpec(name: "root", containers: containers, restartPolicy: .never)
         job.leafPod = PodSpec(name: "leaf", containers: containers, restartPolicy: .onFailure)
     }
 
-    /// Gives the job the option `here`. Only an operator can do that without an account.
+    /// Gives the job the option `here`, with which it runs in a directory that all nodes share. The job's owner becomes
+    /// the operator, because any other owner would need a user account to run as.
     func shareDirectory() {
         job.owner = ""
         job.spec.here = "/shared"
@@ -83,7 +88,8 @@ extension World {
             let id = "j\(client.index)-\(nextOperation)"
             let owner: String = ScatterScene.owners[client.index % ScatterScene.owners.count]
             let submission: Submission = Submission(id: id, owner: owner, using: &client.generator)
-            // The rule against starving knows only the two credentials.
+            // Jobs with `here` belong to the operator. Simulations without faults get no such jobs, because their
+            // starvation check covers only the two credentials in `owners`.
             let mayShare: Bool = !settings.isHealthy && hosts.allSatisfy { $0.level >= 4 }
             if mayShare, settings.hasLongOutages || client.generator.chance(0.25) { submission.shareDirectory() }
             scatter.submissions[client.index] = submission
@@ -97,17 +103,21 @@ extension World {
         let job = submission.job
         switch submission.stage {
         case .creating:
-            // Below feature level 2 there is no result. A job that exists is our own, from an attempt without an answer.
+            // Without a result, the command is sent again; that also happens while the cluster's feature level is below
+            // 2. Any result counts as success: if the job exists already, an earlier unanswered attempt of this client
+            // created it.
             ask(client, about: job, .create(job)) { if $0 != nil { submission.stage = .feeding } }
         case .feeding:
-            // The job's own results may hold the room that its input needs.
+            // Sometimes read results before feeding more, because the job's own results may occupy the disk space that
+            // its input needs.
             let readsFirst: Bool = settings.isHealthy && isShortOfRoom && client.generator.chance(0.5)
             if readsFirst { try attend(submission, of: client) } else { try feed(submission, of: client) }
         case .reading: try attend(submission, of: client)
         case .deleting:
             ask(client, .scheduling(.forgetGather(id: job.id))) { [scatter, settings] ending in
                 guard case .result(.scheduling(let result)) = ending else { return }
-                // A retry without an answer may have arrived after all.
+                // A conflict means that the job is running again. That can happen if an earlier retry got no answer but
+                // was applied after all.
                 if result.error?.code == .conflict, settings.chainsJobs { return submission.stage = .reading }
                 if result.error?.code == .conflict { throw Violation("gather \(job.id) has ended, and runs again") }
                 scatter.submissions[client.index] = nil
@@ -134,9 +144,11 @@ extension World {
     private func feed(_ submission: Submission, of client: SimulatedClient) throws {
         if submission.feed == nil {
             var feed = ScatterJobCommand.Feed()
-            (feed.position, feed.opens, feed.isLast) = (submission.fed.segments, true, true)
+            feed.position = submission.fed.segments
+            feed.opens = true
+            feed.isLast = true
             if submission.job.spec.sharder.fixedCount == nil, submission.job.chain.input == nil {
-                // Segments end in the middle of shards.
+                // Choose random sizes, so that segments end in the middle of shards.
                 let rest = submission.shards * ScatterScene.shardBytes - submission.fed.bytes
                 let size = min(rest, 1 + Int(client.generator.next() % 150))
                 guard let host = contentHost(of: client),
@@ -177,7 +189,7 @@ extension World {
                 submission.stage = .deleting
             }
         }
-        // After the faults, results stay unread until their copies are repaired and the job's pods are gone.
+        // After the faults, leave the results unread until all their replicas are restored and the job's pods are gone.
         let isTidy =
             job.state == .succeeded && oracle.replica.scatterJobs[job.id].map(hasAllCopies) ?? false
             && !oracle.replica.pods.contains { $0.owner == .gather(job.id) }
@@ -186,11 +198,13 @@ extension World {
         if reads, try read(submission, of: client) { return }
         follow(client, job) { copy in
             guard let copy else { throw Violation("gather \(job.id) was created, and is not found") }
-            (submission.job, submission.isStale) = (copy, false)
+            submission.job = copy
+            submission.isStale = false
         }
     }
 
-    /// Takes some results. Returns true if the client has something else to do next than to follow the job.
+    /// Reads some results. Returns true if the client has acknowledged results or will delete the job, so that it
+    /// should not poll the job's record now.
     private func read(_ submission: Submission, of client: SimulatedClient) throws -> Bool {
         let job = submission.job
         guard let host = contentHost(of: client) else { return false }
@@ -217,7 +231,7 @@ extension World {
                 throw Violation("gather \(job.id): a reader gets \(reader.done.count) of \(submission.shards) results")
             }
             try scatter.ledger.checkIsRead(job.id, shards: submission.shards)
-            // A collected job may stay for a while.
+            // A job whose results are all acknowledged is not always deleted at once.
             if job.isCollected, isPeaceful || client.generator.chance(0.5) { submission.stage = .deleting }
         }
         let position = reader.cursor.position
@@ -237,7 +251,8 @@ extension World {
     ) throws -> Bool {
         let blob = job.results[batch].blobs[0]
         let isThere = canFetch(blob, of: job.key, through: host)
-        // A follower's copy does not show later releases, so a real reader fetches the whole record again.
+        // The result may be missing because the cluster has released (deleted) it after the submitter last read the
+        // job's record. A real reader would read the record again, so check the simulator's own current copy.
         guard isThere || oracle.replica.scatterJobs[job.id]?.results[batch].blobs[0].isReleased == true else {
             return false
         }

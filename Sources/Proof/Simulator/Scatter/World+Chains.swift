@@ -1,5 +1,7 @@
-// The program of submitters in a world with chains. Each keeps several small jobs with the cache, over the same few inputs or over the
-// results of other jobs. It refreshes, cancels, retries, acknowledges and deletes them at any time.
+// The simulated clients that submit chained scatter jobs, which read the results of other jobs (their sources). Each
+// client keeps several small jobs that use the result cache. The jobs read either the same few inputs, so that cache
+// hits occur, or the results of other jobs. The client refreshes, cancels, retries, acknowledges and deletes these jobs
+// at any time.
 import Model
 import ScatterJobs
 import Scheduling
@@ -31,6 +33,13 @@ extension World {
         }
         let input: Submission? = source(0.3)
         let files: Submission? = source(0.15)
+        let hasReferences: Bool = oracle.replica.level >= JobChain.referenceLevel
+        let after: Submission? = hasReferences ? source(0.1) : nil
+        var each: [Submission] = []
+        if let input, hasReferences, client.generator.chance(0.5) {
+            // Join the job whose shards the first source continues, if it is still there.
+            each = [input] + created.filter { input.job.chain.isEach && input.job.chain.input?.key == $0.job.key }
+        }
         let values: [UInt64] = World.inputValues.shuffled(using: &client.generator).dropLast(
             Int.random(in: 0...3, using: &client.generator))
         let id: String = "j\(client.index)-\(nextOperation)"
@@ -40,22 +49,30 @@ extension World {
         spec.cache = client.generator.chance(0.9)
         spec.refresh = spec.cache && hasLevel && client.generator.chance(0.2)
         spec.environment = client.generator.chance(0.15) ? ["MODE": "other"] : [:]
-        spec.fromJob = input?.job.id
+        spec.fromJob = each.isEmpty ? input?.job.id : nil
+        spec.eachJobs = each.map(\.job.id)
+        spec.shardsAreFiles = !each.isEmpty
+        if !each.isEmpty { spec.sharder = .arguments }
+        spec.afterJobs = after.map { [$0.job.id] } ?? []
         spec.fileFrom = files.map { [$0.job.id] } ?? []
-        var job: ScatterJob = ScatterJob(id: id, spec: spec)
+        var job = ScatterJob(id: id, spec: spec)
         job.key = client.generator.next() | 1
         job.owner = ScatterScene.owners[client.index % ScatterScene.owners.count]
         job.chain.input = input.map { JobSource(id: $0.job.id, key: $0.job.key) }
         job.chain.files = files.map { [JobSource(id: $0.job.id, key: $0.job.key)] } ?? []
+        job.chain.isEach = !each.isEmpty
+        job.chain.joined = each.dropFirst().map { JobSource(id: $0.job.id, key: $0.job.key) }
+        job.chain.after = after.map { [JobSource(id: $0.job.id, key: $0.job.key)] } ?? []
         scatter.ownerOfJob[job.key] = job.owner
         if input == nil { scatter.chains.inputs[job.key] = values }
         return Submission(job, shards: input?.shards ?? values.count)
     }
 
-    /// After the faults, a job is retried until it succeeds or that is refused, and deleted once it has all its copies.
+    /// Cancels, acknowledges, retries or deletes a job at random. After the faults, a job is retried until it succeeds
+    /// or the retry is refused, and is deleted once all its stored data is fully replicated.
     private func disturb(_ submission: Submission, of client: SimulatedClient, isCrowded: Bool) {
         guard let job = oracle.replica.scatterJobs[submission.job.id] else { return submission.stage = .deleting }
-        // What happens to a source while another job needs it is the most interesting.
+        // Disturb a source more often while another job needs it, because that case is the most likely to reveal bugs.
         let isNeeded: Bool = !oracle.replica.scatterJobs.dependents(of: job).isEmpty
         switch job.state {
         case .running:
@@ -77,7 +94,7 @@ extension World {
         default:
             guard isPeaceful || client.generator.chance(0.5) else { return }
             guard isPeaceful || client.generator.chance(0.7) else { return submission.stage = .deleting }
-            var retry: ScatterJobCommand.Retry = ScatterJobCommand.Retry()
+            var retry = ScatterJobCommand.Retry()
             retry.run = job.run
             if client.generator.chance(0.2) { retry.leaf = World.leafCommands.first { $0 != job.spec.leaf } }
             ask(client, about: job, .retry(retry)) { if $0?.error != nil { submission.stage = .deleting } }

@@ -1,4 +1,6 @@
-// An operator who cordons and empties one node at a time, a worker node, and a node that lacks the jobs' program.
+// Simulates planned changes during scatter jobs. An operator cordons one node at a time and empties it, which moves its
+// stored job data (blobs) to other nodes. The cluster also has a worker node, which never votes or keeps copies, and a
+// node on which the jobs' program is not installed.
 import Model
 import NodeCore
 import Protocol
@@ -28,15 +30,16 @@ extension World {
             return
         }
         guard !isPeaceful, let host = hosts.randomElement(using: &generator) else { return }
-        // A drain interrupts shards, which must not happen in a healthy world.
+        // A drain interrupts shards, which must not happen in a simulation without faults.
         let orders: [SchedulingCommand] =
             [.cordon(host.id, true), .mark(host.id, .emptying, true)] + (settings.isHealthy ? [] : [.drain(host.id)])
         if let order = orders.randomElement(using: &generator) { tell(leader, .scheduling(order)) }
     }
 
-    /// The leader would let this node go.
+    /// Checks a node that the leader reports as emptied and ready for removal: it must not hold the only copy of any
+    /// blob.
     private func checkEmptied(_ host: SimulatedHost, _ core: NodeCore) throws {
-        figures.emptiedNodes += 1
+        statistics.emptiedNodes += 1
         for job in core.scatterJobs.jobs {
             let others: [SimulatedContent] = hosts.indices.filter { $0 != host.index }.map { scatter.stores[$0] }
             guard

@@ -1,26 +1,28 @@
-// Scatter jobs in a world. Submitters, roots, leaves, slots and content stores are simulated programs around the real state
-// machines. This file has what they share: their clock, and how they follow a job's record.
+// Scatter jobs in a simulation. Submitting clients, roots, leaves, each node's slots (the cores that it grants to
+// leaves) and each node's content store (its files of job data, called blobs) are simulated programs that drive the
+// real state machines. This file has what they share: their state, their timers, and how they read a job's record.
 import Model
 import NodeCore
 import ScatterJobs
 import Scheduling
 import Wire
 
-/// The scatter jobs of a world, outside the nodes.
+/// The state of a simulation's scatter jobs that lives outside the nodes.
 final class ScatterScene {
     /// Every shard of a job with input has this many bytes.
     static let shardBytes = 10
 
-    /// The credentials that submit jobs. The first has two submitters.
+    /// The credentials that submit jobs. The three submitting clients use them in turn, so the first credential has
+    /// two.
     static let owners: [String] = ["credential a", "credential b"]
-    /// What each node has for pods.
+    /// The memory that each node has for pods.
     static let memoryBytes: UInt64 = 4 << 30
 
     var ledger = ScatterLedger()
     var runs: RunLedger = RunLedger()
     /// Each submitter's present job, by the index of the client.
     var submissions: [Int: Submission] = [:]
-    /// In a world with chains, all jobs that each submitter keeps.
+    /// In a simulation of chained jobs (jobs that read other jobs' results), all jobs that each submitter keeps.
     var pipelines: [Int: [Submission]] = [:]
     var chains: ChainLedger = ChainLedger()
     /// What each blob of cache keys holds.
@@ -29,9 +31,9 @@ final class ScatterScene {
     var leaves: [SimulatedLeaf] = []
     /// The pods whose process has been started.
     var startedPods: Set<PodPlace> = []
-    /// When time last passed for roots, leaves and slots.
+    /// When the timers of roots, leaves and slots last ran.
     var sweptAt: MonotonicTime = .zero
-    /// By the index of the host.
+    /// The content store of each host, by the host's index.
     var stores: [SimulatedContent] = []
     var slots: [Int: SimulatedSlots] = [:]
     /// The owner of each job, by its key.
@@ -39,7 +41,8 @@ final class ScatterScene {
     /// What each blob holds: the random value of every shard that succeeded.
     var values: [ContentDigest: [Int: UInt64]] = [:]
     var nextSession: UInt64 = 1
-    /// What waits for a linearizable read, by the id of the read. The ids are apart from those of pods and queues.
+    /// The call-backs that wait for a linearizable read, by the id of the read. The ids do not overlap with those of
+    /// the reads for pods and queues.
     var reads: [UInt64: (Bool) throws -> Void] = [:]
     var nextRead: UInt64 = 1 << 60
 
@@ -48,7 +51,7 @@ final class ScatterScene {
     }
 }
 
-/// A pod in one life of its node's process.
+/// Identifies a pod on one host. `life` is the start count of that host's agent, so a restart gives a different place.
 struct PodPlace: Hashable {
     var host: Int
     var life: Int
@@ -56,7 +59,7 @@ struct PodPlace: Hashable {
 }
 
 extension World {
-    /// Roots, leaves, shards and stores do not fail at present.
+    /// Whether faults of roots, leaves, shards and stores are currently switched off.
     var isCalm: Bool { isPeaceful || settings.isHealthy }
 
     func planScatterJobs() {
@@ -66,7 +69,8 @@ extension World {
         for i in hosts.indices { every(100_000..<400_000) { try $0.keepContent(of: i) } }
         if settings.hasPlannedChanges { every(200_000..<800_000) { try $0.changePlans() } }
         every(500_000..<2_500_000) { world in
-            // A voter that dies for good takes one copy of its blobs along, so the other must be safe.
+            // Do not wipe a store in simulations in which voters die for good. Such a death already destroys one of a
+            // blob's two copies, so the other copy must stay.
             guard !world.isCalm, world.settings.losses == 0 else { return }
             world.loseContent(of: Int(world.generator.next() % UInt64(world.hosts.count)))
         }
@@ -108,7 +112,8 @@ extension World {
         }
     }
 
-    /// Reads what a follower's copy of a job lacks. `then` gets nil if the job is gone, and is not called without an answer.
+    /// Updates a client's copy of a job's record from the cluster. `then` gets nil if the job is gone, and is not
+    /// called without an answer.
     func follow(_ client: SimulatedClient, _ job: ScatterJob, then: @escaping (ScatterJob?) throws -> Void) {
         query(client, "scatter/\(job.id)/\(job.input.count)/\(job.results.count)") { ending in
             if case .refused(let error) = ending, error.code == .notFound { return try then(nil) }
@@ -122,7 +127,8 @@ extension World {
         }
     }
 
-    /// Reads a job's document as a pod does, through its node. `then` is called once, with nil if there is no answer.
+    /// Reads a job's JSON description as a pod does, through its node. `then` is called once, with nil if there is no
+    /// answer.
     func readDocument(of id: String, through i: Int, then: @escaping (World, JSONValue?) throws -> Void) {
         let read: UInt64 = scatter.nextRead
         scatter.nextRead += 1

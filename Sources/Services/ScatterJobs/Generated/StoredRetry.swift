@@ -2,6 +2,7 @@
 // The stored form of what a retry changes.
 // swift-format-ignore-file
 import Model
+import Wire
 
 /// Nil leaves a setting as it is, and zero removes a limit.
 public struct RetryChanges: TaggedRecord, Sendable {

@@ -2,6 +2,7 @@
 // The stored form of a job's specification.
 // swift-format-ignore-file
 import Model
+import Wire
 
 extension ScatterGatherSpec {
     public mutating func fields(_ field: inout FieldCoder) {
@@ -46,6 +47,8 @@ extension ScatterGatherSpec {
         field(131, &fromJob)
         field(132, &fromFiles)
         field(133, &fileFrom)
+        field(134, &eachJobs)
+        field(135, &afterJobs)
     }
 
     /// The specification as the cluster keeps it.

@@ -32,6 +32,7 @@ extension ScatterOptions {
         try arguments.read("cache", into: &self.cache)
         try arguments.read("refresh", into: &self.refresh)
         try arguments.read("fileFrom", into: &self.fileFrom)
+        try arguments.read("after", into: &self.after)
         try arguments.read("header", into: &self.header)
         try arguments.read("recordStart", into: &self.recordStart)
         try arguments.read("recordLines", into: &self.recordLines)

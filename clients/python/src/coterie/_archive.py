@@ -46,7 +46,7 @@ class Content:
 Source = Path | Content | Link
 #: The source of each path in the leaves' working directory.
 Tree = dict[str, Source]
-#: Changes when a file does.
+#: A file's size, modification time and inode, which tell whether it has changed.
 Stamp = tuple[int, int, int]
 
 
@@ -58,7 +58,7 @@ def stamp(path: StrPath) -> Stamp | None:
 
 
 def project_tree(workdir: StrPath | None, files: Iterable[StrPath], base: Path = Path()) -> Tree:
-    """Relative `files` are in `base`."""
+    """Lists what `workdir` and `files` ship. Relative paths in `files` start at `base`."""
     if isinstance(files, str | os.PathLike):
         raise TypeError("files must be a list of paths")
     root = None if workdir is None else Path(workdir).resolve(strict=True)
@@ -81,7 +81,7 @@ def project_tree(workdir: StrPath | None, files: Iterable[StrPath], base: Path =
 
 
 def _links(contents: Tree, root: Path, place: Path) -> list[tuple[Path, str]]:
-    """The links of a folder that lead to something on this machine, each with the place of its target."""
+    """Lists the links of a folder whose targets exist here, each with the path that its target has in a leaf."""
     paths = [root / name for name, item in contents.items() if isinstance(item, Link)]
     return [(path, (place / path.resolve().relative_to(root)).as_posix()) for path in paths if path.exists() and path.resolve() != root]
 
@@ -93,7 +93,7 @@ def _check_links(links: list[tuple[Path, str]], tree: Tree) -> None:
 
 
 def folder_contents(root: Path) -> Tree:
-    """All that a folder holds, by relative path."""
+    """Lists a folder's contents by relative path, without applying ignore rules."""
     contents: Tree = dict(_walk(root, root, None))
     _check_links(_links(contents, root, Path()), contents)
     return contents
@@ -119,7 +119,7 @@ def _rules_in(directory: Path) -> _Rules:
 
 
 def _outer_rules(root: Path) -> _Rules:
-    """The rules of the repository around `root`, unless they ignore it: the user has asked for it."""
+    """The ignore rules of the repository around `root`. None apply if they ignore `root` itself, which the user has asked to ship."""
     rules: _Rules = []
     for directory in [] if (root / ".git").exists() else root.parents:
         rules = _rules_in(directory) + rules
@@ -147,11 +147,12 @@ def is_key(path: Path) -> bool:
     with path.open("rb") as file:
         start = file.read(256).strip()
     is_checksum = "sha256" in path.name.lower()
-    return start.startswith((b"CTKR\x01", b"coterie-credential-v1:")) or not is_checksum and bool(re.fullmatch(rb"[0-9a-fA-F]{64}", start))
+    prefixes = b"CTKR\x01", b"coterie-credential-v1:", b"coterie-join-v1.", b"coterie-login-v1."
+    return start.startswith(prefixes) or not is_checksum and bool(re.fullmatch(rb"[0-9a-fA-F]{64}", start))
 
 
 def _selection_in(directory: Path, outer: set[Path] | _Rules | None) -> set[Path] | _Rules | None:
-    """A submodule or nested repository has only its own rules."""
+    """The `selection` for walking a subdirectory. A submodule or nested repository has only its own rules."""
     if outer is None or not os.path.exists(directory / ".git"):
         return outer
     listed = listed_paths(directory)

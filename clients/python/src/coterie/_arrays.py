@@ -12,7 +12,7 @@ _REMEDY = (
     "workers get a read-only copy of a memory map or shared array, because their writes would not reach the client: "
     "return the values instead, or pass numpy.array(…) of it as a copy that calls may change"
 )
-#: In a worker: the errors about read-only arrays may be due to `_protect`.
+#: Whether `_protect` has made an array read-only in this worker. Errors about read-only arrays then get `_REMEDY`.
 _has_protected = False
 
 
@@ -30,8 +30,8 @@ def _owners(obj: Any) -> Iterator[object]:
 def is_shared_by_fork(array: Any) -> bool:
     *_, owner = _owners(array)
     if isinstance(owner, mmap.mmap):
-        return "ACCESS_COPY" not in repr(owner)  # No attribute tells.
-    # A `multiprocessing.RawArray` has this.
+        return "ACCESS_COPY" not in repr(owner)  # No attribute has the access mode.
+    # A `multiprocessing.RawArray` keeps its shared memory in `_wrapper`.
     return type(getattr(owner, "_wrapper", None)).__module__ == "multiprocessing.heap"
 
 
@@ -53,7 +53,7 @@ def reduce_protected(array: Any) -> tuple[Any, ...]:
 
 
 def reduce_writable(array: Any) -> Any:
-    """Protocol 5 keeps a view read-only, unlike the protocol of a process pool."""
+    """Makes the copy of a read-only array writable, as in a process pool. Pickle's protocol 5 would keep it read-only."""
     return array.__reduce__() if type(array) is sys.modules["numpy"].ndarray and not array.flags.writeable else NotImplemented
 
 

@@ -18,7 +18,7 @@ def _mark(change: Change) -> bytes | None:
 
 
 class Arrivals:
-    """Each change is checked once, around the first call that has its module."""
+    """A context for each call. It checks a change once, around the first call at whose end the module is imported."""
 
     def __init__(self, changes: Sequence[Change], has_initializer: bool) -> None:
         self._has_initializer = has_initializer
@@ -36,7 +36,7 @@ class Arrivals:
         for module in list(self._imported()) if self._pending else ():
             for change in self._pending.pop(module):
                 after = _mark(change)
-                # What calls change themselves is a cache or a counter, and what the initializer has set is meant.
+                # No warning is due if the call has changed the value, as with a cache or counter, or if the initializer has set it.
                 is_kept_up = self._before.get(change, after) != after or self._has_initializer and after not in (change.at_import, None)
                 if after != change.now and not is_kept_up:
                     self._lost.append(change.name)

@@ -20,14 +20,14 @@ import cloudpickle
 #: A module and the name of its attribute.
 Place = tuple[str, str]
 CONTAINERS = (dict, defaultdict, OrderedDict, Counter, list, deque, set)
-#: The attributes of these describe a process, or are the script's own objects.
+#: Modules that are not searched, because their attributes describe a process, or are the script's own objects.
 _IGNORED = {"__main__", "builtins", "sys", "os", "posix", "nt", "coterie", "cloudpickle", "IPython", "ipykernel"}
 _PICKLED_BY_NAME = (type, FunctionType, BuiltinFunctionType, MethodType, ModuleType, enum.Enum, logging.Logger, type(functools.cache(int)))
 _PICKLE_METHODS = {"__reduce__", "__reduce_ex__", "__getstate__", "__setstate__", "__getnewargs__", "__getnewargs_ex__", "__new__"}
 
 
 def _per_class(test: Callable[[type], bool]) -> Callable[[type], bool]:
-    """A cache that keeps no class alive, and does not need it to be hashable."""
+    """Caches a test of classes. Unlike `functools.cache`, it keeps no class alive, and does not need it to be hashable."""
     known: dict[int, tuple[bool, object]] = {}
 
     def cached(kind: type) -> bool:
@@ -60,7 +60,7 @@ def _is_marker_class(kind: type) -> bool:
 
 @_per_class
 def _is_token_class(kind: type) -> bool:
-    """Such as the token types of Pygments, which are equal by their items and have attributes."""
+    """Whether the class is a tuple with attributes, which a copy would lose or duplicate, like the token types of Pygments."""
     return issubclass(kind, tuple) and kind.__dictoffset__ != 0 and not hasattr(kind, "_fields")
 
 
@@ -73,13 +73,13 @@ def _matters(kind: type) -> bool:
 
 
 def is_marker(obj: object) -> bool:
-    """An object that has nothing but its identity, such as `dataclasses.MISSING`."""
+    """Whether the object is a sentinel that has nothing but its identity, such as `dataclasses.MISSING`."""
     kind: type = type(obj)
     return kind is object or _is_token_class(kind) or _is_marker_class(kind) and not vars(obj)
 
 
 def attributes(module: str) -> dict[str, object]:
-    """Those that matter. None do if another process cannot import the module."""
+    """The module's attributes for which a copy would behave differently. Empty if another process cannot import the module."""
     names = getattr(sys.modules.get(module), "__dict__", {})
     top = module.partition(".")[0]
     if getattr(names.get("__spec__"), "name", None) != module or top in _IGNORED or top in cloudpickle.list_registry_pickle_by_value():
@@ -90,12 +90,12 @@ def attributes(module: str) -> dict[str, object]:
 class _Index:
     def __init__(self) -> None:
         self._places: dict[int, Place] = {}
-        #: The specification of each module that has been read, which a reload replaces.
+        #: The `__spec__` of each module that has been read. Another object there shows that the module was reloaded.
         self._specs: dict[str, object] = {}
         self._module_count = 0
 
     def _read(self, modules: Iterable[str]) -> None:
-        """The first place counts. A module precedes those that import from it in `sys.modules`."""
+        """Records the first place at which each object is found. In `sys.modules`, a module precedes those that import from it."""
         for module in modules:
             for name, value in attributes(module).items():
                 if not self._known(value):
@@ -119,7 +119,7 @@ class _Index:
 
 index = _Index()
 _unimportable: set[str] = set()
-#: The missing files that have failed imports which calls can do without. They need no warning.
+#: Missing files that made an import fail. Calls can do without those imports, so the files need no warning.
 dispensable: set[str] = set()
 
 
@@ -129,7 +129,7 @@ def note_failed_import(error: BaseException) -> None:
 
 
 def import_module(name: str) -> ModuleType | None:
-    """None if that fails, as when the module reads a file that only the client has. A copy of its attribute is then the only one."""
+    """Returns None if the import fails, as when the module reads a file that only the client has. Callers then use a copy."""
     if name not in _unimportable:
         try:
             return importlib.import_module(name)

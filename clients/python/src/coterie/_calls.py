@@ -12,8 +12,9 @@ import pickle
 import sys
 import time
 import traceback
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from importlib.machinery import PathFinder
+from types import FunctionType
 from typing import Any
 
 from . import _arrays, _definitions, _inherited, _main_module, _spawn
@@ -21,13 +22,14 @@ from ._arrivals import Arrivals
 from ._attributes import note_failed_import
 from ._imports import Imports, Originals
 from ._looks import Looks
-from ._pickling import SHARE_NOTHING, DurablePickler, ResultPickler, dumps, load_parts
-from ._protocol import INITIALIZER, POD_FILES, SETTINGS, Batch, Kind, News, Outcome, Raised, Received, Setting, Start, encode
+from ._pickling import PLAIN_START, SHARE_NOTHING, DurablePickler, ResultPickler, dumps, load_parts
+from ._protocol import INITIALIZER, POD_FILES, SETTINGS, Batch, Deferred, Kind, News, Outcome, Raised, Received, Setting, Start, encode
 from ._value_cache import ValueCache, ValueMissing
 
-#: What the node's interpreter has imported by itself is not the user's concern.
+#: The modules that the node's interpreter has imported by itself. Their versions need no warning.
 _AT_START = set(sys.modules)
-_MANAGERS = "multiprocessing.managers"
+#: Tells the worker's parent process that another call begins, so that `call_timeout` starts again. The worker sets it.
+restart_timeout: Callable[[], None] | None = None
 
 
 def _rebuild(kind: type[BaseException], args: tuple[object, ...], attributes: dict[str, object]) -> BaseException:
@@ -37,18 +39,9 @@ def _rebuild(kind: type[BaseException], args: tuple[object, ...], attributes: di
     return error
 
 
-class _WithoutConstructor:
-    """Pickles an exception whose constructor does not take its own `args`, which is all that pickle would give it."""
-
-    def __init__(self, error: BaseException) -> None:
-        self.error = error
-
-    def __reduce__(self) -> tuple[object, ...]:
-        return _rebuild, (type(self.error), self.error.args, vars(self.error))
-
-
 def _pickle_exception(error: BaseException) -> bytes | None:
-    for form in (error, _WithoutConstructor(error)):
+    # The second form is for a constructor that does not take the exception's own `args`, which is all that pickle would give it.
+    for form in (error, Deferred(_rebuild, type(error), error.args, vars(error))):
         try:
             data = dumps(form)
             if str(pickle.loads(data)) == str(error) or form is not error:
@@ -61,12 +54,16 @@ def _pickle_exception(error: BaseException) -> bytes | None:
 def _describe(error: BaseException) -> bytes:
     _arrays.add_remedy(error)
     frames = error.__traceback__
+    modules = {frame.f_globals.get("__name__") for frame, _ in traceback.walk_tb(frames)}
+    if isinstance(error, FileNotFoundError) and "multiprocessing.shared_memory" in modules:
+        error.strerror = f"workers cannot open the client's SharedMemory ({SHARE_NOTHING}, and pass the data as an argument)"
+        error.args = error.errno, error.strerror
     while frames and frames.tb_frame.f_code.co_filename == __file__:
         frames = frames.tb_next
     text = "".join(traceback.format_exception(type(error), error, frames))
     if isinstance(error, OSError) and error.errno == errno.EXDEV and os.path.ismount(POD_FILES):
         text += "(the shipped files are in an overlay, where folders and files in /tmp cannot be renamed: pass copy_files=True)"
-    if isinstance(error, OSError) and any(frame.f_globals.get("__name__") == _MANAGERS for frame, _ in traceback.walk_tb(frames)):
+    if isinstance(error, OSError) and "multiprocessing.managers" in modules:
         text += f"(workers cannot reach a multiprocessing.Manager of the client: {SHARE_NOTHING})"
     return encode(
         Raised(
@@ -78,14 +75,30 @@ def _describe(error: BaseException) -> bytes:
     )
 
 
+def _is_global(function: object) -> bool:
+    return type(function) is FunctionType and function.__globals__.get(function.__qualname__) is function
+
+
 def _run(parts: list[Any]) -> object:
-    """Each call gets its own copy of the callable, which it may change."""
+    """Runs a call. `parts` are its callable and its arguments with their keywords."""
     callable_, (args, kwargs) = parts
     _definitions.shared.before_run()
     try:
         return callable_(*args, **kwargs)
     finally:
         _definitions.shared.after_run()
+
+
+def run_chunk(mapper: Callable[[Any], list[Any]], task: tuple[Callable[..., object], Sequence[object]]) -> list[Any]:
+    """Like `mapper(task)` for the `mapstar` or `starmapstar` of a `Pool`, with a timeout for each item."""
+
+    def items() -> Iterator[object]:
+        for item in task[1]:
+            if restart_timeout:
+                restart_timeout()
+            yield item
+
+    return mapper((task[0], items()))
 
 
 def _apply(setting: Setting) -> None:
@@ -110,9 +123,9 @@ def _apply(setting: Setting) -> None:
 
 def _initialize(path: str) -> None:
     with open(path, "rb") as file:
-        definitions, function, arguments = pickle.load(file)
+        definitions, call = pickle.load(file)
     with _definitions.initializing(definitions):
-        _run(load_parts(function + arguments, 2))
+        _run(load_parts(call, 2))
 
 
 class CallRunner:
@@ -120,8 +133,10 @@ class CallRunner:
         """Runs the initializer. If that fails, every call fails with its exception."""
         self._imports, self._pickler = imports, DurablePickler if start.is_durable else ResultPickler
         self._values = ValueCache()
-        #: The last ones, as they arrived and put together.
+        #: The definitions of the last call: as they arrived, and with their large values filled in.
         self._definitions: tuple[Received, bytes] = b"", b""
+        #: The pickles of the batch's previous callable, and that callable, if it is a global function.
+        self._last_global: tuple[tuple[Received, Received], object] | None = None
         self._module_count = 0
         self._loop: int | None = None
         self._reported: set[str] = set()
@@ -156,14 +171,24 @@ class CallRunner:
         except BaseException as error:
             self._failure = _describe(error)
 
-    def _call(self, definitions: Received, function: Received, arguments: Received, modules: Sequence[str]) -> bytes:
+    def _load(self, definitions: Received, function: Received, arguments: Received) -> list[Any]:
+        """The callable and its arguments. A global function is not copied, so it is looked up again only if a call has rebound it."""
+        if (last := self._last_global) and last[0] == (definitions, function) and _is_global(last[1]):
+            if type(arguments) is bytes and arguments.startswith(PLAIN_START):
+                return [last[1], pickle.loads(arguments)]
+        self._last_global = None
         if definitions and definitions is not self._definitions[0]:
             is_same = definitions == self._definitions[0]
             self._definitions = definitions, self._definitions[1] if is_same else self._values.join(definitions)
         _definitions.install(self._definitions[1] if definitions else b"")
         parts = load_parts(self._values.join(function, arguments), 2)
+        self._last_global = ((definitions, function), parts[0]) if _is_global(parts[0]) else None
+        return parts
+
+    def _call(self, definitions: Received, function: Received, arguments: Received, modules: Sequence[str]) -> bytes:
+        parts = self._load(definitions, function, arguments)
         _inherited.set_numpy_errors(self._numpy_errors, modules)
-        # `Executor.start` sends `int`, before the calls that may bring changed objects along.
+        # `Executor.start` sends `int`. It must not use up the check, because only later calls may bring changed objects along.
         with contextlib.nullcontext() if parts[0] is int else self._arrivals:
             value = _run(parts)
         del parts
@@ -173,13 +198,13 @@ class CallRunner:
             raise pickle.PicklingError(f"cannot pickle the result, of type {type(value).__qualname__}: {error}") from None
 
     def run(self, batch: Batch) -> Iterator[bytes]:
-        """The encoded outcomes of at least one call."""
+        """Runs the batch's first call, and further ones while time and room last. Yields each encoded outcome."""
         began = last = time.monotonic()
         room = batch.room
         self._values.receive(batch)
         if batch.loop != self._loop and self._loop is not None:
             _definitions.forget()
-        self._loop = batch.loop
+        self._loop, self._last_global = batch.loop, None
         for call in batch.calls:
             try:
                 kind, payload = (Kind.RAISED, self._failure) if self._failure else (Kind.VALUE, self._call(*call, batch.modules))

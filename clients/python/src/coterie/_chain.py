@@ -13,9 +13,14 @@ def _id(job: Job | str) -> str:
 
 
 def take_fields(options: dict[str, Any], query: dict[str, str]) -> dict[str, object]:
-    """The fields for a job's sources. The cluster cuts a source's data, so they take over those options from `options` and `query`."""
-    files = options["file_from"]
-    options["file_from"] = [_id(job) for job in ([files] if isinstance(files, Job | str) else files or ())] or None
+    """Returns the request's fields for `from_job`. The cluster cuts that data, so the options for cutting leave `options` and `query`."""
+    if options["each"] is not None and not options["each"]:
+        raise ValueError("each needs a job")
+    for keyword in ("file_from", "each", "after"):
+        jobs = options[keyword]
+        options[keyword] = [_id(job) for job in ([jobs] if isinstance(jobs, Job | str) else jobs or ())] or None
+    if options["each"] and options["input"] is not None:
+        raise ValueError("each cannot be combined with input")
     if options["from_job"] is None:
         return {}
     options["from_job"] = _id(options["from_job"])

@@ -19,6 +19,8 @@ from ._outcomes import show_notes
 #: A project with more entries is not checked before every call.
 _QUICK_ENTRIES = 1000
 _FOLDER_ENTRIES = 10_000
+#: Less data is uploaded with each job, which is quicker than having the cluster keep it.
+_KEPT_BYTES = 1 << 20
 #: A larger file is compared by its size and time.
 _HASHED_BYTES = 16 << 20
 
@@ -37,7 +39,7 @@ def _is_news(record: logging.LogRecord) -> bool:
 
 
 class Project:
-    """What `workdir` and `files` ship."""
+    """The files that `workdir` and `files` ship, and their stamps when they were last listed."""
 
     def __init__(self, workdir: Path | None, files: Iterable[StrPath], out: StrPath | None) -> None:
         self._workdir, self._base = workdir, Path.cwd()
@@ -47,9 +49,20 @@ class Project:
         self.stamps, self._next_check = self._scan(), 0.0
 
     def _scan(self) -> dict[Path, Stamp | None]:
-        """The stamp of a folder changes with its list of files."""
+        """Stamps all files and folders. A folder's stamp reveals files that were added or removed."""
         roots = [self._base / path for path in self._files if not Path(path).name]
         return {path: stamp(path) for path in (self._workdir, *roots, *self.tree.values()) if isinstance(path, Path)}
+
+    def large_data(self, shipped: Tree) -> tuple[Tree, str | None]:
+        """The project's files among those of a job, except code and logs, if they are worth keeping. With them comes a `Layer.stamp`."""
+        paths = {name: path for name, path in self.tree.items() if isinstance(path, Path) and shipped.get(name) == path}
+        files = {name: path.stat() for name, path in paths.items() if path.is_file() and path.suffix != ".py" and not _is_noise(path)}
+        if sum(status.st_size for status in files.values()) < _KEPT_BYTES:
+            return {}, None
+        stamps = [(name, each.st_dev, each.st_ino, each.st_size, each.st_mtime_ns, each.st_ctime_ns) for name, each in files.items()]
+        # Some file systems count in steps of two seconds, so a file that has just changed may do so again unnoticed.
+        is_recent = time.time() - max(status.st_ctime for status in files.values()) < 2
+        return {name: paths[name] for name in files}, None if is_recent else ascii(stamps)
 
     def refresh(self, code: Iterable[Path]) -> bool:
         """Returns whether workers need the new `tree`. An edit of `code` counts only once it is reloaded."""
@@ -64,7 +77,7 @@ class Project:
         try:
             self.tree = project_tree(self._workdir, self._files, self._base)
         except FileNotFoundError:
-            return False  # Workers keep a file that was made only to be shipped.
+            return False  # The user has deleted a file after shipping it, so workers keep their copy.
         finally:
             log.removeFilter(_is_news)
         self.stamps = new = self._scan()
@@ -82,7 +95,7 @@ class MissedEdits:
 
     def __init__(self, shipped: Callable[[], dict[Path, Stamp | None]], is_result: Callable[[Path], bool]) -> None:
         self._shipped, self._is_result = shipped, is_result
-        #: The wall clock at the last such call, in nanoseconds. None if the files have been checked since.
+        #: When the last call was submitted while others ran, in nanoseconds since 1970. None if files have been checked since.
         self._submitted: int | None = None
         self._next_check, self._is_quick, self._has_warned = 0.0, True, False
 
@@ -90,7 +103,7 @@ class MissedEdits:
         self._submitted = time.time_ns()
 
     def notes(self, is_last: bool) -> list[str]:
-        """Checks take at most a tenth of the time, except for the one when no call is left."""
+        """Returns at most one warning. Checks take at most a tenth of the time, but a small project is always checked at the end."""
         began, submitted = time.monotonic(), self._submitted
         if submitted is None or self._has_warned or began < self._next_check and not (is_last and self._is_quick):
             return []
@@ -118,7 +131,7 @@ class Inputs:
         self._warned: set[str] = set()
 
     def digest(self, paths: set[str]) -> bytes:
-        """Empty if none of them exists."""
+        """One digest of the contents at these paths. Empty if none of them exists."""
         for path in paths.difference(self._digests):
             self._digests[path] = b""
             with contextlib.suppress(OSError, ValueError):

@@ -10,7 +10,7 @@ _HOOK = "__init_subclass__"
 
 
 def owners(args: tuple[object, ...]) -> list[type]:
-    """The classes with such code. Takes cloudpickle's arguments for a class, whose first three have its metaclass and bases."""
+    """The metaclasses, and the bases with a hook, of a class. The first three of cloudpickle's `args` have its metaclass and bases."""
     given = [each for arg in args[:3] for each in (arg if isinstance(arg, tuple) else (arg,))]
     parents = [each if isinstance(each, type) else getattr(each, "__origin__", None) for each in given]
     ancestors = [kind for parent in parents if isinstance(parent, type) for kind in (*parent.__mro__, *type(parent).__mro__)]
@@ -20,7 +20,7 @@ def owners(args: tuple[object, ...]) -> list[type]:
 def rebuild(make: Callable[..., type], args: tuple[object, ...]) -> type:
     """Runs the hooks if it can, because they may register the class with a library, which the worker has imported afresh.
 
-    If that fails, the script's are left out, since one may need the class's keywords or attributes, or refuse a name that it knows.
+    If that fails, the script's hooks are skipped: one may need the class's keywords or attributes, or refuse a name that it knows.
     """
     try:
         return make(*args)

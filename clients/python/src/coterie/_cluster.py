@@ -43,7 +43,7 @@ def _input_parameters(options: Mapping[str, Any]) -> dict[str, str]:
     query = {} if options["args"] is None else {"records": "nul"}
     given = {} if options["args"] is None else {"records": "args"}
     for keyword, (parameter, template) in INPUT_PARAMETERS.items():
-        # A switch has no place for its value.
+        # A template without a placeholder belongs to a boolean option, which is sent only if it is true.
         if (value := options[keyword]) is None or not value and "{" not in template:
             continue
         if parameter in given:
@@ -53,7 +53,7 @@ def _input_parameters(options: Mapping[str, Any]) -> dict[str, str]:
 
 
 def _axes(grid: object) -> object:
-    """A text is one axis. A mapping is refused, because the syntax of axes cannot express every value."""
+    """Turns a single string into a list of one axis. A mapping is refused, because the syntax of axes cannot express every value."""
     if isinstance(grid, Mapping):
         raise TypeError("grid must be a list of axes, such as ['rate=0.1,0.01', 'seed=1..5'], and not a mapping")
     return [grid] if isinstance(grid, str) else grid
@@ -152,7 +152,7 @@ class Cluster(Submitter, Maps):
 
     @contextlib.contextmanager
     def _with_row_files(self, job: Job, sheet: Upload, shipped: Tree) -> Iterator[Upload]:
-        """The cluster reads the sheet, so that all clients read it alike."""
+        """Packs a sample sheet with the files that it names. The cluster parses the sheet, so that all clients read it alike."""
         files = self._transport.call("POST", f"{job_path(job.id)}/row-files", sheet)["files"]
         with pack_rows(b"".join(sheet.chunks()), files, shipped) as archive:
             yield Upload(archive, is_archive=True)

@@ -34,7 +34,7 @@ _Key = tuple[int, str]
 _Holder = dict[str, Any] | type
 #: Warnings that the client has not been sent yet.
 notes: list[str] = []
-#: The attributes of modules and their objects that have got the client's values, with their holders, by their full names.
+#: The attributes that `Setting`s have set in this worker: by full name, the object that has each, and the attribute's name.
 settings: dict[str, tuple[object, str]] = {}
 
 
@@ -46,7 +46,7 @@ shared = SharedObjects(lambda value, limit: _inspect(value, limit, has_anchors=F
 
 
 def _inspect(value: object, limit: int = sys.maxsize, has_anchors: bool = True) -> tuple[bytes | None, Pickler]:
-    """The fingerprint, or None if the value cannot be pickled in `limit` bytes, and a pickler whose memo has the value's parts."""
+    """The fingerprint, or None if the value cannot be pickled in `limit` bytes, and a pickler whose memo lists its parts."""
     digest = hashlib.sha256()
 
     def write(data: bytes) -> None:
@@ -58,7 +58,7 @@ def _inspect(value: object, limit: int = sys.maxsize, has_anchors: bool = True) 
 
     pickler = _ShallowPickler(SimpleNamespace(write=write))
     if has_anchors:
-        pickler.memo = {id(part): (index, part) for index, part in enumerate(_state.anchors)}  # These are never copied.
+        pickler.memo = {id(part): (index, part) for index, part in enumerate(_state.anchors)}  # Anchors count by identity only.
     try:
         pickler.dump(value)
     except Exception:
@@ -75,7 +75,7 @@ def _mutable_parts(pickler: Pickler) -> set[int]:
 
 
 class _ShallowPickler(Pickler):
-    """Leaves out the globals of functions, which have fingerprints of their own."""
+    """Pickles a value for its fingerprint. It leaves out the globals of functions, which have fingerprints of their own."""
 
     def __init__(self, file: object) -> None:
         super().__init__(file)
@@ -91,7 +91,7 @@ class _ShallowPickler(Pickler):
         return ".".join(shared.places[id(obj)]) if id(obj) in shared.places else None
 
     def reducer_override(self, obj: Any) -> Any:
-        if obj is vars(random)["_inst"]:  # Each process has its own.
+        if obj is vars(random)["_inst"]:  # Each process has its own random generator.
             return getattr, (random, "_inst")
         reduced = super().reducer_override(obj)
         is_by_value = isinstance(obj, FunctionType) and reduced is not NotImplemented and len(reduced) == 6
@@ -107,12 +107,12 @@ class _Variable:
     #: The client's value and its fingerprint on arrival.
     received: object = _MISSING
     fingerprint: bytes | None = None
-    #: Values from the same installation share the objects that they share in the client.
+    #: Numbers the `install` that brought the value. Values of the same one share the objects that they share in the client.
     installation: int = 0
     is_initialized: bool = False
     #: How often the client had bound the name to another object.
     binding: int = 0
-    #: A variable that the client has changed since this one last arrived.
+    #: The name of another variable that the client has changed since this one last arrived, for a warning.
     outdated_by: str = ""
 
     @property
@@ -143,7 +143,7 @@ class _Variable:
         return isinstance(value, CACHED) and value.cache_info().currsize > 0
 
     def may_be_cache(self) -> bool:
-        """Counters and random number generators are not, and the attributes of a class are variables of their own."""
+        """Whether the value may derive from other globals. Counters and random generators do not; a class's attributes count singly."""
         is_counter = type(self.value) is type(self.received) is int
         return not (is_counter or isinstance(self.value, random.Random | type) or type(self.value).__module__.startswith("numpy.random"))
 
@@ -153,9 +153,9 @@ class _State:
         self.namespaces: dict[int, dict[str, Any]] = {}
         self.sentinels: dict[int, object] = {}
         self.variables: dict[_Key, _Variable] = {}
-        #: Each class that has arrived, which this also keeps alive.
+        #: Each class that has arrived, by its `id`. This keeps it alive, since `classes` and `tokens` are weak.
         self.classes: dict[int, type] = {}
-        #: The objects among the globals that the initializer uses.
+        #: Anchors are the objects among the globals that the initializer uses. Later definitions refer to them instead of copies.
         self.anchors: list[object] = []
         #: The user's modules that the initializer has imported.
         self.modules: dict[str, dict[str, Any]] = {}
@@ -231,7 +231,7 @@ def set_function_state(function: FunctionType, state: tuple[Callable[..., object
 
 
 def make_class(token: int, make: Callable[..., type], args: tuple[object, ...]) -> type:
-    """Only once, because making a class runs `__init_subclass__`, which may register it somewhere."""
+    """Makes the class of a token only once, because that runs `__init_subclass__`, which may register it somewhere."""
     if token not in classes:
         if any(type(arg) is str and arg == UNTRACKED for arg in args[4:]):
             # The results of all workers that have this definition are then of one class.
@@ -254,7 +254,7 @@ def set_class_state(kind: type, state: tuple[Callable[..., object], tuple[dict[s
 
 
 def install(definitions: bytes) -> list[object]:
-    """Takes over the client's values all together, so that those which share objects still do. Returns its list of anchors."""
+    """Unpickles the client's globals and classes together, so that those which share objects still do. Returns the new anchors."""
     if not definitions or definitions == _state.installed:
         _state.installed = definitions or _state.installed  # The next comparison is then one of identity.
         return []
@@ -299,7 +299,7 @@ def _report_hooks(before: dict[_Key, bytes | None]) -> None:
 
 
 def _settle(arrived: dict[_Key, _Variable], changed: dict[_Key, object], bindings: dict[_Key, int] | None) -> None:
-    """The variables hold the client's values. Puts back those of the worker that it keeps. `bindings` is None after an error."""
+    """After `install` has set the client's values, restores those of the worker that stay. `bindings` is None after an error."""
     _state.installations += 1
     for key in [key for key in changed if arrived[key].is_initialized or bindings is None]:
         arrived.pop(key).set(changed.pop(key))
@@ -349,7 +349,7 @@ def _sharing(parts: dict[_Key, set[int]]) -> list[set[_Key]]:
 
 @contextlib.contextmanager
 def initializing(definitions: bytes) -> Iterator[None]:
-    """Protects what the block sets from the client's values."""
+    """A context for the initializer. Later definitions do not overwrite the variables that it sets."""
     anchors = install(definitions)
     holders: list[_Holder] = [*_state.namespaces.values(), *_state.classes.values()]
 
@@ -364,8 +364,8 @@ def initializing(definitions: bytes) -> Iterator[None]:
     _state.anchors = anchors
     for variable in received:
         if not variable.is_initialized:
-            variable.fingerprint = _inspect(variable.value)[0]  # It depends on the anchors.
-    # A lambda of such a module must see the same globals as its other functions.
+            variable.fingerprint = _inspect(variable.value)[0]  # Anchors change fingerprints.
+    # A lambda of a module that the initializer has imported must see the same globals as the module's other functions.
     for name, module in list(sys.modules.items()):
         if shared.is_users(name):
             _state.modules[name] = vars(module)

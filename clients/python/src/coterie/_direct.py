@@ -3,32 +3,25 @@
 from __future__ import annotations
 
 from collections.abc import Generator, Iterator
-from typing import Protocol
+from typing import TYPE_CHECKING
 
-from ._results import RecordReader, ShardResult
+from ._results import RecordReader
 from ._transport import Transport
+
+if TYPE_CHECKING:
+    from ._lane import Lane
 
 #: The most bytes of one shard, and of one request.
 SHARD_BYTES = 256 << 10
 REQUEST_BYTES = 4 << 20
 
 
-class Sender(Protocol):
-    #: The id of the open channel.
-    channel: str | None
-
-    def _on_answer(self, number: int, result: ShardResult | None) -> None:
-        """Without a result, the root has declined the shard."""
-
-    def _lose_channel(self, channel: str | None) -> None: ...
-
-
 def send(transport: Transport, path: str, channel: str, first: int, frames: list[bytes]) -> None:
-    """Only the node that has the channel takes them."""
+    """Sends shards that are numbered from `first`. It does not wait out a failure, because only the channel's node takes them."""
     transport.call("POST", f"{path}/direct", b"".join(frames), query={"channel": channel, "first": first}, timeout=0)
 
 
-def receive(transport: Transport, path: str, sender: Sender) -> bool:
+def receive(transport: Transport, path: str, sender: Lane) -> bool:
     """Opens a channel, and passes its answers on until it is closed. Returns whether the root was reached."""
 
     def parse(chunks: Iterator[bytes]) -> Generator[bool, None, None]:

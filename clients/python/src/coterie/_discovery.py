@@ -20,11 +20,13 @@ _DEFAULT_PORT = 7631
 class Endpoint:
     urls: tuple[str, ...]
     token: str = field(repr=False)
-    #: For error messages.
+    #: Where the URLs and the token come from, for error messages.
     origin: str
     ca: Path | None = None
     #: Only the cluster's nodes can sign with its own authority, so their names need no check, which would fail behind NAT.
     is_cluster_ca: bool = False
+    #: For a cluster of `up --hosts`, the directory of its ssh relay.
+    relay: Path | None = None
 
 
 def find(target: str | Sequence[str] | None, token: str | None, ca: str | os.PathLike[str] | None) -> Endpoint:
@@ -87,7 +89,7 @@ def _read(path: Path) -> str:
 
 
 def _read_json(path: Path, *lists: str) -> dict[str, Any]:
-    """An object that has these lists."""
+    """Reads a JSON object, which must have a list under each of these keys."""
     try:
         document = json.loads(_read(path))
     except ValueError:
@@ -106,6 +108,8 @@ def _saved(name: str | None) -> Endpoint:
         return _local(chosen, running[chosen])
     if chosen and (state / "logins" / f"{chosen}.json").exists():
         return _login(chosen, state / "logins")
+    if not any(name in (None, record["name"]) and Path(record["data"]).exists() for record in records) and (hosted := _hosted(name)):
+        return hosted
     if name:
         raise CoterieError("noCluster", f"no cluster {name} runs here or has a login", "see: coterie clusters; or give an https:// URL")
     if not running and Path("/etc/coterie/agent.yaml").exists():
@@ -113,6 +117,17 @@ def _saved(name: str | None) -> Endpoint:
     if not running:
         raise CoterieError("noCluster", "no cluster runs here", "run coterie up or coterie login, or give a URL and a token")
     return _local(*running.popitem())
+
+
+def _hosted(name: str | None) -> Endpoint | None:
+    """The owner's login that this host's node of a cluster of `up --hosts` keeps."""
+    parent = Path(f"/var/tmp/coterie-{os.geteuid()}")
+    if not parent.is_dir() or parent.lstat().st_uid != os.geteuid():
+        return None
+    found = {key.parts[-3]: key.parent for key in sorted(parent.glob("*/data/login.key")) if name in (None, key.parts[-3])}
+    if len(found) > 1:
+        raise CoterieError("noCluster", f"this host has nodes of several clusters: {', '.join(found)}", "set COTERIE_CLUSTER")
+    return next((replace(_login("login", data), origin=f"this host's node of {cluster}") for cluster, data in found.items()), None)
 
 
 def _runs(node: Path) -> bool:
@@ -142,4 +157,5 @@ def _login(name: str, directory: Path) -> Endpoint:
     if ca and not ca.exists():
         raise CoterieError("notAllowed", f"the login {name} has no certificate authority", "log in again with a current coterie")
     urls = tuple(dict.fromkeys(f"{'http' if is_local else 'https'}://{place}" for place in given + consoles))
-    return Endpoint(urls, _read(directory / f"{name}.key"), f"the login {name}", ca, is_cluster_ca=True)
+    relay = directory / f"{name}@{os.uname().nodename}" if (directory.parent / "hosts" / f"{name}.json").exists() else None
+    return Endpoint(urls, _read(directory / f"{name}.key"), f"the login {name}", ca, is_cluster_ca=True, relay=relay)

@@ -18,7 +18,7 @@ from urllib.parse import unquote, urlsplit
 
 from ._protocol import Platform
 
-#: Every worker gets these.
+#: Every job ships these modules, so they count as part of no distribution.
 _ALWAYS_SHIPPED = {"coterie", "cloudpickle"}
 _COMPILED = re.compile(r"\.(so(\.\d+)*|pyd|dylib|dll)$")
 _REQUIREMENT = re.compile(r"\s*(?P<name>[\w.-]+)\s*(\[(?P<extras>[^\]]*)\])?")
@@ -39,7 +39,7 @@ def _text(path: Path) -> str:
 
 @dataclass(frozen=True)
 class Distribution:
-    #: Its `.dist-info` or `.egg-info`.
+    #: The distribution's `.dist-info` or `.egg-info`.
     info: Path
     name: str
     version: str
@@ -61,7 +61,7 @@ class Distribution:
 
     @functools.cached_property
     def _places(self) -> list[str]:
-        """Relative to `site-packages`. Scripts and other files outside of it are left out."""
+        """The paths of its files, relative to `site-packages`. Scripts and other files outside of it are left out."""
         site = self.info.parent
         if rows := _text(self.info / "RECORD").splitlines():
             places = [row[0] for row in csv.reader(rows) if row]
@@ -71,7 +71,7 @@ class Distribution:
         return [place for place in places if not (os.path.isabs(place) or {"..", "__pycache__"} & set(place.split("/")))]
 
     def files(self) -> Iterator[tuple[str, Path]]:
-        """With the bytecode, which saves each worker seconds."""
+        """Yields each file with its relative path. Bytecode is included, which saves each worker seconds."""
         for place in self._places:
             has_bytecode = place.endswith(".py") and "/tests/" not in place and not sys.pycache_prefix
             for name in (place, cache_from_source(place, optimization="")) if has_bytecode else (place,):
@@ -79,7 +79,7 @@ class Distribution:
                     yield Path(name).as_posix(), path
 
     def stamps(self) -> Iterator[tuple[str, int, int, int]]:
-        """Tell whether a file has changed, also by an edit. Python adds bytecode at any time, so that does not count."""
+        """Yields each file's size and times, which reveal an edit. Bytecode is left out, because Python adds it at any time."""
         site = os.fspath(self.info.parent)
         for place in self._places:
             try:
@@ -102,7 +102,7 @@ class Distribution:
         versions += [version for name, version in _OLD_TAGS.items() if f"{name}_" in " ".join(tags)]
         return Platform.here()._replace(glibc=min(versions)) if versions else Platform.here()
 
-    def obstacle(self, node: Platform | None) -> str | None:
+    def blocker(self, node: Platform | None) -> str | None:
         """Why it cannot be shipped to that node, or to any."""
         if self.platform is None:
             return None
@@ -113,7 +113,7 @@ class Distribution:
         return None
 
     def requirements(self, extra: str) -> Iterator[tuple[str, str]]:
-        """The name and extra of each. Other conditions are ignored: what does not apply is rarely installed."""
+        """Yields the name and extra of each dependency. Other markers are ignored: what does not apply is rarely installed."""
         from importlib import metadata
 
         for line in metadata.PathDistribution(self.info).requires or []:
@@ -190,7 +190,7 @@ def _scan(sites: tuple[tuple[str, int], ...]) -> Installed:
 
 
 def installed() -> Installed:
-    """Read again after each installation."""
+    """The installed distributions. The result is cached until a `site-packages` folder changes."""
     sites = []
     for place in sys.path:
         if isinstance(place, str) and place.rstrip("/").endswith(("site-packages", "dist-packages")):

@@ -1,4 +1,4 @@
-"""A doubt about a job's files is a warning, or for a strict job an error."""
+"""Reports a doubt, such as a file that is left out of a job: as a warning, or for a job with `strict` as an error."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def doubt(text: str) -> None:
 
 @contextlib.contextmanager
 def strictly(is_strict: bool) -> Iterator[None]:
-    """Says whether the files that are listed meanwhile are those of a strict job."""
+    """Within this context, `doubt` raises an error if `is_strict` is true."""
     token = _IS_STRICT.set(is_strict)
     try:
         yield

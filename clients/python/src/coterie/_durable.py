@@ -56,7 +56,7 @@ class Maps:
         calls = list(_pickled(PackedFunction(environment.packer, fn), environment, zip(*iterables, strict=False)))
         code = environment.cached_snapshot() if cache else environment.snapshot(is_idle=False)
         if environment.packages.is_automatic:
-            environment.packages.ship(None, is_generous=True)  # No worker can ask for more.
+            environment.packages.ship(None, is_generous=True)  # No client will be there to ship more later.
         if (
             environment.packages.may_ship_interpreter
             and not options.get("here")
@@ -66,13 +66,13 @@ class Maps:
         shipped = {value for call in calls for value in call[1] if value.is_shared or _size(call) > STREAM_BYTES}
         fields = environment.fields | {"name": name, "keep": duration(keep), "leaf": MAP_LEAF}
         fields |= {"streamLeaf": True, "frames": True, "unordered": True}
-        # Each node that is left out can cost a shard one attempt.
+        # Each node that cannot run the calls can cost a shard one attempt.
         fields["retries"] = min(100, 2 + len(self._transport.call("GET", "/v1/members")["members"]))
         selection = environment.packages.selection()
-        tree, layer = environment.tree(code, selection, ()), environment.layer(selection)
+        tree = environment.tree(code, selection, ())
         with (
             tempfile.TemporaryDirectory() as directory,
-            opening_with(self._transport, fields, tree | _as_files(shipped, directory), layer) as job,
+            opening_with(self._transport, fields, tree | _as_files(shipped, directory), environment.layers(selection, tree)) as job,
         ):
             first = 0
             for frames in _requests(calls, shipped, options.get("call_timeout")):
@@ -84,9 +84,9 @@ class Maps:
 
 def _pickled(function: PackedFunction, environment: Environment, items: Iterable[tuple[object, ...]]) -> Iterator[_Call]:
     store = environment.packer.store
-    # As values, these are stored once, with the job's files.
+    # As `Value`s, the callable and its definitions are stored once with the job's files, and not in each shard.
     callable_, common = store.whole(function.function), store.whole(function.definitions)
-    store.use(callable_, common)  # Also for a single item, so that the files are the same with more items.
+    store.use(callable_, common)  # Marks them as shared even for one item, so the job's files never depend on the count.
     for index, args in enumerate(items):
         if index == MAX_SHARDS:
             raise ValueError(f"a job has at most {MAX_SHARDS:,} calls: let each call take several items")
@@ -98,7 +98,7 @@ def _pickled(function: PackedFunction, environment: Environment, items: Iterable
 
 
 def _as_files(values: Iterable[Value], directory: str) -> Tree:
-    """Together they may not fit into memory."""
+    """Writes the values into files for the job's archive, because together they may not fit into memory."""
     tree: Tree = {}
     for value in values:
         tree[f"{VALUES}/{value.digest}"] = path = Path(directory, value.digest)

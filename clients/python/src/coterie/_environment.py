@@ -8,14 +8,14 @@ import secrets
 import shlex
 import site
 import sys
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import replace
 from pathlib import Path
 
 import cloudpickle
 
 from . import _here, _inherited, _logs, _options, _python_check, _variables
-from ._archive import Content, Stamp, StrPath, Tree
+from ._archive import Content, Stamp, StrPath, Tree, stamp
 from ._changes import Project
 from ._modules import Code, OwnModules, code_files
 from ._outcomes import show_notes
@@ -56,8 +56,16 @@ def _setup_script(python: str | None, installs: bool) -> Content:
     return Content((_python_check.script(python) + (_INSTALL.format(directory=DIRECTORY) if installs else "")).encode())
 
 
+def _client_files() -> Tree:
+    """The code of this package and of cloudpickle, except for the `__init__.py` that `_LAZY_PACKAGE` replaces."""
+    packages = {"coterie": Path(__file__).parent, "cloudpickle": Path(cloudpickle.__file__).parent}
+    files: Tree = {f"{LIBRARY}/{place}": path for name, folder in packages.items() for place, path in code_files(name, folder)}
+    files[f"{LIBRARY}/coterie/_public.py"] = files.pop(f"{LIBRARY}/coterie/__init__.py")
+    return files
+
+
 def _spellings(*folders: StrPath | None) -> list[str]:
-    """The absolute paths by which a call may know them."""
+    """The absolute paths of the folders, with and without resolving links, since a call may use either."""
     return sorted({spell(os.fspath(folder)) for folder in folders if folder is not None for spell in (os.path.abspath, os.path.realpath)})
 
 
@@ -79,6 +87,7 @@ class Environment:
         workdir, python, initializer = options.get("workdir"), options.get("python"), options.get("initializer")
         here = str(fields["here"]) if options.get("here") else None
         self._initializer = None if initializer is None else (initializer, tuple(options.get("initargs", ())))
+        self._pickled_initializer: Callable[[], bytes] | None = None
         main = getattr(sys.modules["__main__"], "__file__", None)
         folders = _spellings(".", main and os.path.dirname(os.path.abspath(main)), workdir)
         self._start = Start(returns_files=returns_files, is_durable=is_durable, out=_spellings(out), folders=folders, here=here)
@@ -106,7 +115,7 @@ class Environment:
         if here and python and "/" in python:
             python = os.path.join(here, python)
         setup = requirements.tree | {f"{DIRECTORY}/setup": _setup_script(python, bool(requirements.tree))}
-        # A setup that is cached does not see the project.
+        # A cached setup does not see the project, so it cannot use an interpreter or a variable that names a file there.
         uses_project = any(os.path.normpath(path) in self._project.tree for path in (python, *env.values()) if isinstance(path, str))
         caches_setup = bool(requirements.tree) and not (requirements.unpinned or uses_project or here or options.get("copy_files"))
         self._setup_layer = Layer(lambda: setup) if caches_setup else None
@@ -121,27 +130,33 @@ class Environment:
             "COTERIE_STREAM_WINDOW": "1",
             **env,
         }
-        #: Of the request that creates a job.
+        #: The fields of the request that creates a job.
         self.fields = fields | {"env": variables, "setup": _SETUP, "cacheSetup": caches_setup or None, "cache": is_cached or None}
 
+    def copy_initializer(self) -> None:
+        """Later changes to the initializer and its arguments do not reach the workers."""
+        if self._initializer:
+            self._pickled_initializer = self.packer.initializer(*self._initializer)
+
     def begin(self) -> None:
-        """Before each call. At the first, which is when a process pool forks, it records what the workers inherit."""
+        """Called before each call. At the first, which is when a standard executor forks, it records what the workers inherit."""
         if self._has_begun:
             return
         if self._follows_directory and _here.directory(True) != self._start.here:
             self.fields |= _here.fields(True)
             self._start = self._start._replace(here=str(self.fields["here"]))
         if self._initializer:
-            self._tree[INITIALIZER] = Content(encode(self.packer.initializer(*self._initializer)))
-        # Among the job's files, unlike in its options, only its owner can read them.
+            self._tree[INITIALIZER] = Content((self._pickled_initializer or self.packer.initializer(*self._initializer))())
+        # Variables may be secret. They travel in the job's files, which unlike its options only its owner can read.
         variables = {name: value for name, value in _variables.for_workers().items() if name not in self._given}
         self._start = self._start._replace(variables=variables, log_levels=_logs.levels(), loggers=_logs.handled())
         if not self._script:
             self._start = self._start._replace(warning_filters=_inherited.warning_filters(), numpy_errors=_inherited.numpy_errors())
-        self._initializer, self._has_begun = None, True
+        self._initializer = self._pickled_initializer = None
+        self._has_begun = True
 
     def snapshot(self, is_idle: bool) -> Code:
-        """After calls have been pickled. Edited data needs new workers, so it counts only while there are no other calls."""
+        """The user's modules for the calls just pickled. Edited data needs new workers, so it counts only if no other calls run."""
         if is_idle:
             if self._project.refresh(self._modules.code_paths()):
                 self._modules.renew()
@@ -173,16 +188,20 @@ class Environment:
         return states[0] == states[1] and ours == theirs and ours.changes == theirs.changes
 
     def data_stamps(self) -> dict[Path, Stamp | None]:
-        """The shipped files as the workers got them, without the modules, whose edits count only once they are reloaded."""
+        """The stamps of the files as the workers got them. Modules are left out, whose edits count only once they are reloaded."""
         stamps = self._project.stamps | self._modules.data_stamps()
         for path in self._modules.code_paths():
             stamps.pop(path.resolve(), None)
         return stamps
 
+    def is_unshipped(self, name: str) -> bool:
+        """Whether the client has a file with this path of the working directory, and workers do not."""
+        return name not in self._project.tree and any(os.path.isfile(os.path.join(folder, name)) for folder in (".", self._workdir or "."))
+
     def cached_snapshot(self) -> Code:
-        """Has all that the calls can use, but not the script itself, its neighbours or its arguments, unless they refer to them."""
+        """A snapshot for the result cache. It omits the script, the modules beside it and `sys.argv`, unless calls refer to them."""
         code = self.snapshot(is_idle=False)
-        # A node that sees the client's folders would import such a module from there, and the cache would not cover it.
+        # Adds own modules that calls name but the client has not imported. A node might import them unseen by the cache.
         while self._modules.include((reached := self.packer.references.through(code.sources())).others):
             code = self.snapshot(is_idle=False)
         if ANY_MODULE not in reached.others:
@@ -197,9 +216,15 @@ class Environment:
         }
         return [name for name, modules in bases.items() if any(module == "__main__" or module in self._modules for module in modules)]
 
-    def layer(self, selection: Selection) -> Layer | None:
-        """The rest of the files of `tree`."""
-        return Layer(selection.tree, selection.stamp()) if selection.shipped or selection.interpreter else self._setup_layer
+    def layers(self, selection: Selection, tree: Tree) -> list[Layer]:
+        """What the cluster keeps between jobs: the packages or a cached setup, and large data among the files of `tree`."""
+        client, layers = _client_files(), [self._setup_layer] if self._setup_layer else []
+        stamps = [stamp(path) for path in client.values() if isinstance(path, Path)]
+        if selection.shipped or selection.interpreter:
+            layers = [Layer(lambda: selection.tree() | client, f"{selection.stamp()} {stamps}", client)]
+        # A durable job is kept itself.
+        data, data_stamp = ({}, None) if self._start.is_durable else self._project.large_data(tree)
+        return layers + [Layer(lambda: data | client, data_stamp and f"{data_stamp} {stamps}", data | client)] * bool(data)
 
     def tree(self, code: Code, selection: Selection, values: Iterable[Value]) -> Tree:
         """The files of a job that runs this version of the user's modules."""
@@ -212,9 +237,7 @@ class Environment:
         tree.update((f"{LIBRARY}/{place}", content) for place, (_, content) in code.files.items())
         own = [path for paths in code.places.values() for path in paths]
         tree.update((f"{LIBRARY}/{place}", path) for place, path in selection.installed.editable_metadata(own))
-        for name, file in (("coterie", __file__), ("cloudpickle", cloudpickle.__file__)):
-            tree.update((f"{LIBRARY}/{place}", path) for place, path in code_files(name, Path(file).parent))
-        tree[f"{LIBRARY}/coterie/_public.py"] = Path(__file__).with_name("__init__.py")
+        tree.update(_client_files())
         tree[f"{LIBRARY}/coterie/__init__.py"] = Content(_LAZY_PACKAGE)
         # A module within the working directory is imported from there, so that it finds the files around it.
         parents = (self._in_workdir(path.parent) for paths in code.places.values() for path in paths)
@@ -250,7 +273,7 @@ class Environment:
             return {"path": str(path)}
         place = self._in_workdir(path)
         if place is None or place not in tree:
-            # Under its own name, it could hide a module from elsewhere.
+            # Unless the script is shipped as a module anyway, it gets another name, so that it hides no module.
             place = f"{LIBRARY}/{path.name}" if f"{LIBRARY}/{path.name}" in tree and path.suffix == ".py" else f"{LIBRARY}/__mp_main__.py"
         tree[place] = content
         return {"path": place}

@@ -3,11 +3,18 @@
 from __future__ import annotations
 
 import logging
+import os
 import textwrap
+from concurrent.futures import BrokenExecutor
 from concurrent.futures.process import BrokenProcessPool
 from typing import Any
 
 log = logging.getLogger("coterie")
+
+
+def check_process(owner: int) -> None:
+    if owner != os.getpid():
+        raise BrokenExecutor(f"the executor belongs to process {owner}, and does not work after a fork: create one in this process")
 
 
 class CoterieError(Exception):
@@ -23,6 +30,11 @@ class CoterieError(Exception):
         return f"{self.message} ({self.hint})" if self.hint else self.message
 
 
+def shard_name(failure: dict[str, Any]) -> str:
+    """The shard of a failure in a job's document, with its row, file or argument if the document has that."""
+    return f"shard {failure['shard']}" + (f" ({failure['input']})" if failure.get("input") else "")
+
+
 class JobFailed(CoterieError):
     """A job failed or was cancelled. `status` is its document."""
 
@@ -31,7 +43,7 @@ class JobFailed(CoterieError):
     def __init__(self, status: dict[str, Any], outputs: dict[int | None, str] | None = None) -> None:
         lines = [f"job {status['id']} {'was cancelled' if status['state'] == 'cancelled' else 'failed'}"]
         for failure in status["failures"][:3]:
-            shard = "" if failure["shard"] is None else f"shard {failure['shard']}: "
+            shard = "" if failure["shard"] is None else f"{shard_name(failure)}: "
             node = f" (on {failure['node']})" if failure["node"] else ""
             lines += [f"{shard}{failure['error']}{node}", textwrap.indent((failure.get("stderr") or "").rstrip(), "    ")]
             if output := (outputs or {}).get(failure["shard"]):

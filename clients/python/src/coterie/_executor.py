@@ -2,44 +2,38 @@
 
 from __future__ import annotations
 
+import _thread
 import atexit
 import concurrent.futures
+import contextlib
 import itertools
 import os
 import sys
-import threading
-import time
-from collections import deque
-from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
-from concurrent.futures import BrokenExecutor, Future
+import weakref
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from concurrent.futures import Future
 from multiprocessing.context import BaseContext
 from typing import Any, ParamSpec, TypeVar, cast
 
 from . import _spawn
 from ._archive import StrPath
-from ._batching import Call, TimedFuture
+from ._batching import TimedFuture
 from ._cluster import Cluster, connect
-from ._dispatcher import MAX_CALL_BYTES, Dispatcher
+from ._dispatcher import Dispatcher
 from ._environment import Environment
-from ._lane import RESULT_THREAD
+from ._errors import check_process
 from ._options import WorkerOptions
+from ._ordered import OrderedResults, progress_bar
 from ._packing import PackedFunction, Sharing
-from ._progress import Progress
-from ._values import Part, total_size
+from ._submission import Submission
+from ._values import Part
 from ._written import Output
 
 P = ParamSpec("P")
 T = TypeVar("T")
 
-#: A map collects calls for this long before it hands them over, so that a slow iterable does not keep the workers waiting.
-_COLLECT_SECONDS = 0.01
-
-_active: set[Executor] = set()
-
-
-def _check_process(owner: int) -> None:
-    if owner != os.getpid():
-        raise BrokenExecutor(f"the executor belongs to process {owner}, and does not work after a fork: create one in this process")
+#: Whether the program's exit waits for the calls of each unfinished dispatcher. Their executors may have been collected.
+_active: dict[Dispatcher, bool] = {}
 
 
 class _Future(TimedFuture[T]):
@@ -49,33 +43,27 @@ class _Future(TimedFuture[T]):
 
     def result(self, timeout: float | None = None) -> T:
         if self.process != os.getpid() and not self.done():
-            _check_process(self.process)
+            check_process(self.process)
         return super().result(timeout)
 
     def exception(self, timeout: float | None = None) -> BaseException | None:
         if self.process != os.getpid() and not self.done():
-            _check_process(self.process)
+            check_process(self.process)
         return super().exception(timeout)
 
 
 @atexit.register
 def _finish_at_exit() -> None:
     has_failed = getattr(sys, "last_value", None) is not None
-    for executor in list(_active):
-        executor.terminate_workers() if has_failed or not executor._waits_at_exit else executor.shutdown()
+    for dispatcher, waits in _active.copy().items():
+        dispatcher.shut_down(wait=True) if waits and not has_failed else dispatcher.terminate()
 
 
-def _for_a_moment(items: Iterator[T]) -> Iterator[T]:
-    end = time.monotonic() + _COLLECT_SECONDS
-    for item in items:
-        yield item
-        if time.monotonic() > end:
-            return
-
-
-def _cost_key(function: object) -> Hashable:
-    function = getattr(function, "func", function)
-    return getattr(function, "__code__", None) or f"{type(function)} {getattr(function, '__qualname__', '')}"
+def _on_collected(dispatcher: Dispatcher) -> None:
+    """The collector may have interrupted a thread that holds any lock, even one of `threading`, so a bare thread does the work."""
+    if not dispatcher.is_shut_down:
+        with contextlib.suppress(RuntimeError):  # The interpreter exits, which ends the dispatcher too.
+            _thread.start_new_thread(dispatcher.shut_down, (False,))
 
 
 class Executor(concurrent.futures.Executor):
@@ -137,13 +125,12 @@ class Executor(concurrent.futures.Executor):
         copies: int | None = None,
         copy_files: bool = False,
     ) -> None:
-        # Released signatures name each option, so they cannot be `**options` as in `Cluster.map`.
+        # The released signature names each option, so this cannot take `**options` as `Cluster.map` does.
         options = cast(WorkerOptions, {name: value for name, value in locals().items() if name in WorkerOptions.__optional_keys__})
         if idle_timeout <= 0:
             raise ValueError("idle_timeout must be greater than 0")
         _spawn.check_guard()
         script = _spawn.Script.find() if self._is_spawning(mp_context, max_tasks_per_child) else None
-        self._process = os.getpid()
         self._environment = Environment(
             options, returns_files=out is not None, out=out, script=script, calls_per_process=max_tasks_per_child
         )
@@ -151,10 +138,20 @@ class Executor(concurrent.futures.Executor):
         output = None if out is None else Output(out)
         self._cluster = cluster if isinstance(cluster, Cluster) else connect(cluster)
         self._owns_cluster = self._cluster is not cluster
-        self._dispatcher = Dispatcher(self._environment, self._cluster._transport, options, output, idle_timeout, self._finish)
+        connection = self._cluster
+
+        def finish(dispatcher: Dispatcher) -> None:
+            """Must not refer to the executor, which could then not be collected."""
+            if connection is not cluster:
+                connection.close()
+            del _active[dispatcher]
+
+        self._dispatcher = Dispatcher(self._environment, connection._transport, options, output, idle_timeout, finish)
+        self._process = self._dispatcher.process
         self._last_function: Part = b""
         self._last_definitions: Part = b""
-        _active.add(self)
+        _active[self._dispatcher] = self._waits_at_exit
+        weakref.finalize(self, _on_collected, self._dispatcher).atexit = False
 
     @staticmethod
     def _is_spawning(context: BaseContext | None, max_tasks_per_child: int | None) -> bool:
@@ -168,14 +165,9 @@ class Executor(concurrent.futures.Executor):
             raise ValueError("max_tasks_per_child cannot be combined with the start method fork: pass another mp_context, or none")
         return True
 
-    def _finish(self) -> None:
-        if self._owns_cluster:
-            self._cluster.close()
-        _active.discard(self)
-
     def start(self) -> int:
         """Starts the workers now instead of with the first call, waits until one is ready, and returns how many there are."""
-        _check_process(self._process)
+        check_process(self._process)
         if not self._dispatcher.has_replies:
             self.submit(int).result()
         return self._dispatcher.workers
@@ -190,7 +182,7 @@ class Executor(concurrent.futures.Executor):
 
     def submit(self, fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
         """Pickles the call now, so later changes to its arguments do not affect it."""
-        return self._submit_all(fn, self._pickle_function(fn), [(args, kwargs)])[0]
+        return self._submit(fn, args, kwargs)
 
     def map(
         self,
@@ -207,39 +199,40 @@ class Executor(concurrent.futures.Executor):
         """
         if buffersize is not None and buffersize < 1:
             raise ValueError("buffersize must be None or greater than 0")
-        deadline = None if timeout is None else time.monotonic() + timeout
         function = self._pickle_function(fn)
-        bar = Progress(iterables) if progress else None
-        items: Iterator[tuple[tuple[object, ...], dict[str, object]]] = ((args, {}) for args in zip(*iterables, strict=False))
-        futures: deque[Future[T]] = deque()
+        receiver = OrderedResults(timeout, progress_bar(iterables) if progress else None)
+        submission, items = Submission(self._dispatcher, fn, function, receiver), zip(*iterables, strict=False)
 
-        def submit_more(count: int | None) -> bool:
-            new = self._submit_all(fn, function, itertools.islice(items, count) if count else _for_a_moment(items))
-            futures.extend(new)
-            if bar:
-                bar.watch(list(new))
-            return bool(new)
+        def submit(count: int | None) -> None:
+            for args in itertools.islice(items, count):
+                submission.add(args, {})
+            submission.flush()
+            receiver.expect(submission.count)
 
         def abandon() -> None:
-            running = [future for future in reversed(futures) if not future.cancel()]
-            if bar:
-                bar.close(unfinished=sum(not future.done() or future.cancelled() for future in futures))
-            if self._process == os.getpid():
-                self._dispatcher.abandon(running, is_interrupt=isinstance(sys.exc_info()[1], KeyboardInterrupt))
+            """As in a process pool, calls that have begun continue, except after Ctrl-C."""
+            receiver.abandon()
+            if isinstance(sys.exc_info()[1], KeyboardInterrupt) and self._process == os.getpid():
+                self._dispatcher.stop_abandoned_jobs()
 
         def results() -> Iterator[T]:
+            taken = 0
             try:
-                while futures:
-                    futures[0].result(None if deadline is None else deadline - time.monotonic())
-                    if buffersize:
-                        submit_more(1)
-                    yield futures.popleft().result()
+                while taken < submission.count:
+                    ready = receiver.take(taken)[::-1]
+                    taken += len(ready)
+                    # Each result is dropped as it is passed on, because it may be large.
+                    while ready:
+                        if not ready[-1][0]:
+                            raise ready.pop()[1]
+                        if buffersize:
+                            submit(1)
+                        yield ready.pop()[1]
             finally:
                 abandon()
 
         try:
-            while submit_more(buffersize) and not buffersize:
-                pass
+            submit(buffersize)
         except BaseException:
             abandon()
             raise
@@ -247,36 +240,23 @@ class Executor(concurrent.futures.Executor):
 
     def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:
         """Takes no more calls, and stops the workers after the last one. Ctrl-C during the wait stops them at once."""
-        if self._process != os.getpid():
-            return  # The workers are the parent's.
-        self._dispatcher.shut_down(cancel_futures)
-        try:
-            # A future's callback would wait for itself.
-            if wait and threading.current_thread().name != RESULT_THREAD:
-                self._dispatcher.has_finished.wait()
-        except KeyboardInterrupt:
-            if not self._dispatcher.is_terminated:
-                self.terminate_workers()
-            raise
+        self._dispatcher.shut_down(wait, cancel_futures)
 
     def terminate_workers(self) -> None:
         """Cancels all calls, kills those that run, and shuts the executor down."""
-        if self._process != os.getpid():
-            return
-        self._dispatcher.stop_jobs()
-        self.shutdown(cancel_futures=True)
+        self._dispatcher.terminate()
 
     kill_workers = terminate_workers
 
     def _pickle_function(self, fn: Callable[..., object], sharing: Sharing = None) -> PackedFunction | Exception:
-        _check_process(self._process)
+        check_process(self._process)
         with self._dispatcher.lock:
             self._environment.begin()
         try:
             packed = self._packer.function(fn, sharing)
         except Exception as error:
             return error
-        # Calls that share the object share one copy in their batch.
+        # Equal pickles become one object, which a batch then contains only once.
         if packed.function == (last := self._last_function):
             packed.function = last
         if packed.definitions == (last := self._last_definitions):
@@ -284,27 +264,10 @@ class Executor(concurrent.futures.Executor):
         self._last_function, self._last_definitions = packed.function, packed.definitions
         return packed
 
-    def _submit_all(
-        self, fn: Callable[..., T], function: PackedFunction | Exception, arguments: Iterable[tuple[tuple[object, ...], dict[str, Any]]]
-    ) -> list[_Future[T]]:
-        _check_process(self._process)
-        futures: list[_Future[T]] = []
-        calls, key = [], _cost_key(fn)
-        for item in arguments:
-            future: _Future[T] = _Future()
-            future.process = self._process
-            futures.append(future)
-            try:
-                if isinstance(function, Exception):
-                    raise function.with_traceback(None)
-                call = Call(future, key, function.function, *function.call(item))
-                call.values = self._packer.store.use(call.definitions, call.function, call.arguments)
-                if call.size + total_size(call.values) > MAX_CALL_BYTES:
-                    raise ValueError("the pickled call exceeds 4 GiB: ship the data with files=")
-                future.size = call.own_size
-                calls.append(call)
-            except Exception as error:
-                future.set_exception(error)
-        if futures:
-            self._dispatcher.add(calls)
-        return futures
+    def _submit(self, fn: Callable[..., T], args: tuple[object, ...], kwargs: dict[str, Any], sharing: Sharing = None) -> Future[T]:
+        future: _Future[T] = _Future()
+        future.process = self._process
+        submission = Submission(self._dispatcher, fn, self._pickle_function(fn, sharing), future)
+        submission.add(args, kwargs)
+        submission.flush()
+        return future

@@ -10,12 +10,12 @@ from ._job_logs import LogStream
 from ._jobs import Job
 from ._printing import RELAY_SECONDS, Printer
 
-#: A piece of a log record can be this long.
+#: The longest incomplete line that is kept. One line can hold a large log record.
 _LINE_BYTES = 32 << 20
 
 
 def follow(job: Job, printer: Printer, is_slow: Callable[[], bool], has_ended: threading.Event) -> None:
-    """Returns when the job has ended. Following costs the job's root some work, so it is done only while a batch is slow."""
+    """Shows the output of running calls until the job has ended. That is work for the root, so only while a batch is slow."""
     while not has_ended.wait(RELAY_SECONDS):
         try:
             if is_slow():

@@ -26,7 +26,7 @@ def _run(directory: Path, *words: str, names: Iterable[str] = ()) -> list[str]:
         done = subprocess.run(command, cwd=directory, env=environment, input=data, capture_output=True, timeout=_DEADLINE_SECONDS)
     except subprocess.TimeoutExpired:
         raise CoterieError("deadline", f"git did not list {directory} within {_DEADLINE_SECONDS} s", "name the paths in files=") from None
-    if (done.returncode, words[0]) != (1, "check-ignore"):  # That means "none".
+    if (done.returncode, words[0]) != (1, "check-ignore"):  # This exit code means that no path is ignored.
         done.check_returncode()
     return [os.fsdecode(name) for name in done.stdout.split(b"\0") if name]
 

@@ -13,7 +13,7 @@ from ._protocol import LIBRARY, SITE, Manifest, Platform
 
 
 class Originals:
-    """With `here`. Own modules are loaded from their snapshot, but their `__file__` is in the shared directory, beside their data."""
+    """An import hook for `here`. Own modules load from their snapshot, but get a `__file__` in the shared directory, beside their data."""
 
     def __init__(self, paths: Mapping[str, str]) -> None:
         self._paths = {os.path.abspath(f"{LIBRARY}/{place}"): path for place, path in paths.items()}
@@ -31,10 +31,10 @@ class Imports:
         self._manifest, self._offered = manifest, set(manifest.offered)
         self._root, self._site = os.getcwd() + os.sep, os.path.abspath(SITE)
         self._on_missing: Callable[[str], object] | None = None
-        if os.path.isdir(self._site) and not self.obstacle():
+        if os.path.isdir(self._site) and not self.blocker():
             site.addsitedir(self._site)  # For its .pth files.
 
-    def obstacle(self) -> str | None:
+    def blocker(self) -> str | None:
         """Why this node cannot run the shipped packages."""
         needed, here = self._manifest.platform, Platform.here()
         if needed and not here.runs(needed):
@@ -42,7 +42,7 @@ class Imports:
         return None
 
     def missing(self, modules: Iterable[str]) -> list[str]:
-        """Those that the client has to ship."""
+        """Those of the modules that the node lacks in the client's version, and that the client can ship."""
         self._offered -= {name for name in modules if name in self._offered and self._is_the_clients(name)}
         return [name for name in modules if name in self._offered]
 
@@ -51,7 +51,7 @@ class Imports:
         sys.meta_path.insert(0, self)
 
     def find_spec(self, name: str, path: object = None, target: object = None) -> None:
-        """Leaves the import to the other finders."""
+        """As an import hook, reports a missing module. The other finders do the import."""
         if self._on_missing and self.missing([name]):
             self._on_missing(name)
 
@@ -70,7 +70,7 @@ class Imports:
         return all(is_in(map(str, sys.path), info) for info in infos)
 
     def other_versions(self, modules: Iterable[str]) -> dict[str, str]:
-        """The versions of the distributions of those modules that are not the client's."""
+        """For each of the modules that the node has in another version than the client, the node's version."""
         versions = {}
         for name in modules:
             if name in self._manifest.infos and not self._is_the_clients(name):
@@ -81,7 +81,7 @@ class Imports:
         return versions
 
     def remedy(self, module: str) -> str:
-        """For a job without a client."""
+        """How to provide a missing module. The worker words this for a durable job, which no client attends."""
         if module in self._offered:
             return f"submit the job again with packages=[{module!r}]"
         return self._manifest.remedy if module in self._manifest.infos else "pass requirements=, image= or workdir="

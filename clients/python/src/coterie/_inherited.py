@@ -14,7 +14,7 @@ _NUMPY_DEFAULTS = {"divide": "warn", "over": "warn", "under": "ignore", "invalid
 
 
 def warning_filters() -> list[tuple[Any, ...]]:
-    """Up to one that makes every warning an error, which could fail the imports that a worker has to repeat."""
+    """The client's filters, but none from one that makes every warning an error: that could fail the imports that a worker repeats."""
     filters = itertools.takewhile(lambda each: each[:4] != ("error", None, Warning, None), list(warnings.filters))
     return [
         (action, getattr(message, "pattern", message) or "", category, getattr(module, "pattern", module) or "", line)
@@ -35,7 +35,7 @@ def numpy_errors() -> dict[str, str]:
 
 
 def set_numpy_errors(modes: dict[str, str], needed: Container[str]) -> None:
-    """Empties `modes` once calls use NumPy. What the initializer has set stays."""
+    """Applies `modes` once calls use NumPy, and then empties it. What the initializer has set stays."""
     if modes and ("numpy" in needed or "numpy" in sys.modules):
         with contextlib.suppress(ImportError):
             importlib.import_module("numpy").seterr(**(modes | numpy_errors()))

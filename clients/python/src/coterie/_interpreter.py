@@ -16,7 +16,7 @@ from ._archive import Content, Link, Tree
 from ._distributions import Distribution
 from ._protocol import INTERPRETER, PREFIX
 
-#: What only compilers, installers and readers need.
+#: Files that are not shipped, because they are documentation, or only compilers and installers need them.
 _UNUSED_FOLDERS = ("include/", "man/", "share/man/", "share/doc/", "share/info/", "lib/cmake/", "lib/pkgconfig/")
 _UNUSED_ENDINGS = (".a", ".opt-1.pyc", ".opt-2.pyc")
 _UNUSED_IN_LIBRARY = {"site-packages", "dist-packages", "test", "idlelib"}
@@ -40,13 +40,13 @@ class _CondaPackage:
 @dataclass(frozen=True)
 class Interpreter:
     prefix: Path
-    #: Below the prefix.
+    #: These two paths are relative to the prefix.
     executable: str
     library: str
 
     @functools.cached_property
     def _packages(self) -> dict[str, _CondaPackage]:
-        """Empty unless this is a conda environment."""
+        """The installed conda packages by name. Empty unless this is a conda environment."""
         records = (json.loads(path.read_bytes()) for path in sorted(self.prefix.glob("conda-meta/*.json")))
         return {each["name"]: _CondaPackage([line.split()[0] for line in each["depends"]], each["files"]) for each in records}
 
@@ -65,7 +65,7 @@ class Interpreter:
         return distribution.info.resolve() in self._owners
 
     def paths(self, distributions: Iterable[Distribution]) -> list[Path]:
-        """Of the interpreter, and of these distributions that it owns."""
+        """The files of the interpreter and of these distributions, which conda must have installed."""
         found = self._conda_paths(list(distributions)) if self._packages else self._plain_paths()
         return sorted({path for path in found if path.is_file() and not path.name.endswith(_UNUSED_ENDINGS)})
 
@@ -81,7 +81,7 @@ class Interpreter:
         for name in names:
             names += sorted(self._packages.keys() & set(self._packages[name].depends) - {*names, *_INSTALLERS})
             yield from (self.prefix / place for place in self._packages[name].files if not place.startswith(_UNUSED_FOLDERS))
-        # These include the bytecode that was written after the installation.
+        # Conda's lists lack the bytecode that was written after the installation.
         yield from self._plain_paths()
         for each in distributions:
             yield from (each.info.parent.resolve() / place for place, _ in each.files())
@@ -108,7 +108,7 @@ class Interpreter:
 
 @functools.cache
 def movable() -> Interpreter | None:
-    """None for the Python of the operating system, which is spread over its folders and libraries."""
+    """This interpreter, if it can be shipped. The operating system's cannot, because it is spread over the system's folders."""
     prefix = Path(sys.base_prefix).resolve()
     if sys.platform != "linux" or sys.implementation.name != "cpython" or prefix == Path("/usr") or not sys.executable:
         return None

@@ -15,7 +15,7 @@ from ._transport import Transport, error_from
 @dataclass(frozen=True)
 class RunningShard:
     shard: int
-    #: From 1.
+    #: The attempt's number, from 1.
     attempt: int
     node: str
     #: The shard's argument, file or parameters.
@@ -49,7 +49,7 @@ class LogStream:
         self._query: dict[str, str | int] = {"follow": int(follow), "running": int(running)}
         if shard is not None:
             self._query["shard"] = shard
-        #: How far each stream has been passed on.
+        #: The offset up to which each attempt's stream has been yielded.
         self._ends: dict[tuple[object, ...], int] = {}
 
     def __iter__(self) -> Iterator[LogChunk | None]:

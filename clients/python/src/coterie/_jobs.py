@@ -13,7 +13,8 @@ from urllib.parse import unquote
 from . import _map_results
 from ._archive import StrPath, Tree, pack, project_tree
 from ._doubts import doubt_error, strictly
-from ._errors import CoterieError, JobFailed, JobWarning, log
+from ._errors import CoterieError, JobFailed, JobWarning, log, shard_name
+from ._here import with_umask
 from ._job_logs import LogChunk, LogStream, RunningShard
 from ._keywords import FIELDS, RETRY_FIELDS, Retrier
 from ._keywords import duration as duration
@@ -39,7 +40,7 @@ class Job(Retrier):
         #: Whether a complete read lets the cluster remove the results when it needs room.
         self._acknowledges = False
         self._has_read_output = self._has_read_shards = self._has_read_merge_files = False
-        #: What the cluster had to say about its options when this client created it.
+        #: The cluster's warnings about the job's options, if this client has created it.
         self._warnings: list[str] = []
         #: The run whose failed shards have been warned about.
         self._warned_run: int | None = None
@@ -128,7 +129,7 @@ class Job(Retrier):
         if status["state"] != "partial" or status["run"] == self._warned_run:
             return
         total, failures = status["shards"]["total"], status["failures"][:3]
-        reasons = "; ".join(f"shard {failure['shard']}: {failure['error']}" for failure in failures if failure["shard"] is not None)
+        reasons = "; ".join(f"{shard_name(failure)}: {failure['error']}" for failure in failures if failure["shard"] is not None)
         problem = f"{total - status['shards']['successful']} of {total} shards failed, so the result is incomplete"
         warnings.warn(f"job {self.id}: {problem}{f' ({reasons})' if reasons else ''}", JobWarning, stacklevel=stacklevel)
         self._warned_run = status["run"]
@@ -137,7 +138,7 @@ class Job(Retrier):
         status = self._await_success(timeout)
         output, headers = self._transport.download(f"{self._path}/output")
         self._warn_if_partial(status, stacklevel=4)
-        for note in map(unquote, headers.get_list("Coterie-Warning")):
+        for note in map(unquote, headers.get_all("Coterie-Warning", [])):
             if status["state"] != "partial" or " shards failed" not in note:
                 warnings.warn(f"job {self.id}: {note}", JobWarning, stacklevel=3)
         # The files of shards come only with `results`, so this read may not have been complete.
@@ -165,7 +166,7 @@ class Job(Retrier):
             self._acknowledge(status)
 
     def _results(self) -> Generator[ShardResult, None, dict[str, Any]]:
-        """Returns the job's document."""
+        """Yields each shard's result once, and returns the job's document."""
         stream, seen, done = ResultStream(self._transport, self._path, only_mine=False), set(), 0
         has_warned, wait_log = False, WaitLog()
         for result in stream:
@@ -186,7 +187,7 @@ class Job(Retrier):
         if (missing := stream.end["shards"]["successful"] - done) > 0:
             raise CoterieError("notFound", f"{missing} results of job {self.id} are lost", "submit the job again")
         self._warn_if_partial(stream.end, stacklevel=4)
-        for warning in filter(None, [stopped_attempts(stream.end), unfit_nodes(stream.end)]):
+        for warning in filter(None, [*stream.end.get("sourceWarnings", []), stopped_attempts(stream.end), unfit_nodes(stream.end)]):
             warnings.warn(f"job {self.id}: {warning}", JobWarning, stacklevel=3)
         self._has_read_shards = True
         return stream.end
@@ -318,14 +319,14 @@ def opening(transport: Transport, options: Mapping[str, object], tree: Tree) -> 
     """Creates a job and ships its files. The caller sends its input; if that fails, the job is discarded."""
     with pack(tree) as archive:
         body = {"name": f"python-{secrets.token_hex(6)}"} | {key: value for key, value in options.items() if value is not None}
-        document = transport.call("POST", "/v1/gathers", body | {"open": True}, once=True)
+        document = with_umask(lambda fields: transport.call("POST", "/v1/gathers", fields, once=True), body | {"open": True})
         job = Job(transport, document["id"])
         job._warnings = document.get("warnings", [])
         try:
             if tree:
                 upload = Upload(archive, is_archive=True)
-                path, query = f"{job_path(job.id)}/files", {"sha256": upload.sha256.hex()}
-                if upload.size < _OFFERED_BYTES or not _is_stored(transport, path, query):
+                query = {"sha256": upload.sha256.hex()}
+                if upload.size < _OFFERED_BYTES or not offer(transport, job, query):
                     send(transport, job_path(job.id), "files", upload, query)
             yield job
         except BaseException:
@@ -333,9 +334,10 @@ def opening(transport: Transport, options: Mapping[str, object], tree: Tree) -> 
             raise
 
 
-def _is_stored(transport: Transport, path: str, query: Mapping[str, str]) -> bool:
+def offer(transport: Transport, job: Job, query: Mapping[str, str]) -> bool:
+    """Gives the job the archive with the query's `sha256`. Returns False if the cluster does not have it."""
     try:
-        transport.call("PUT", path, query=query)
+        transport.call("PUT", f"{job._path}/files", query=query)
     except CoterieError as error:
         if error.code != "notFound":
             raise

@@ -55,6 +55,8 @@ FIELDS: dict[str, tuple[str, Callable[[Any], object]]] = {
     "refresh": ("refresh", lambda value: value or None),
     "from_job": ("fromJob", lambda value: value),
     "file_from": ("fileFrom", lambda value: value),
+    "each": ("each", lambda value: value),
+    "after": ("after", lambda value: value),
     "grid": ("grid", lambda value: list(value)),
     "copy_files": ("copyFiles", lambda value: value or None),
     "here": ("here", lambda value: directory(value)),
@@ -74,7 +76,7 @@ INPUT_PARAMETERS: dict[str, tuple[str, str]] = {
     "nul_terminated": ("records", "nul"),
     "decompress": ("decompress", "{:d}"),
 }
-SHARDERS = ("lines", "shards", "bytes", "index", "args", "shard_files", "rows", "grid")
+SHARDERS = ("lines", "shards", "bytes", "index", "args", "shard_files", "rows", "grid", "each")
 #: The sharder and its value, if none is given.
 DEFAULT_WITH_INPUT, DEFAULT_WITHOUT_INPUT = ('shards', 1), ('index', 1)
 
@@ -119,6 +121,8 @@ class Submitter(abc.ABC):
         refresh: bool = False,
         from_job: Job | str | None = None,
         file_from: Job | str | Sequence[Job | str] | None = None,
+        each: Job | str | Sequence[Job | str] | None = None,
+        after: Job | str | Sequence[Job | str] | None = None,
         grid: Sequence[str] | None = None,
         csv: bool = False,
         header: int | None = None,
@@ -140,7 +144,7 @@ class Submitter(abc.ABC):
     ) -> Job:
         """Starts a shell command as a scatter job, and returns once the cluster has stored its files and input.
 
-        The command runs once, or for each shard that one of `lines`, `shards`, `bytes`, `index`, `args`, `shard_files`, `rows`, `grid` makes.
+        The command runs once, or for each shard that one of `lines`, `shards`, `bytes`, `index`, `args`, `shard_files`, `rows`, `grid`, `each` makes.
         Times are in seconds, and sizes in bytes. Without `name` and `keep`, the cluster may remove results that have been read completely.
 
         merge: The command for all results.
@@ -178,6 +182,8 @@ class Submitter(abc.ABC):
         refresh: With cache: run every shard again, and never reuse its older results afterwards.
         from_job: A job whose output is the input. This job waits until that one has succeeded.
         file_from: Jobs whose returned files every shard and the merge get. This job waits until they have succeeded.
+        each: One shard for each shard of these jobs, with its variables, argument, returned files and output.
+        after: Jobs that must succeed before this one starts. It gets none of their data.
         grid: Axes such as NAME=A,B or NAME=1..5: one shard for each combination, in $NAME.
         csv: Records are rows of CSV or TSV, and every shard gets the header.
         header: Number of header lines, which every shard gets.
@@ -233,6 +239,8 @@ class Submitter(abc.ABC):
             "refresh": refresh,
             "from_job": from_job,
             "file_from": file_from,
+            "each": each,
+            "after": after,
             "grid": grid,
             "csv": csv,
             "header": header,

@@ -1,6 +1,7 @@
-"""One scatter job of an executor, with threads that send its batches, read their replies, and follow the output of slow ones.
+"""A lane is one scatter job of an executor, with threads that send its batches, read their replies, and follow the output of slow ones.
 
-A quick and small batch is a direct shard, unless a stored one is unanswered, which it could overtake. If its channel is lost, it is stored.
+A quick and small batch is a direct shard. If its channel is lost, it is stored. The root runs direct shards first, so none is sent while
+a stored one is unanswered. A busy map would then store its batches for ever, so they are held back until the stored ones are answered.
 """
 
 from __future__ import annotations
@@ -10,21 +11,24 @@ import dataclasses
 import threading
 import time
 from collections.abc import Callable, Mapping
-from typing import Any, Protocol
+from typing import TYPE_CHECKING
 
 from . import _direct
 from ._archive import Content, Tree
-from ._batching import Call
+from ._batching import BATCHES_PER_WORKER, Group
 from ._errors import CoterieError, JobFailed, log
 from ._follower import follow
 from ._jobs import Job, discard, job_path
-from ._printing import RELAY_SECONDS, Printer
+from ._printing import RELAY_SECONDS
 from ._protocol import DIRECTORY, FILES, FRAME, LEAF, STREAM_BYTES
 from ._results import ResultStream, ShardResult
 from ._shipping import Layer, opening_with
-from ._transport import Transport
 from ._values import Delivery
 
+if TYPE_CHECKING:
+    from ._dispatcher import Dispatcher
+
+_Files = tuple[Tree, list[Layer]]
 #: An executor moves on to a new job at the limit of shards, or before the job's record, which grows with each request, gets large.
 MAX_SHARDS = 1_000_000
 _MAX_REQUESTS = 20_000
@@ -46,56 +50,36 @@ def _fitting(frames: list[bytes], limit: int) -> int:
     return count
 
 
-class Owner(Protocol):
-    """A lane calls these without holding the lock."""
-
-    def _on_result(self, lane: Lane, calls: list[Call], result: ShardResult) -> None: ...
-
-    def _dispatch(self) -> None: ...
-
-    def _on_status(self, lane: Lane, job: Job, status: dict[str, Any]) -> None: ...
-
-    def _on_unanswered(self, calls: list[Call], error: BaseException | None, is_single: bool) -> None:
-        """Without an error, the calls can be sent again."""
-
-    def _on_end(self, lane: Lane) -> None: ...
+def _is_client_gone(failure: Mapping[str, object]) -> bool:
+    """A cluster below feature level 4 records no cause, only a sentence that its releases cannot change any more."""
+    return failure["cause"] == "clientGone" if "cause" in failure else "client was gone" in str(failure["error"])
 
 
 class Lane:
-    """The caller holds `lock`, which the lane shares with its executor, for every method and attribute without an underscore.
+    """The caller holds the dispatcher's lock for every method and attribute without an underscore. The lane calls back without it.
 
     A lane with `is_single` runs one batch that is too large for a stream leaf: it is shipped as a file, to an ordinary leaf.
     """
 
     def __init__(
-        self,
-        owner: Owner,
-        lock: threading.RLock,
-        uploading: threading.Lock,
-        transport: Transport,
-        options: Mapping[str, object],
-        files: Callable[[], tuple[Tree, Layer | None]],
-        delivery: Delivery,
-        printer: Printer,
-        idle_timeout: float,
-        is_single: bool,
-        allows_direct: bool,
+        self, owner: Dispatcher, options: Mapping[str, object], files: Callable[[], _Files], delivery: Delivery, is_single: bool
     ) -> None:
-        self._owner, self._transport, self.options, self.delivery = owner, transport, options, delivery
-        #: Dropped once it has been used, with the values that it holds.
+        self._owner, self._transport = owner, owner.transport
+        self.options, self.delivery, self.is_single = options, delivery, is_single
+        #: The function that lists the job's files. It is dropped after use, which frees the values that it holds.
         self._files = [files]
-        self._idle_timeout, self.is_single = idle_timeout, is_single
-        #: Shared too. An upload leaves out what the executor's other jobs have, so none of them may be deleted meanwhile.
-        self._uploading = uploading
-        self._changed = threading.Condition(lock)
+        self._changed = threading.Condition(owner.lock)
         self._outbox: list[bytes] = []
         self._count = self._stored_count = self._requests = 0
+        #: The id of the open channel for direct batches.
         self.channel: str | None = None
         #: The frames of the unanswered direct batches by number, and the numbers of those that are still to be sent.
         self._direct: dict[int, bytes] = {}
         self._direct_outbox: list[int] = []
         self._direct_count = 0
-        #: Two threads read results, and their owner takes one at a time.
+        #: The numbers of the direct batches that wait for stored ones to be answered.
+        self._held: list[int] = []
+        #: Two threads read results, and this lets the dispatcher take one at a time.
         self._delivering = threading.Lock()
         self._last_used = time.monotonic()
         self._is_stopped = False
@@ -105,43 +89,48 @@ class Lane:
         self._logged: list[str] = []
         self._is_delivering = False
         self.is_open = True
-        #: By the number of the shard, or for a direct one by its complement.
-        self.unanswered: dict[int, list[Call]] = {}
-        #: The load of each unanswered batch.
+        #: The calls of each unanswered batch, by its shard's number. For a direct batch the key is `~number`, which is negative.
+        self.unanswered: dict[int, list[Group]] = {}
+        #: How much of a worker's `BATCHES_PER_WORKER` each unanswered batch takes up.
         self.loads: dict[int, int] = {}
         self._sent_at: dict[int, float] = {}
         self.unsent_bytes = 0
         self._has_opened, self._has_ended = threading.Event(), threading.Event()
-        # All start now, because none can start while the interpreter exits and waits for the last calls.
+        # All threads start now, because none can start while the interpreter exits and waits for the last calls.
         threading.Thread(target=self._read, name=RESULT_THREAD, daemon=True).start()
-        if allows_direct:
+        if owner.allows_direct and not is_single:
             threading.Thread(target=self._read_direct, name=RESULT_THREAD, daemon=True).start()
-        threading.Thread(target=self._follow, args=[printer], name="coterie-output", daemon=True).start()
+        threading.Thread(target=self._follow, name="coterie-output", daemon=True).start()
         threading.Thread(target=self._run, name="coterie-batches", daemon=True).start()
 
     @property
     def is_busy(self) -> bool:
         return bool(self.unanswered) or self._is_delivering
 
-    def send(self, calls: list[Call], batch: bytes, load: int, is_quick: bool) -> None:
+    def send(self, groups: list[Group], batch: bytes, is_quick: bool, workers: int) -> None:
         assert self.is_open
         frame = FRAME.pack(len(batch)) + batch
-        if is_quick and self.channel and len(batch) <= _direct.SHARD_BYTES and len(self._direct) == len(self.unanswered):
+        stored = [load for key, load in self.loads.items() if key >= 0]
+        # Holding a batch back costs little if each worker has a stored one, and all of those are quick.
+        may_wait = self._held or len(stored) >= workers and max(stored) == 1
+        if is_quick and self.channel and len(batch) <= _direct.SHARD_BYTES and (not stored or may_wait):
             key = ~self._direct_count
             self._direct[self._direct_count] = frame
-            self._direct_outbox.append(self._direct_count)
+            (self._held if stored else self._direct_outbox).append(self._direct_count)
             self._direct_count += 1
         else:
+            self._store_held()
             key = self._store(frame)
-        self.unanswered[key] = calls
-        self.loads[key] = load
+        self.unanswered[key] = groups
+        # A job of its own takes none of the workers, and does not tell how many there are.
+        self.loads[key] = 1 if self.is_single or is_quick else BATCHES_PER_WORKER
         self._sent_at[key] = time.monotonic()
         self._count += 1
         self.is_open = not self.is_single and self._count < MAX_SHARDS
         self._changed.notify()
 
     def _store(self, frame: bytes) -> int:
-        """Returns the number of the shard."""
+        """Queues a batch to be sent as a stored shard, and returns the shard's number."""
         self.unsent_bytes += len(frame)
         self._outbox.append(frame)
         self._stored_count += 1
@@ -155,11 +144,22 @@ class Lane:
             self._sent_at[shard] = self._sent_at.pop(~number)
             self._changed.notify()
 
+    def _store_held(self) -> None:
+        while self._held:
+            self._store_instead(self._held.pop(0))
+
+    def _stop_holding(self) -> None:
+        """After two seconds without a result. The stored batches have proved slow, so no later one waits for them."""
+        with self._changed:
+            if self._held:
+                self.loads.update({key: BATCHES_PER_WORKER for key in self.loads if key >= 0})
+                self._store_held()
+
     def _lose_channel(self, channel: str | None) -> None:
         with self._changed:
             if channel == self.channel:
                 self.channel = None
-                self._direct_outbox = []
+                self._direct_outbox, self._held = [], []
                 for number in list(self._direct):
                     self._store_instead(number)
 
@@ -185,32 +185,32 @@ class Lane:
         self._has_opened.set()
         with self._changed:
             self._changed.wait_for(lambda: not self._is_delivering)
-            unanswered = [call for calls in self.unanswered.values() for call in calls]
+            unanswered = [group for groups in self.unanswered.values() for group in groups]
             self.unanswered, self.loads, self.unsent_bytes = {}, {}, 0
         try:
             self._owner._on_unanswered(unanswered, self._error, self.is_single)
             if self.job and not (isinstance(self._error, CoterieError) and self._error.code == "noCluster"):
-                if self._uploading.locked():
+                if self._owner.uploading.locked():
                     with contextlib.suppress(CoterieError):
                         self.job.cancel()
-                with self._uploading:
+                with self._owner.uploading:
                     discard(self.job)
         finally:
             self._owner._on_end(self)
 
     def _send_batches(self) -> None:
         options = {**self.options, "leaf": LEAF, "keep": "1h"}
-        tree, layer = self._files.pop()()
+        tree, layers = self._files.pop()()
         if self.is_single:
             with self._changed:
                 tree[f"{DIRECTORY}/batch"] = Content(self._outbox.pop())
             options |= {"leaf": f"{options['leaf']} <{FILES}/{DIRECTORY}/batch", "index": 1}
         else:
             options |= {"streamLeaf": True, "frames": True, "unordered": True}
-        with self._uploading, opening_with(self._transport, options, tree, layer) as job:
+        with self._owner.uploading, opening_with(self._transport, options, tree, layers) as job:
             if self.is_single:
                 self._transport.call("PUT", f"{job_path(job.id)}/input")
-        del tree
+        del tree, layers
         self.job, path, sent = job, job_path(job.id), 0
         self._has_opened.set()
         has_ended, fed_at = self.is_single, time.monotonic()
@@ -236,7 +236,7 @@ class Lane:
                 has_ended = True  # The other thread reads the last results, and learns the reason.
 
     def _send_direct(self, path: str) -> bool:
-        """Returns whether there was anything to send."""
+        """Sends the waiting direct batches, and returns whether there were any."""
         with self._changed:
             channel, numbers = self.channel, self._direct_outbox
             self._direct_outbox = []
@@ -258,16 +258,15 @@ class Lane:
         self._owner._dispatch()
 
     def _next_frames(self) -> list[bytes] | None:
-        """The batches to store. Empty if only direct ones wait or a keepalive is due, and None at the end."""
+        """Waits for batches to store. The list is empty if only direct ones wait or a keepalive is due, and None at the end."""
 
         def is_finished() -> bool:
             return self._is_stopped or not self.is_open and not self.is_busy
 
         with self._changed:
-            self._changed.wait_for(
-                lambda: self._outbox or self._direct_outbox or is_finished(), min(_KEEPALIVE_SECONDS, self._idle_timeout)
-            )
-            if not self.is_busy and time.monotonic() - self._last_used >= self._idle_timeout:
+            timeout = min(_KEEPALIVE_SECONDS, self._owner.idle_timeout)
+            self._changed.wait_for(lambda: self._outbox or self._direct_outbox or is_finished(), timeout)
+            if not self.is_busy and time.monotonic() - self._last_used >= self._owner.idle_timeout:
                 self.is_open = False
             if is_finished():
                 return None
@@ -277,14 +276,14 @@ class Lane:
             self.is_open = self.is_open and self._requests < _MAX_REQUESTS
             return frames
 
-    def _follow(self, printer: Printer) -> None:
+    def _follow(self) -> None:
         def is_slow() -> bool:
             with self._changed:
                 return any(time.monotonic() - sent_at > RELAY_SECONDS for sent_at in self._sent_at.values())
 
         self._has_opened.wait()
         if self.job:
-            follow(self.job, printer, is_slow, self._has_ended)
+            follow(self.job, self._owner.printer, is_slow, self._has_ended)
 
     def _read(self) -> None:
         self._has_opened.wait()
@@ -303,6 +302,7 @@ class Lane:
             pause = shortest if has_reached_root else min(2 * pause + shortest, longest)
 
     def _on_answer(self, number: int, result: ShardResult | None) -> None:
+        """Takes the answer to a direct batch. Without a result, the root has declined it."""
         if result:
             return self._deliver(dataclasses.replace(result, shard=~number))
         with self._changed:
@@ -318,19 +318,21 @@ class Lane:
                     if not upkeep:
                         self._check_status(job)  # Whoever gets a result can rely on the number of workers.
                     self._deliver(result)
+                else:
+                    self._stop_holding()
                 if self._is_stopped:
                     return
                 if time.monotonic() > upkeep and (self.unanswered or stream.position > acknowledged):
                     self._check_status(job)
-                    # The next attempt, or the end of the job, frees the space too.
+                    # A failed acknowledgement is harmless: the next one, or the end of the job, frees the space too.
                     with contextlib.suppress(CoterieError):
                         if stream.position > acknowledged:
                             body = {"position": stream.position, "run": stream.run}
                             self._transport.call("POST", f"{job_path(job.id)}/acknowledge", body, timeout=0)
                             acknowledged = stream.position
                     upkeep = time.monotonic() + _UPKEEP_SECONDS
-            # A job is abandoned while this process is suspended or cut off.
-            was_abandoned = any("client was gone" in failure["error"] for failure in stream.end["failures"])
+            # The cluster cancels the job while this process is suspended or cut off. Its calls are then sent again.
+            was_abandoned = any(map(_is_client_gone, stream.end["failures"]))
             self.stop(None if was_abandoned else JobFailed(stream.end))
         except BaseException as error:
             self.stop(error)
@@ -343,16 +345,19 @@ class Lane:
     def _hand_over(self, result: ShardResult) -> None:
         with self._changed:
             self._direct.pop(~result.shard, None)
-            calls = self.unanswered.pop(result.shard, None)
-            if calls is None:
+            groups = self.unanswered.pop(result.shard, None)
+            if groups is None:
                 return
             self._is_delivering = True
             del self.loads[result.shard], self._sent_at[result.shard]
+            if self._held and max(self.unanswered) < 0:
+                self._direct_outbox, self._held = self._direct_outbox + self._held, []
+                self._changed.notify()
         try:
-            self._owner._on_result(self, calls, result)
+            self._owner._on_result(self, groups, result)
         except BaseException as error:
             with self._changed:
-                self.unanswered[result.shard] = calls
+                self.unanswered[result.shard] = groups
                 self.stop(error)
         with self._changed:
             self._is_delivering, self._last_used = False, time.monotonic()

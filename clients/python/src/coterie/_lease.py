@@ -21,7 +21,7 @@ def is_in_time(sent: float, ttl: float) -> bool:
 
 
 class Lease:
-    """`renew` gets a timeout, and returns False if the lease is lost. `sent` is when the request that granted the lease was sent."""
+    """Renews a lease until `end`. `renew` gets a timeout, and returns False if the lease is lost. `sent` is when it was requested."""
 
     def __init__(self, renew: Callable[[float], bool], ttl: float, sent: float) -> None:
         self._renew, self._ttl, self._sent = renew, ttl, sent

@@ -12,7 +12,7 @@ from ._transport import Transport, milliseconds, segment, waits
 
 
 class Lock:
-    """The election of the same name. It is not reentrant, and each thread needs its own `Lock`."""
+    """A distributed lock, which is the election of the same name. It is not reentrant, and each thread needs its own `Lock`."""
 
     def __init__(self, transport: Transport, name: str, ttl: float, timeout: float | None) -> None:
         self.name = name
@@ -48,7 +48,7 @@ class Lock:
         body = {"holder": f"{socket.gethostname()[:32]}-{secrets.token_hex(8)}", "ttlMilliseconds": milliseconds(self._ttl)}
         for seconds in waits(timeout):
             if granted := self._post("acquire", body | {"waitMilliseconds": milliseconds(seconds)}, wait=seconds):
-                # The lease may have begun at any moment of the wait.
+                # The lease may have begun at any moment of the wait, so it is renewed at once to have a known start.
                 token, sent = granted["token"], now()
                 if self._post("renew", {"token": token}) is not None:
                     self._hold(token, sent)
@@ -69,7 +69,7 @@ class Lock:
             raise LeaseLost("conflict", f"the lock {self.name} was lost before it was released")
 
     def _post(self, action: str, body: dict[str, Any], *, once: bool = False, wait: float = 0, timeout: float | None = None) -> Any:
-        """None if the lock is not ours."""
+        """Returns the answer, or None if this holder does not have the lock."""
         try:
             return self._transport.call("POST", f"{self._path}/{action}", body, once=once, wait=wait, timeout=timeout)
         except CoterieError as error:

@@ -42,7 +42,7 @@ def handled() -> list[str]:
 
 
 class Forwarder(logging.Handler):
-    """In a worker. Appends a line for each record to a file."""
+    """A worker's log handler. It appends each record to a file as a line of JSON, from where it goes to the client."""
 
     def __init__(self, descriptor: int) -> None:
         super().__init__()
@@ -59,7 +59,7 @@ class Forwarder(logging.Handler):
             text = _FORMATTER.format(record)  # Fills in `message` and `exc_text`.
             fields = {name: value if isinstance(value, _PLAIN) else str(value) for name, value in vars(record).items()}
             fields |= {"msg": record.message, "args": None, "exc_info": None}
-            # A module that adds a handler when it is imported has done so in both processes.
+            # The line names the loggers with handlers here. A module may have added the same in the client, which skips them.
             line = json.dumps([fields, [logger.name for logger in _chain(record.name) if _has_handlers(logger)]]).encode() + b"\n"
             if os.fstat(self._descriptor).st_size + len(line) <= RECORD_BYTES:
                 os.write(self._descriptor, line)
@@ -70,12 +70,12 @@ class Forwarder(logging.Handler):
 
 
 def _records(lines: bytes) -> Iterator[tuple[logging.LogRecord, list[str]]]:
-    """Each with the loggers whose handlers have had it."""
+    """Yields each record with the loggers whose handlers have already got it in the worker."""
     for line in lines.splitlines():
         try:
             fields, done = json.loads(line)
         except ValueError:
-            continue  # Its process was killed.
+            continue  # The line is incomplete, because its process was killed.
         yield logging.makeLogRecord(fields), done
 
 

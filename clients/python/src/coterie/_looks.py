@@ -23,14 +23,14 @@ from ._protocol import CACHE, DIRECTORY, LIBRARY, SITE, VALUES, Look, Start
 #: The most paths that are noted for one batch, and the most matches of all its patterns.
 _MOST_PATHS = 1000
 _MOST_MATCHES = 10_000
-#: These list folders to find modules, or to match a pattern that has an event of its own.
+#: Listings by these modules are ignored: they search for modules, or match a pattern that has an audit event of its own.
 _SEARCHERS = {"_frozen_importlib_external", "importlib", "importlib_metadata", "pkgutil", "pkg_resources", "glob", "pathlib"}
 #: The `dir_fd` of an event whose path is an ordinary one.
 _NO_DESCRIPTOR = (-1, None)
 
 
 class _Stat:
-    """Unlike a function, and like the original, it does not become a method in a class."""
+    """Replaces `os.stat`. It is an object because a function, unlike the original, would become a method when stored in a class."""
 
     def __init__(self, on_missing: Callable[[Any], None]) -> None:
         self._stat, self._on_missing = os.stat, on_missing
@@ -85,19 +85,19 @@ class Looks:
         sys.addaudithook(hook)
 
     def take(self) -> tuple[list[Look], list[str]]:
-        """The looks and removals since the last time. What a call has created afterwards is not missing."""
+        """What calls have looked for and removed since the last `take`. A file that a call has created afterwards is not missing."""
         missing, self._missing = self._missing - dispensable, set()
         dispensable.clear()
         removed, self._removed = self._removed, set()
         matches, self._matches = self._matches, {}
         self._room = _MOST_MATCHES
-        looks = [Look(theirs) for path in sorted(missing - removed) if not os.path.lexists(path) for theirs in self._in_client(path)]
+        looks = [Look(theirs) for path in sorted(missing - removed) if not self._exists(path) for theirs in self._in_client(path)]
         looks += [Look(theirs, pattern, found) for (path, pattern), found in matches.copy().items() for theirs in self._in_client(path)]
-        gone = [path for path in sorted(removed) if not os.path.lexists(path)]
+        gone = [path for path in sorted(removed) if not self._exists(path)]
         return looks, [theirs for path in gone for theirs in self._in_client(path, *self._start.out[:1])]
 
     def _handle(self, handler: Callable[..., None], *args: object) -> None:
-        """Ignores the events of the handler itself. A descriptor or a wrong argument is the business of the function that gets it."""
+        """Runs a handler, ignoring the events that it causes, and its errors: the audited function deals with odd arguments itself."""
         if not getattr(self._thread, "is_busy", False):
             self._thread.is_busy = True
             try:
@@ -106,8 +106,19 @@ class Looks:
             finally:
                 self._thread.is_busy = False
 
+    def _exists(self, path: str) -> bool:
+        return os.path.lexists(os.path.join(self._root, path))
+
+    def _normalized(self, path: str) -> str:
+        """The absolute path. One that leads out of the working directory by `..` stays relative to that, as it is in the client."""
+        if not os.path.isabs(path) and f"{(current := os.getcwd())}/".startswith(f"{self._root}/"):
+            place = os.path.normpath(os.path.join(os.path.relpath(current, self._root), path))
+            if f"{place}/".startswith("../"):
+                return place
+        return os.path.abspath(path)
+
     def _in_client(self, path: str, *outputs: str) -> list[str]:
-        """The paths that an absolute one may stand for. Hidden files, for which many libraries probe, have none."""
+        """The client's paths that a `_normalized` one may stand for. Hidden files, for which many libraries probe, have none."""
 
         def is_in(folder: str) -> bool:
             return path == folder or path.startswith(folder + os.sep)
@@ -115,18 +126,18 @@ class Looks:
         if is_in(f"{self._root}/{DIRECTORY}"):
             is_ours = any(is_in(f"{self._root}/{folder}") for folder in (SITE, VALUES, CACHE))
             start, bases = f"{self._root}/{LIBRARY}", [] if is_ours else self._start.libraries
-        elif is_in(self._root):
+        elif is_in(self._root) or not os.path.isabs(path):
             start, bases = self._root, [*filter(None, [self._start.project]), *outputs]
         elif folder := next(filter(is_in, self._folders), None):
             start, bases = folder, [folder]
         else:
             return []
-        place = os.path.relpath(path, start) if bases else ""
+        place = os.path.relpath(path, start) if os.path.isabs(path) else path
         is_hidden = any(part.startswith((".", "__pycache__")) and part not in (".", "..") for part in place.split(os.sep))
         return [] if is_hidden else [os.path.normpath(os.path.join(base, place)) for base in bases]
 
     def _note(self, paths: set[str], path: Any) -> None:
-        if len(paths) < _MOST_PATHS and self._in_client(path := os.path.abspath(os.fsdecode(path))):
+        if len(paths) < _MOST_PATHS and self._in_client(path := self._normalized(os.fsdecode(path))):
             paths.add(path)
 
     def _on_missing(self, path: Any) -> None:
@@ -155,11 +166,12 @@ class Looks:
     def _on_pattern(self, folder: Any, pattern: Any) -> None:
         parts = pathlib.PurePath(pattern).parts
         fixed = list(itertools.takewhile(lambda part: not glob.has_magic(part), parts))
-        path, rest = os.path.abspath(os.path.join(os.fsdecode(folder), *fixed)), "/".join(parts[len(fixed) :])
+        given, rest = os.path.join(os.fsdecode(folder), *fixed), "/".join(parts[len(fixed) :])
         if not rest:
-            return None if os.path.lexists(path) else self._on_missing(path)
+            return None if os.path.lexists(given) else self._on_missing(given)
+        path = self._normalized(given)
         if (path, rest) not in self._matches and len(self._matches) < _MOST_PATHS and self._room > 0 and self._in_client(path):
-            found = list(itertools.islice(glob.iglob(rest, root_dir=path, recursive=True), self._room))
+            found = list(itertools.islice(glob.iglob(rest, root_dir=given, recursive=True), self._room))
             self._room -= len(found)
             if self._room > 0:
                 self._matches[path, rest] = found

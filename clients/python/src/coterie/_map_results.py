@@ -15,12 +15,12 @@ from ._results import ResultStream, ShardResult
 from ._transport import Transport
 from ._written import Output
 
-#: The argument marks the job, and numbers the format of its results.
+#: The leaf command of a durable map. Its argument marks the job as one, and numbers the format of its results.
 MAP_LEAF = f"{LEAF} map-1"
 
 
 def _results(transport: Transport, path: str) -> Iterator[ShardResult]:
-    # They are unpickled, so they must not be those of somebody else's job.
+    # The results are unpickled, so they must not be those of somebody else's job.
     stream, done = ResultStream(transport, path, only_mine=True), set()
     for result in stream:
         if result and result.shard not in done:

@@ -1,4 +1,4 @@
-"""Fingerprints the globals of a module, so that equal state has equal marks in every process. It runs none of the user's code."""
+"""Computes marks: fingerprints of a module's globals that are equal for equal state in every process. It runs no user code."""
 
 from __future__ import annotations
 
@@ -25,9 +25,9 @@ _BYTES = 1 << 20
 #: A larger set is covered only by its length, because its order differs between processes.
 _SET_ITEMS = 200
 _DEPTH = 12
-#: The `repr` of their objects is their value.
+#: Objects of these modules are marked by their `repr`, which shows their whole value.
 _VALUE_MODULES = {"datetime", "decimal", "fractions", "pathlib", "re", "uuid"}
-#: These describe a process.
+#: The attributes of these types describe a process, so marks leave them out.
 _OPAQUE = (ModuleType, logging.Logger, logging.Handler, type(os.environ))
 #: A global, or one of its attributes.
 Path = tuple[str, ...]
@@ -40,7 +40,7 @@ class Mark(NamedTuple):
 
 
 def is_installed(file: str) -> bool:
-    """In the client or in a worker."""
+    """Whether the file belongs to the standard library or an installed package, in the client or in a worker."""
     return any(folder in f"{file}/" for folder in ("/site-packages/", "/dist-packages/", f"/{SITE}/")) or f"{file}/".startswith(_STDLIB)
 
 
@@ -60,7 +60,7 @@ def _dictionary(value: object) -> dict[str, Any]:
 
 
 def _code_name(value: Any) -> str | None:
-    """Also of a decorator's wrapper, whose own state is a cache."""
+    """The name of a function or class, or None. A decorator's wrapper has that of its function, since its own state is a cache."""
     kind = type(value)
     if kind in (MethodType, staticmethod, classmethod):
         return _code_name(value.__func__)
@@ -71,7 +71,7 @@ def _code_name(value: Any) -> str | None:
 
 
 def _attributes(value: Any) -> dict[str, Any]:
-    """Those of an instance. What a library keeps in private ones is mostly a cache or a connection."""
+    """The attributes of an instance. Private ones of a library's class are left out, being mostly caches or connections."""
     kind = type(value)
     if issubclass(kind, _OPAQUE):
         return {}
@@ -138,13 +138,13 @@ def mark(value: object) -> Mark:
     walk = _Walk()
     try:
         state = walk.text(value)
-    except Exception:  # Another thread changes it.
+    except Exception:  # Another thread is changing the value.
         return Mark(b"", b"")
     return Mark(_digest([state]), _digest(sorted(walk.code)) if walk.code else b"")
 
 
 def marks_of_global(module: str, name: str, value: Any) -> dict[Path, Mark]:
-    """A class of the module, and an instance, have one for each attribute."""
+    """The marks of one global: one for each attribute of an instance or of a class that the module defines, and otherwise just one."""
     kind = type(value)
     if issubclass(kind, ModuleType) or str(kind.__module__).partition(".")[0] in ("coterie", "concurrent", "multiprocessing"):
         return {}

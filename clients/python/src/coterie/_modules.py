@@ -30,7 +30,7 @@ _DATA_FILES = 10_000
 
 @dataclass(frozen=True)
 class Code:
-    """A snapshot."""
+    """A snapshot of the user's modules, which all workers of one job run."""
 
     #: The files or directories of each top-level module.
     places: dict[str, list[Path]] = field(default_factory=dict)
@@ -38,19 +38,19 @@ class Code:
     files: dict[str, tuple[Path, Content]] = field(default_factory=dict)
     #: The attributes of modules that the program had set when the snapshot was taken.
     settings: bytes = b""
-    #: Its other changes to them. These are only for a warning, so they need no new workers.
+    #: The program's other changes to the modules. These are only for a warning, so they need no new workers.
     changes: list[Change] = field(default_factory=list, compare=False)
 
     def sources(self) -> dict[str, bytes]:
-        """By the name of the module."""
+        """The source of each module, by its name."""
         files = {place.removesuffix(".py"): content.data for place, (_, content) in self.files.items() if place.endswith(".py")}
         return {place.removesuffix("/__init__").replace("/", "."): data for place, data in files.items()}
 
     def only(self, modules: Container[str]) -> Code:
-        """With these top-level modules."""
+        """A copy that has only these top-level modules."""
         places = {name: paths for name, paths in self.places.items() if name in modules}
         roots = [root for paths in places.values() for root in paths]
-        # The bytecode of a single file is beside it.
+        # All bytecode stays, because that of a single-file module is not below the module's path.
         files = {place: file for place, file in self.files.items() if place.endswith(".pyc") or any(map(file[0].is_relative_to, roots))}
         return Code(places, files, self.settings, [change for change in self.changes if change.module.partition(".")[0] in places])
 
@@ -60,7 +60,7 @@ def _is_private(directory: Path) -> bool:
 
 
 def _package_files(path: Path, is_data: bool) -> Iterator[Path]:
-    """The code of a package, or the rest except hidden files."""
+    """Yields a package's code files, or with `is_data` its other files. Hidden files are left out."""
     for directory, children, names in os.walk(path):
         wanted = [child for child in children if (not child.startswith(".") if is_data else child.isidentifier())]
         children[:] = sorted(child for child in wanted if not _is_private(Path(directory, child)))
@@ -79,7 +79,7 @@ def code_files(name: str, path: Path) -> Iterator[tuple[str, Path]]:
 
 
 def _data_files(name: str, path: Path) -> dict[str, Path] | None:
-    """None if there is too much."""
+    """A package's data files, by their paths below `sys.path`. None if they are too many or too large."""
     files, size = {}, 0
     for file in _package_files(path, is_data=True):
         if is_key(file):
@@ -93,7 +93,7 @@ def _data_files(name: str, path: Path) -> dict[str, Path] | None:
 
 
 def _data_stamps(paths: list[Path]) -> dict[Path, Stamp | None]:
-    """Without logs, which the program itself keeps changing."""
+    """The stamps of the packages' data files, except logs, which the program itself keeps changing."""
     files = itertools.islice((file for path in paths for file in _package_files(path, is_data=True)), _DATA_FILES + 1)
     return {file: stamp(file) for file in files if file.suffix != ".log"}
 
@@ -103,13 +103,8 @@ def _is_own(path: Path) -> bool:
     return not is_installed and os.path.exists(path)
 
 
-def _imported(name: str) -> list[Path]:
-    """Where a module that is not in a package came from, if it is the user's."""
-    # Reading the spec from the dictionary runs no `__getattr__` of a lazy module.
-    return _own_places(name, getattr(sys.modules.get(name), "__dict__", {}).get("__spec__"))
-
-
 def _own_places(name: str, spec: ModuleSpec | None) -> list[Path]:
+    """Where a top-level module comes from, if it is the user's."""
     if spec is None or spec.name != name or name in sys.stdlib_module_names:
         return []
     places = spec.submodule_search_locations or ([spec.origin] if spec.has_location and spec.origin else [])
@@ -134,7 +129,7 @@ def _beside_main(directory: Path) -> dict[str, list[Path]]:
 
 
 def _import_mark() -> tuple[int, str]:
-    """Changes with each import."""
+    """A value that changes with each import."""
     while True:
         with contextlib.suppress(RuntimeError):  # Another thread imports.
             return len(sys.modules), next(reversed(sys.modules))
@@ -154,17 +149,17 @@ class OwnModules:
         self._next_data_check = 0.0
         self._without_data: set[str] = set()
         self._loaded: dict[str, Loaded] = {}
-        #: The specification of each top-level module that has been examined, which a reload replaces.
+        #: The `__spec__` of each top-level module that has been examined. Another object there shows that it was reloaded.
         self._specs: dict[str, object] = {}
         self._imports: tuple[int, str] | None = None
 
     def __contains__(self, name: object) -> bool:
-        """Of a top-level module."""
+        """Whether this top-level module is one of the user's."""
         return name in self._places
 
     @property
     def names(self) -> list[str]:
-        """Of the top-level modules."""
+        """The names of the user's top-level modules."""
         return list(self._places)
 
     def include(self, names: Iterable[str]) -> bool:
@@ -201,7 +196,7 @@ class OwnModules:
             self._on_disk[name], self._imports = self._read(name) | code, None
 
     def snapshot(self) -> Code:
-        """The same object until a module is imported or reloaded that changes it."""
+        """The current snapshot. It stays the same object until an import or reload changes it."""
         imports = _import_mark()
         outdated = [name for name, loaded in self._loaded.items() if not is_current(loaded)]
         if imports == self._imports and not outdated:
@@ -231,9 +226,10 @@ class OwnModules:
         for name, module in sys.modules.copy().items():
             if "." in name or name in ("__main__", "coterie"):
                 continue
+            # Reading the spec from the dictionary runs no `__getattr__` of a lazy module.
             if (spec := getattr(module, "__dict__", {}).get("__spec__")) is not self._specs.get(name):
                 self._specs[name] = spec
-                if (places := _imported(name)) and places != self._places.get(name):
+                if (places := _own_places(name, spec)) and places != self._places.get(name):
                     self._places[name] = places
                     self._on_disk.pop(name, None)
 

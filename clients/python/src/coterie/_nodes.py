@@ -22,7 +22,7 @@ def leaf_nodes(status: Mapping[str, Any]) -> list[str]:
 
 
 class LeftOut:
-    """Safe across threads."""
+    """The nodes that cannot run calls, each with its reason. Safe across threads."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
@@ -39,7 +39,7 @@ class LeftOut:
         return bool(is_unfit)
 
     def learn(self, transport: Transport, path: str, status: Mapping[str, Any]) -> None:
-        """A result does not tell of the attempts before it."""
+        """Reads the job's failed attempts, because a shard's result does not name the nodes that have passed it on."""
         _, retried, position = self._read if self._read[0] == path else ("", 0, 0)
         if status["retried"] > retried:
             with contextlib.suppress(CoterieError):  # Only the warning depends on it.

@@ -13,7 +13,7 @@ from ._attributes import index
 from ._marks import Mark, Path, is_installed, mark, marks_of_module
 from ._protocol import Change
 
-#: The marks of each module when its import ended, by its name. The specification tells whether it has been imported again.
+#: The marks of each module when its import ended, by its name. The `__spec__` beside them reveals a later import.
 _at_import: dict[str, tuple[object, dict[Path, Mark]]] = {}
 #: The same for modules whose import was not seen, from when they were first seen.
 _at_first_sight: dict[str, tuple[object, dict[Path, Mark]]] = {}
@@ -25,7 +25,7 @@ def _is_users(spec: ModuleSpec | None) -> bool:
 
 
 class _Finder:
-    """Leaves the search to the finders that follow it."""
+    """An import hook that marks the user's modules once they are loaded. The finders that follow it do the search."""
 
     def find_spec(self, name: str, path: Sequence[str] | None = None, target: ModuleType | None = None) -> ModuleSpec | None:
         for finder in sys.meta_path[sys.meta_path.index(self) + 1 :] if self in sys.meta_path else ():
@@ -59,13 +59,13 @@ def start() -> None:
 
 
 def _belongs_elsewhere(module: str, value: object) -> bool:
-    """As after `from matplotlib import rcParams`."""
+    """Whether the value is an object of another module, as after `from matplotlib import rcParams`."""
     is_of_process = type(value) in (list, dict) and any(value is other for holder in (sys, os) for other in vars(holder).copy().values())
     return is_of_process or (index.find(value) or (module,))[0] != module
 
 
 def changes(module: str, literals: Mapping[str, object], sent: Container[Path], lazy: Container[Path]) -> Iterator[Change]:
-    """Takes the globals that start as a literal, those that workers get, and those that the module fills when it needs them."""
+    """Yields the module's changes, except for the globals that are `sent` to workers or `lazy`. `literals` are known initial values."""
     names: dict[str, Any] = getattr(sys.modules.get(module), "__dict__", {})
     spec, now = names.get("__spec__"), marks_of_module(module, names)
     known, before = _at_import.get(module, (None, {}))

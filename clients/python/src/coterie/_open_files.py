@@ -22,7 +22,7 @@ _BUFFERS = (io.BufferedWriter, io.BufferedRandom)
 class _Opened(NamedTuple):
     descriptor: int
     inode: int
-    #: As the client gets it.
+    #: The path under which the file is returned to the client.
     name: str
 
 
@@ -49,9 +49,8 @@ class OpenFiles:
     def __init__(self, name_of: Callable[[str], str | None]) -> None:
         """`name_of` gives None for a path that is not returned."""
         self._name_of = name_of
-        #: The search for these visits every object, so it is repeated only for a new file.
+        #: The file objects of each open file. Finding them visits every object, so it is repeated only for a new file.
         self._streams: dict[_Opened, list[weakref.ref[Any]]] = {}
-        self._reported: set[str] = set()
 
     def _opened(self) -> Iterator[_Opened]:
         for descriptor in map(int, os.listdir(_DESCRIPTORS) if os.path.isdir(_DESCRIPTORS) else ()):
@@ -63,13 +62,12 @@ class OpenFiles:
                     yield _Opened(descriptor, status.st_ino, name)
 
     def flush(self) -> list[str]:
-        """Returns a warning, once, for each file that may still be incomplete."""
+        """Returns a warning for each file that may still be incomplete."""
         opened = list(self._opened())
         if not all(file in self._streams and all(_is_open(stream()) for stream in self._streams[file]) for file in opened):
             streams = _streams()
             self._streams = {file: streams.get(file.descriptor, []) for file in opened}
-        names = sorted({file.name for file in opened if not self._complete(file)} - self._reported)
-        self._reported.update(names)
+        names = sorted({file.name for file in opened if not self._complete(file)})
         remedy = "close it before the call returns, because workers run no exit handlers"
         return [f"a worker keeps {name} open, so the returned file may be incomplete: {remedy}" for name in names]
 

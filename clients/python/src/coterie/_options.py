@@ -11,7 +11,7 @@ from ._jobs import job_fields
 
 
 class WorkerOptions(TypedDict, total=False):
-    """`Executor` describes them."""
+    """The docstring of `Executor` describes these options."""
 
     max_workers: int | None
     packages: Iterable[str]

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import contextlib
 import linecache
+import os
 import pickle
 import re
 import sys
 import warnings
 from collections.abc import Callable, Iterable
-from concurrent.futures import Future
 from typing import Any
 
 from . import _unshipped
@@ -19,26 +19,25 @@ from ._printing import Printer
 from ._protocol import DIRECTORY, Kind, News, Outcome, Raised, Reply
 
 _FRAME_WITHOUT_SOURCE = re.compile(r'^  File "(?P<file>.+\.py|<ipython.*>)", line (?P<line>\d+), in .*\n(?!    )', re.MULTILINE)
-#: In the set of what has been warned about, beside the names of packages.
-_FILES, _TEMPORARY_FILES = "discarded files", "temporary files"
-_MISSED, _KEPT = "missed files", "removed files"
 _NAMED_CHANGES = 5
 _REMEDIES = "if calls need them, repeat them in an initializer=, or make them at the top of the script and pass a spawn mp_context="
 
 
+def _warn_once(key: str, message: str | None, warned: set[str]) -> None:
+    if message and key not in warned:
+        warned.add(key)
+        warnings.warn(message, JobWarning, stacklevel=1)
+
+
 def show(reply: Reply, node: str, printer: Printer, warned: set[str]) -> None:
-    """What the calls have printed and logged, and the worker's warnings."""
+    """Shows what the calls have printed and logged, and the worker's warnings. `warned` records those that are not repeated."""
     printer.show_reply(reply)
-    if reply.news.temporary_files and _TEMPORARY_FILES not in warned:
-        warned.add(_TEMPORARY_FILES)
-        problem = f"calls on {node} left files in a temporary folder that only their worker has: {reply.news.temporary_files}"
-        warnings.warn(f"{problem} (to get them, write to relative paths and pass out= or return_files=)", JobWarning, stacklevel=1)
-    if _MISSED not in warned and (note := _unshipped.missed(reply.news.looks)):
-        warned.add(_MISSED)
-        warnings.warn(note, JobWarning, stacklevel=1)
-    if _KEPT not in warned and (note := _unshipped.kept(reply.news.removed)):
-        warned.add(_KEPT)
-        warnings.warn(note, JobWarning, stacklevel=1)
+    if files := reply.news.temporary_files:
+        problem = f"calls on {node} left files in a temporary folder that only their worker has: {files}"
+        _warn_once("temporary files", f"{problem} (to get them, write to relative paths and pass out= or return_files=)", warned)
+    if "missed files" not in warned:  # The search is costly.
+        _warn_once("missed files", _unshipped.missed(reply.news.looks), warned)
+    _warn_once("removed files", _unshipped.kept(reply.news.removed), warned)
     if lost := [name for name in reply.news.lost if f"{name} is lost" not in warned]:
         warned.update(f"{name} is lost" for name in lost)
         names = ", ".join(lost[:_NAMED_CHANGES] + ["…"] * (len(lost) > _NAMED_CHANGES))
@@ -49,9 +48,7 @@ def show(reply: Reply, node: str, printer: Printer, warned: set[str]) -> None:
 
 def show_notes(notes: Iterable[str], warned: set[str]) -> None:
     for note in notes:
-        if note not in warned:
-            warned.add(note)
-            warnings.warn(note, JobWarning, stacklevel=1)
+        _warn_once(note, note, warned)
 
 
 def _check_versions(news: News, node: str, warned: set[str]) -> None:
@@ -69,12 +66,19 @@ def _check_versions(news: News, node: str, warned: set[str]) -> None:
             warnings.warn(message, VersionWarning, stacklevel=1)
 
 
-def check_files(discarded: str, node: str, remedy: str, warned: set[str]) -> None:
-    """Warns once for each executor. What a shipped package writes into its own folder is no result."""
-    discarded = ", ".join(name for name in discarded.split(", ") if not name.lstrip('"').startswith(f"{DIRECTORY}/"))
-    if discarded and _FILES not in warned:
-        warned.add(_FILES)
-        warnings.warn(f"calls on {node} wrote files that are not returned: {discarded} ({remedy})", JobWarning, stacklevel=1)
+def check_files(discarded: str, node: str, remedy: str, warned: set[str], is_unshipped: Callable[[str], bool] = os.path.isfile) -> None:
+    """Warns of the files that calls have written in vain. `discarded` is the leaf's list, and `remedy` says how to get them.
+
+    That remedy is withheld if this process has such a file and the worker did not, because the call's version would replace it.
+    """
+    # What a shipped package writes into its own folder is no result.
+    names = [name for name in discarded.split(", ") if name and not name.lstrip('"').startswith(f"{DIRECTORY}/")]
+    paths = (re.sub(r'^"|"?( and \d+ more)?$', "", name) for name in re.findall(r'"(?:\\.|[^"])*"|[^, ][^,]*', discarded))
+    problem = f"calls on {node} wrote files that are not returned: {', '.join(names)}"
+    if names and (own := next(filter(is_unshipped, paths), None)):
+        _warn_once("unshipped files", f"{problem} (you have your own {own}, which workers get only if you ship it with files=)", warned)
+    elif names:
+        _warn_once("discarded files", f"{problem} ({remedy})", warned)
 
 
 def load(payload: bytes, node: str) -> object:
@@ -84,23 +88,24 @@ def load(payload: bytes, node: str) -> object:
         raise pickle.UnpicklingError(f"cannot unpickle the result from {node}: {error!r}") from error
 
 
-def settle(future: Future[Any], outcome: Outcome, node: str, call_timeout: float | None, remedy: Callable[[str], str]) -> None:
-    """`remedy` says how to provide a module."""
-    if outcome.kind == Kind.VALUE:
-        try:
-            value = load(outcome.payload, node)
-        except pickle.UnpicklingError as error:
-            future.set_exception(error)
+def results(outcomes: list[Outcome], node: str, call_timeout: float | None, remedy: Callable[[str], str]) -> list[tuple[bool, Any]]:
+    """Whether each call has succeeded, and its value or exception. `remedy` says how to provide a module."""
+    found: list[tuple[bool, Any]] = []
+    for kind, _, payload in outcomes:
+        if kind == Kind.VALUE:
+            try:
+                found.append((True, load(payload, node)))
+            except pickle.UnpicklingError as error:
+                found.append((False, error))
+        elif kind == Kind.RAISED:
+            found.append((False, _exception(pickle.loads(payload), node, remedy)))
+        elif kind == Kind.TIMED_OUT:
+            found.append((False, TimeoutError(f"the call ran on {node} for more than call_timeout={call_timeout} s, and was killed")))
+        elif kind == Kind.TOO_LARGE:
+            found.append((False, ValueError("the pickled result and the files exceed 4 GiB: return less, or split the call")))
         else:
-            future.set_result(value)
-    elif outcome.kind == Kind.RAISED:
-        future.set_exception(_exception(pickle.loads(outcome.payload), node, remedy))
-    elif outcome.kind == Kind.TIMED_OUT:
-        future.set_exception(TimeoutError(f"the call ran on {node} for more than call_timeout={call_timeout} s, and was killed"))
-    elif outcome.kind == Kind.TOO_LARGE:
-        future.set_exception(ValueError("the pickled result and the files exceed 4 GiB: return less, or split the call"))
-    else:
-        future.set_exception(WorkerCrashed(outcome.payload.decode()))
+            found.append((False, WorkerCrashed(payload.decode())))
+    return found
 
 
 def _exception(raised: Raised, node: str, remedy: Callable[[str], str]) -> BaseException:

@@ -14,7 +14,7 @@ from pathlib import Path, PurePosixPath
 from ._archive import StrPath
 from ._errors import CoterieError
 
-#: The search for other files ends after so many.
+#: The search for files that the job did not write ends after so many.
 _OTHERS_LIMIT = 10_000
 
 
@@ -94,13 +94,13 @@ class OutputFolder:
             yield from (str(path) for path in paths if path not in self._owners)
 
     def doubt(self) -> str | None:
-        """What a strict job may not end with."""
+        """Why a strict job fails: it has returned no file, or the folder has other files too."""
         if not self._owners:
             return f"no file was returned for {self._top} (write them into $COTERIE_OUT)"
         return (warning := self.other_files_warning()) and f"{warning} (remove them, or choose another folder)"
 
     def other_files_warning(self) -> str | None:
-        """Files from before the job may pass for its results."""
+        """A warning if the folder has files from before the job, which may be mistaken for its results."""
         if not (others := sorted(itertools.islice(self._others(), _OTHERS_LIMIT))):
             return None
         count = f"{'at least ' * (len(others) == _OTHERS_LIMIT)}{len(others)} file{'s' * (len(others) > 1)}"

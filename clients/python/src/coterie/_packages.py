@@ -21,7 +21,7 @@ from ._protocol import SITE, Manifest, Platform
 
 #: Where another round is costly or impossible, pure distributions up to this size are shipped because this process has imported them.
 _SMALL_BYTES = 8 << 20
-_CLIENT_ONLY = ("httpx", "pathspec", "IPython", "ipykernel")
+_CLIENT_ONLY = ("pathspec", "IPython", "ipykernel")
 #: Packing and uploading more than this takes long enough to need a reason.
 _QUIET_BYTES = 32 << 20
 
@@ -30,9 +30,9 @@ _QUIET_BYTES = 32 << 20
 class Selection:
     installed: Installed
     shipped: frozenset[str] = frozenset()
-    #: Why each of these cannot be shipped. Workers use the node's own, if it has one.
+    #: The distributions that cannot be shipped, each with the reason. Workers use the node's own, if it has one.
     refused: dict[str, str] = field(default_factory=dict)
-    #: Set if it is shipped too.
+    #: The client's Python, if that is shipped too.
     interpreter: Interpreter | None = None
 
     @property
@@ -45,7 +45,7 @@ class Selection:
 
     @property
     def in_site(self) -> list[Distribution]:
-        """Those that any interpreter of the same platform can use."""
+        """The shipped distributions that do not travel within the interpreter's folder, so any Python of the platform can use them."""
         return [each for each in self.distributions if not (self.interpreter and self.interpreter.owns(each))]
 
     def stamp(self) -> str:
@@ -66,14 +66,14 @@ class Selection:
 
 class Packages:
     def __init__(self, names: Iterable[str], is_automatic: bool) -> None:
-        """`is_automatic` unless the user has said where the workers' packages come from."""
+        """`is_automatic` is true unless the user has said where the workers' packages come from."""
         if isinstance(names, str):
             raise TypeError("packages must be a list of names")
         self.is_automatic = is_automatic
         self._selection = Selection(installed())
         #: The top-level modules of distributions that calls are known to need.
         self.needed: tuple[str, ...] = ()
-        #: Those of them that were known before any worker asked.
+        #: The needed modules that were known before any worker asked. They are part of the key in the local cache.
         self._foreseen: set[str] = set()
         self.nodes: object = None
         for name in names:
@@ -86,7 +86,7 @@ class Packages:
         self._named = self.needed
 
     def selection(self) -> Selection:
-        """The same object until it changes."""
+        """What the next job ships. It stays the same object until it changes."""
         if (current := installed()) is not self._selection.installed and current != self._selection.installed:
             self._selection = Selection(current, interpreter=self._selection.interpreter)
         return self._selection
@@ -95,7 +95,7 @@ class Packages:
         self.needed = tuple(sorted({*self.needed, *(self.selection().installed.by_module.keys() & modules)}))
 
     def foresee(self, modules: Iterable[str]) -> None:
-        """Takes modules that calls refer to."""
+        """Notes modules that calls refer to, and selects at once what an earlier process had to ship for them."""
         old = self.selection()
         if new := (old.installed.by_module.keys() & {*modules, *self._named}) - self._foreseen:
             self._foreseen |= new
@@ -132,7 +132,7 @@ class Packages:
         return self.is_automatic and not self._selection.interpreter and movable() is not None
 
     def ship_interpreter(self) -> bool:
-        """For nodes that lack this version of Python. Returns whether that changes anything."""
+        """Selects the client's Python, for nodes that lack its version. Returns whether that changes anything."""
         if not self.may_ship_interpreter:
             return False
         self._selection = replace(self.selection(), interpreter=movable())
@@ -147,7 +147,7 @@ class Packages:
         return self.is_automatic and not owners <= selection.shipped | selection.refused.keys()
 
     def ship(self, node: Platform | None, is_generous: bool) -> bool:
-        """Selects what is needed. Returns whether that changes anything."""
+        """Selects what is needed, and with `is_generous` small pure packages that are imported. Returns whether any is new."""
         old = self.selection()
         wanted = old.installed.closure(self.needed)
         if is_generous and wanted:
@@ -158,7 +158,7 @@ class Packages:
         interpreter = movable() if node is None or node.suffix == Platform.here().suffix else None
         from_conda = [each for each in new if each.platform and interpreter and interpreter.owns(each)]
         if new:
-            refused = {each.name: obstacle for each in new if each not in from_conda and (obstacle := each.obstacle(node))}
+            refused = {each.name: blocker for each in new if each not in from_conda and (blocker := each.blocker(node))}
             shipped = old.shipped | ({each.name for each in new} - refused.keys())
             self._selection = Selection(old.installed, shipped, old.refused | refused, interpreter if from_conda else old.interpreter)
         return bool(new)

@@ -22,11 +22,11 @@ from ._attributes import Place, index, is_marker
 from ._changes import Inputs
 from ._errors import JobWarning
 from ._pickling import CACHED, Pickler, are_plain, class_of, classes, is_importable, reduce_code, reduce_function
-from ._protocol import PickledCall
+from ._protocol import Deferred
 from ._references import References
 from ._values import Part, Store, Writer, flatten, join
 
-#: A part that leaves the memo alone.
+#: A placeholder for a part. It adds nothing to the memo that the parts share.
 _NOTHING = pickle.dumps((), pickle.HIGHEST_PROTOCOL)
 _BASIC_GLOBALS = ("__name__", "__package__", "__path__", "__file__")
 _ATOMS = (BuiltinFunctionType, ModuleType, str, bytes, int, float, type(None))
@@ -41,18 +41,8 @@ _Shared = tuple[Place, object]
 Sharing = Callable[[Any], bool] | None
 
 
-class _Deferred:
-    """Unpickles as the result of a call."""
-
-    def __init__(self, function: Callable[..., object], *args: object) -> None:
-        self._reduced = function, args
-
-    def __reduce__(self) -> tuple[object, ...]:
-        return self._reduced
-
-
 class Packer:
-    """One for each executor, whose workers it tells objects apart for."""
+    """Pickles the calls of one executor. It gives namespaces and classes tokens, by which the workers recognize them."""
 
     def __init__(self, own_modules: Container[str] = (), is_stable: bool = False, by_name: bool = False) -> None:
         """With `is_stable`, equal calls have equal pickles in every process. With `by_name`, calls have no definitions."""
@@ -64,14 +54,14 @@ class Packer:
         #: With `is_stable`, the paths in the initializer and in definitions.
         self._paths: set[str] = set()
         self._inputs = Inputs()
-        #: The objects among the initializer's globals. Later definitions refer to the worker's copies, which it may have filled.
+        #: Anchors: the objects among the initializer's globals. Later definitions refer to the worker's copies, which it may have filled.
         self._anchors: list[object] = []
         #: The fingerprints of the small anchors, by their identities.
         self._watched: dict[int, bytes | None] = {}
         #: How often each global was bound to another object, even an equal one, as when a notebook's cell `cache = {}` runs again.
         self._bindings: dict[_Need, int] = {}
         self._identities: dict[_Need, int] = {}
-        #: The last simple function: its parts, the number of modules, whose submodules count too, and its pickles.
+        #: The last simple function's parts, the size of `sys.modules` (a new submodule can change its pickle), and its pickles.
         self._last: tuple[list[object], int, PackedFunction] | None = None
 
     def function(self, function: Callable[..., object], sharing: Sharing = None) -> PackedFunction:
@@ -86,20 +76,21 @@ class Packer:
         self._objects[token := self._token(value)] = value
         return token
 
-    def namespace(self, names: dict[str, Any]) -> _Deferred:
-        return _Deferred(_definitions.namespace, self.token(names), {name: names[name] for name in _BASIC_GLOBALS if name in names})
+    def namespace(self, names: dict[str, Any]) -> Deferred:
+        return Deferred(_definitions.namespace, self.token(names), {name: names[name] for name in _BASIC_GLOBALS if name in names})
 
-    def initializer(self, function: Callable[..., object], args: tuple[object, ...]) -> PickledCall:
+    def initializer(self, function: Callable[..., object], args: tuple[object, ...]) -> Callable[[], bytes]:
+        """Pickles the function and its arguments now. The returned function adds their definitions, as those are at that time."""
         pickler = _CallPickler(self, sharing=None if self.by_name else _arrays.is_shared_by_fork)
         parts = pickler.part(function), pickler.part((args, {}))
         self._paths |= pickler.paths
-        return PickledCall(*map(flatten, (self.definitions(pickler.needs, is_initializer=True), *parts)))
+        return lambda: pickle.dumps((flatten(self.definitions(pickler.needs, is_initializer=True)), flatten(join(*parts))))
 
     def definitions(self, needs: dict[_Need, object], is_initializer: bool = False) -> Part:
         if not needs:
             return b""
         roots = [
-            _Deferred(_definitions.set_globals, self.namespace(self._objects[token]), {name: value}) if name else value
+            Deferred(_definitions.set_globals, self.namespace(self._objects[token]), {name: value}) if name else value
             for (token, name), value in needs.items()
         ]
         pickler = _DefinitionPickler(self)
@@ -110,8 +101,8 @@ class Packer:
             pickler = _DefinitionPickler(self)
             parts = [
                 pickler.refer_to(self._anchors),
-                pickler.substitute([(value, _Deferred(_definitions.attach, place, *_shared.empty(value))) for place, value in merged]),
-                pickler.substitute([(value, _Deferred(_definitions.choose, place, value)) for place, value in chosen]),
+                pickler.substitute([(value, Deferred(_definitions.attach, place, *_shared.empty(value))) for place, value in merged]),
+                pickler.substitute([(value, Deferred(_definitions.choose, place, value)) for place, value in chosen]),
                 pickler.part(roots),
             ]
         self._paths |= pickler.paths
@@ -131,11 +122,11 @@ class Packer:
         return join(*parts, pickler.part((bindings, self._anchors if is_initializer else (), contents)))
 
     def inputs(self, paths: set[str]) -> bytes:
-        """Changes with the files at these paths, and at those that all calls have."""
+        """A digest of the files at these paths, and at the paths in the initializer and in definitions."""
         return self._inputs.digest(paths | self._paths)
 
     def _find_shared(self, pickler: _PartPickler, used: dict[_Need, object]) -> tuple[list[_Shared], list[_Shared]]:
-        """The attributes of modules among what has been pickled: those that a worker can merge into its own, and the other globals."""
+        """Finds pickled objects that are attributes of modules: those that a worker can merge into its own, and the other globals."""
         if any(self._identities.get(need) != id(value) for need, value in used.items()):
             index.refresh(self._own_modules)
         objects = {id(value): value for value in used.values()}
@@ -159,7 +150,7 @@ class PackedFunction:
         self._extended: dict[frozenset[_Need], Part] = {}
 
     def again(self) -> PackedFunction:
-        """For later calls, whose arguments may have changed classes."""
+        """A copy for later calls. It forgets the definitions of arguments, whose classes may have changed since."""
         other = copy.copy(self)
         other._extended = {}
         return other
@@ -184,7 +175,7 @@ class PackedFunction:
 
 
 class _PartPickler(Pickler):
-    """Its parts share a memo, so `load_parts` must read them together."""
+    """Pickles several values, one part for each. The parts share a memo, so `load_parts` must read them together."""
 
     memo: Any
 
@@ -219,7 +210,7 @@ class _PartPickler(Pickler):
             return self._reduce_function(obj, *reduce_function(reduced, self._packer.namespace(obj.__globals__)))
         classes[self._packer.token(obj)] = obj
         if self._packer.is_stable:
-            reduced[2][0].pop("__slotnames__", None)  # Pickling an instance adds it.
+            reduced[2][0].pop("__slotnames__", None)  # Pickling an instance adds this, which would change the digest.
             reduced = reduced[0], _stable.untracked(reduced[1], _stable.UNTRACKED), *reduced[2:]
         return self._reduce_class(obj, reduced)
 
@@ -240,7 +231,7 @@ class _PartPickler(Pickler):
 
 
 class _CallPickler(_PartPickler):
-    """Refers to definitions, and lists them in `needs`."""
+    """Pickles a callable or arguments. Globals and classes that a worker cannot import become references, listed in `needs`."""
 
     def __init__(self, packer: Packer, earlier: _CallPickler | None = None, sharing: Sharing = None) -> None:
         if packer.by_name:
@@ -256,7 +247,7 @@ class _CallPickler(_PartPickler):
         if self._packer.by_name:
             self._packer.references.note(obj)
             return NotImplemented
-        # The usual case, in which cloudpickle's work would be thrown away.
+        # A function of the script usually travels by name. Trying that first saves cloudpickle's work.
         is_main = type(obj) is FunctionType and obj.__module__ == "__main__"
         is_cached = type(obj) is CACHED and hasattr(obj, "__qualname__") and not is_importable(obj)
         return (is_main or is_cached) and self._by_name(obj) or super().reducer_override(obj)
@@ -291,10 +282,10 @@ class _DefinitionPickler(_PartPickler):
         return super().reducer_override(obj)
 
     def refer_to(self, anchors: Sequence[object]) -> Part:
-        return self.substitute([(value, _Deferred(_definitions.anchor, number)) for number, value in enumerate(anchors)])
+        return self.substitute([(value, Deferred(_definitions.anchor, number)) for number, value in enumerate(anchors)])
 
-    def substitute(self, pairs: Sequence[tuple[object, _Deferred]]) -> Part:
-        """A part that makes the later ones have the result of each call wherever they contain its object."""
+    def substitute(self, pairs: Sequence[tuple[object, Deferred]]) -> Part:
+        """Returns a part after which each object of `pairs` unpickles as the result of its `Deferred`, in all later parts."""
         if not pairs:
             return _NOTHING
         data, memo = self.part([reference for _, reference in pairs]), self.memo.copy()

@@ -20,7 +20,7 @@ from ._attributes import reduce_marker
 
 #: The client's classes that are pickled by value, by their tokens. In a worker, its copies of them.
 classes: weakref.WeakValueDictionary[int, type] = weakref.WeakValueDictionary()
-#: Only in a worker. It returns these classes as tokens, because a copy would overwrite the attributes of the client's class.
+#: In a worker, the token of each such class. Results have the token, because a copy would overwrite the attributes of the client's class.
 tokens: weakref.WeakKeyDictionary[type, int] = weakref.WeakKeyDictionary()
 
 #: Most functions in a pickle are from these modules, and cloudpickle is slow to find that they can be imported.
@@ -30,7 +30,7 @@ _DISK_SHUFFLE = (
     "Dask would shuffle through a directory that the workers do not share, and lose rows. "
     'Call dask.config.set({"dataframe.shuffle.method": "tasks"}) before you build the computation'
 )
-#: Their objects consist of shared memory, semaphores or pipes, and no pickle can hold them.
+#: Objects of these modules consist of shared memory, semaphores or pipes, and no pickle can hold them.
 _ONE_MACHINE = {"multiprocessing.heap", "multiprocessing.queues", "multiprocessing.sharedctypes", "multiprocessing.synchronize"}
 #: A larger class, with the globals that it uses, is not stored with each result of a durable job.
 _STORED_CLASS_BYTES = 64 << 10
@@ -38,6 +38,8 @@ _STORED_CLASS_BYTES = 64 << 10
 CACHED: type[Any] = type(functools.cache(int))
 _DISPATCHER = functools.singledispatch(int).__code__  # type: ignore[attr-defined]
 _SHORT_TEXT = 1024
+#: Begins a pickle of protocol 3. Only arguments that `are_plain` have it, and they refer to nothing in their callable's pickle.
+PLAIN_START = b"\x80\x03"
 
 
 def are_plain(values: Iterable[Any]) -> bool:
@@ -56,7 +58,7 @@ def class_of(token: int) -> type:
 
 
 def find_class(token: int, module: str, name: str, copy: bytes | None) -> type:
-    """For a result of a durable job, which another process than its client may read. That one's class of the same name counts."""
+    """Finds the class of a durable job's result. A reader other than the submitter uses its class of that name, or else `copy`."""
     if token in classes and classes[token].__name__ == name.rpartition(".")[2]:
         return classes[token]
     kind = functools.reduce(lambda holder, part: getattr(holder, part, None), name.split("."), sys.modules.get(module))
@@ -123,7 +125,7 @@ class ResultPickler(Pickler):
 
 
 class DurablePickler(ResultPickler):
-    """In a worker, for results that outlive the client's tokens."""
+    """Pickles the results of a durable job, which may be read when the client and its tokens are gone."""
 
     def reducer_override(self, obj: Any) -> Any:
         if issubclass(type(obj), type) and obj in tokens:
@@ -159,6 +161,6 @@ class _Unpickler(pickle.Unpickler):
 
 
 def load_parts(data: bytes, count: int) -> list[Any]:
-    """Values that were pickled one after another, with one memo."""
+    """Unpickles `count` values that were pickled one after another, with one memo."""
     unpickler = _Unpickler(io.BytesIO(data))
     return [unpickler.load() for _ in range(count)]

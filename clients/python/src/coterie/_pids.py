@@ -14,17 +14,17 @@ from collections import deque
 
 from ._protocol import POD_PROGRAMS
 
-#: Above the ids that a pod uses up before its first call.
+#: The lowest ticket. It is above the ids that a pod uses up before its first call.
 _FIRST = 32
 #: An id fits a ticket if it exceeds it by a multiple of this. Using up an id takes about 40 µs.
 _PERIOD = 1024
-#: A worker has one ticket, and its batches have others.
+#: Each worker keeps one ticket, and its unanswered batches hold others, so there are at least this many for each.
 _TICKETS_PER_WORKER = 8
 _ATTEMPTS = 3
 
 
 class Tickets:
-    """In the client. Safe across threads."""
+    """Hands out tickets in the client, and reuses those for which no process was started. Safe across threads."""
 
     def __init__(self) -> None:
         self._unused: deque[int] = deque()
@@ -40,7 +40,7 @@ class Tickets:
         self._unused.append(ticket)
 
 
-#: All executors share them, so that a later one does not repeat the seeds of an earlier one.
+#: All executors share the tickets, so that a later one does not repeat the seeds of an earlier one.
 tickets = Tickets()
 
 
@@ -49,7 +49,7 @@ def _fits(pid: int, ticket: int) -> bool:
 
 
 def _advance(ticket: int) -> None:
-    """A thread takes an id too, and is the cheapest way to do so without privileges."""
+    """Uses up ids until the next fits the ticket. Starting threads is the cheapest way to do so without privileges."""
     ids: queue.SimpleQueue[int] = queue.SimpleQueue()
     for _ in range(ticket + 2 * _PERIOD):
         _thread.start_new_thread(lambda: ids.put(_thread.get_native_id()), ())

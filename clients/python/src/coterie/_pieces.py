@@ -24,7 +24,7 @@ from ._upload import Body, Upload
 
 _PIECE_BYTES = 1 << 20
 _SMALLEST_PIECE_BYTES = 256
-#: For a smaller upload, asking takes as long as sending.
+#: For a smaller upload, asking which pieces are known takes as long as sending them.
 _OFFERED_BYTES = 32 << 10
 _DIGESTS_PER_REQUEST = 4096
 _SAMPLE_BYTES = 16 << 10
@@ -37,7 +37,7 @@ _NAMED = 1 << 31
 class _Stretch(NamedTuple):
     size: int
     sha256: bytes
-    #: Not a header or padding of an archive, and not too small.
+    #: Whether nodes index it: it is no header or padding of an archive, and not too small.
     is_piece: bool
 
 
@@ -98,7 +98,7 @@ def _is_remote(url: str) -> bool:
 
 
 class _PieceBody:
-    """The records of `?pieces=`, in gzip."""
+    """The body of a request with `?pieces=`, in gzip. Each record has bytes of the upload, or the digest of a known piece."""
 
     def __init__(self, upload: Upload, opened: Callable[[], IO[bytes]], stretches: list[_Stretch], known: set[bytes]) -> None:
         self._upload, self._opened, self._stretches, self._known = upload, opened, stretches, known
@@ -145,7 +145,7 @@ class _PieceBody:
 
 
 def _decompressed_body(transport: Transport, job: str, upload: Upload) -> _PieceBody | None:
-    """Nodes keep gzip input decompressed. None unless they have enough of this one to make the upload smaller."""
+    """A body of a gzip input's decompressed pieces, which is how nodes store it. None unless they have at least half of those."""
 
     def opened() -> IO[bytes]:
         return cast("IO[bytes]", gzip.GzipFile(fileobj=upload.rewound(), mode="rb"))
@@ -189,7 +189,7 @@ def send(transport: Transport, job: str, part: str, upload: Upload, query: Mappi
             with body.prepared() as prepared:
                 return transport.call("PUT", f"{job}/{part}", prepared, query={**query, "pieces": form})
         except CoterieError as error:
-            # A piece has been removed meanwhile, or the node does not take this form.
+            # A piece has been removed meanwhile, or the node does not take this form. Only the message tells that from bad data.
             if error.code != "notFound" and not (error.code == "badInput" and "pieces" in error.message):
                 raise
     return transport.call("PUT", f"{job}/{part}", upload, query=query)

@@ -7,24 +7,29 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import itertools
 import multiprocessing.pool
+import queue
 import threading
 import weakref
-from collections.abc import Callable, Iterable
-from concurrent.futures import CancelledError, Future
+from collections.abc import Callable, Iterable, Iterator
 from multiprocessing.context import BaseContext
 from typing import Any
 
 from . import _errors, _spawn
+from ._batching import Result
+from ._calls import run_chunk
 from ._executor import Executor
-from ._packing import PackedFunction
+from ._submission import Submission
 
 #: The number of a result object, the task's place in it, a function, and its arguments and keywords.
-_Task = tuple[int, int, Callable[..., object], Iterable[Any], dict[str, Any]]
+_Task = tuple[int, int, Callable[..., Any], Any, dict[str, Any]]
 _BASE = vars(multiprocessing.pool)
 #: `imap` reads no more of its input while its unfinished tasks have this many bytes, unless workers would be idle.
 _AHEAD_BYTES = 256 << 20
 _LEAST_TASK_BYTES = 16 << 10
+_MAPPERS = _BASE["mapstar"], _BASE["starmapstar"]
+_DELIVERY_POLL_SECONDS = 0.05
 
 
 class _PoolExecutor(Executor):
@@ -35,51 +40,124 @@ class _PoolExecutor(Executor):
         return _spawn.is_spawning(context)
 
 
+class _Feed:
+    """Submits the tasks of one of the pool's result objects, and is their `Receiver`. It takes the first task."""
+
+    def __init__(self, tasks: _Tasks, task: _Task, is_iterated: bool = False) -> None:
+        self._is_iterated = is_iterated
+        #: The number of items in each unfinished chunk, by its place.
+        self._chunk_sizes: dict[int, int] = {}
+        self._tasks, (self._job, _, function, args, _) = tasks, task
+        executor, timed = tasks.executor, function
+        if function in _MAPPERS:
+            timed = args[0][0]
+            function = functools.partial(run_chunk, function) if executor._dispatcher.call_timeout else function
+        try:
+            packed = executor._pickle_function(function)
+        except Exception as error:
+            packed = error
+        self.submission = Submission(executor._dispatcher, timed, packed, self)
+        #: The places of the tasks that have ended.
+        self.finished: queue.SimpleQueue[range] = queue.SimpleQueue()
+
+    def add(self, task: _Task) -> int:
+        """Returns the task's size. Its errors, and those of `flush`, become results."""
+        _, index, function, args, keywords = task
+        try:
+            if function is _BASE["_helper_reraises_exception"]:  # The input has raised an exception.
+                function(*args)
+            if function in _MAPPERS:
+                self._chunk_sizes[index] = len(args[0][1])
+            return self.submission.add(tuple(args), dict(keywords))
+        except Exception as error:
+            if self.submission.count == index:
+                self.submission.add_failure(error)
+            return 0
+
+    def flush(self) -> None:
+        with contextlib.suppress(Exception):
+            self.submission.flush()
+
+    def start(self) -> bool:
+        return True
+
+    def deliver(self, first: int, results: list[Result]) -> None:
+        self.finished.put(range(first, first + len(results)))
+        self._tasks.deliver(self._job, first, [self._checked(index, result) for index, result in enumerate(results, first)])
+
+    def _checked(self, index: int, result: Result) -> Result:
+        """Turns a call's `StopIteration` into an error. It would end the chunk or the user's loop, and drop the remaining items."""
+        (is_success, value), size = result, self._chunk_sizes.pop(index, 0)
+        if (size and len(value) < size) if is_success else (self._is_iterated and isinstance(value, StopIteration)):
+            error = RuntimeError("the mapped function raised StopIteration; catch that in the function")
+            error.__cause__ = None if is_success else value
+            return False, error
+        return result
+
+
 class _Tasks:
-    """Stands for the queue of tasks. It does not refer to the pool, which can therefore be collected."""
+    """Stands for the base class's queue of tasks. It does not refer to the pool, which can therefore be collected."""
 
     def __init__(self, executor: Executor, results: dict[int, Any]) -> None:
-        self._executor, self._results = executor, results
+        self.executor, self._results = executor, results
         #: Result objects are not safe across threads.
         self._delivering = threading.RLock()
         self._changed = threading.Condition()
-        self._readers = self._unfinished = self._unfinished_bytes = self._undelivered = 0
+        #: The threads that read the input of an `imap`.
+        self._readers = 0
         self._is_closed = self._is_terminated = False
 
     def put(self, entry: tuple[Iterable[_Task], Callable[[int], None] | None]) -> None:
-        """Only `imap` has a function to set the length. Its input may be slow or endless."""
-        tasks, set_length = entry
-        if set_length is None:
-            self._submit(tasks, is_lazy=False)
-            return
-        with self._changed:
-            self._readers += 1
-        threading.Thread(target=self._read, args=[tasks, set_length], name="coterie-input", daemon=True).start()
+        """Only `imap` has a function to set the length. Its input may be slow or endless, so a thread reads it."""
+        tasks, set_length = iter(entry[0]), entry[1]
+        if set_length:
+            with self._changed:
+                self._readers += 1
+            threading.Thread(target=self._read, args=[tasks, set_length], name="coterie-input", daemon=True).start()
+        elif first := next(tasks, None):
+            feed = _Feed(self, first)
+            for task in itertools.chain([first], tasks):
+                feed.add(task)
+            feed.flush()
 
     def close(self) -> None:
         with self._changed:
             self._is_closed = True
             is_complete = not self._readers
         if is_complete:
-            self._executor.shutdown(wait=False)
+            self.executor.shutdown(wait=False)
 
     def terminate(self) -> None:
         with self._changed:
             self._is_terminated = True
             self._changed.notify_all()
-        self._executor.terminate_workers()
+        for result in self._results.copy().values():
+            waiter = result._cond if isinstance(result, _BASE["IMapIterator"]) else result._event
+            waiter.wait = functools.partial(self._wait_after_termination, functools.partial(type(waiter).wait, waiter))
+        self.executor.terminate_workers()
+
+    def _wait_after_termination(self, wait: Callable[[float], bool], timeout: float | None = None) -> bool:
+        """Refuses to wait for ever. The result stays unfinished, because programs use `ready()` to pick the finished ones."""
+        if timeout is not None:
+            return wait(timeout)
+        # A result whose callback has terminated the pool is still being delivered.
+        while not self._delivering.acquire(blocking=False):
+            if wait(_DELIVERY_POLL_SECONDS):
+                return True
+        self._delivering.release()
+        if wait(0):
+            return True
+        raise RuntimeError("the pool was terminated without this result; wait inside the `with` block, or call close() and join()")
 
     def join(self) -> None:
         with self._changed:
             self._changed.wait_for(lambda: not self._readers or self._is_terminated)
-        self._executor.shutdown()
-        # A future is done before its callback has passed the result on.
-        with self._changed:
-            self._changed.wait_for(lambda: not self._undelivered or self._is_terminated)
+        self.executor.shutdown()
 
-    def _read(self, tasks: Iterable[_Task], set_length: Callable[[int], None]) -> None:
+    def _read(self, tasks: Iterator[_Task], set_length: Callable[[int], None]) -> None:
         try:
-            count = self._submit(tasks, is_lazy=True)
+            first = next(tasks, None)
+            count = self._submit_lazily(_Feed(self, first, is_iterated=True), itertools.chain([first], tasks)) if first else 0
             if not self._is_terminated:
                 set_length(count)
         finally:
@@ -89,57 +167,46 @@ class _Tasks:
             if self._is_closed:
                 self.close()
 
-    def _has_room(self) -> bool:
-        return self._unfinished_bytes < _AHEAD_BYTES or self._unfinished <= self._executor._dispatcher.workers or self._is_terminated
+    def _submit_lazily(self, feed: _Feed, tasks: Iterator[_Task]) -> int:
+        """Returns the number of tasks. Another thread flushes them, because the input may wait for the result of an earlier one."""
 
-    def _submit(self, tasks: Iterable[_Task], is_lazy: bool) -> int:
-        """Returns the number of tasks."""
-        count = 0
-        packed: PackedFunction | Exception | None = None
-        for job, index, function, args, keywords in tasks:
-            count += 1
-            try:
-                if function is _BASE["_helper_reraises_exception"]:  # The input has raised an exception.
-                    function(*args)
-                args = tuple(args)
-                packed = packed or self._executor._pickle_function(function)
-                timed = args[0][0] if function in (_BASE["mapstar"], _BASE["starmapstar"]) else function
-                (future,) = self._executor._submit_all(timed, packed, [(args, dict(keywords))])
-            except Exception as error:
-                self._deliver(job, index, False, error)
-            else:
-                size = max(_LEAST_TASK_BYTES, future.size)
-                with self._changed:
-                    self._unfinished += 1
-                    self._undelivered += 1
-                    self._unfinished_bytes += size
-                future.add_done_callback(functools.partial(self._on_done, job, index, size))
-            with self._changed:
-                self._changed.wait_for(lambda: not is_lazy or self._has_room())
-            if self._is_terminated:
-                break
-        return count
+        def flush() -> None:
+            while has_tasks.get():
+                feed.flush()
 
-    def _on_done(self, job: int, index: int, size: int, future: Future[Any]) -> None:
-        with self._changed:
-            self._unfinished -= 1
-            self._unfinished_bytes -= size
-            self._changed.notify_all()
+        has_tasks: queue.SimpleQueue[bool] = queue.SimpleQueue()
+        threading.Thread(target=flush, name="coterie-input", daemon=True).start()
+        sizes, ahead = dict[int, int](), 0
         try:
-            with contextlib.suppress(CancelledError):  # The pool was terminated.
-                error = future.exception()
-                if error is not None and isinstance(error.__cause__, _errors.RemoteTraceback):
-                    BaseException.__setattr__(error, "__cause__", _BASE["RemoteTraceback"](str(error.__cause__)))
-                self._deliver(job, index, error is None, future.result() if error is None else error)
+            for index, task in enumerate(tasks):
+                sizes[index] = max(_LEAST_TASK_BYTES, feed.add(task))
+                ahead += sizes[index]
+                if has_tasks.empty():
+                    has_tasks.put(True)
+                while ahead >= _AHEAD_BYTES and len(sizes) > self.executor._dispatcher.workers:
+                    ahead -= sum(map(sizes.pop, feed.finished.get()))
+                if self._is_terminated:
+                    break
         finally:
-            with self._changed:
-                self._undelivered -= 1
-                self._changed.notify_all()
+            has_tasks.put(False)
+            feed.flush()
+        return feed.submission.count
 
-    def _deliver(self, job: int, index: int, is_success: bool, value: object) -> None:
+    def deliver(self, job: int, first: int, results: list[Result]) -> None:
         with self._delivering:
-            if not self._is_terminated and job in self._results:
-                self._results[job]._set(index, (is_success, value))
+            for index, (is_success, value) in enumerate(results, first):
+                if self._is_terminated or (result := self._results.get(job)) is None:
+                    return
+                if not is_success and isinstance(value.__cause__, _errors.RemoteTraceback):
+                    BaseException.__setattr__(value, "__cause__", _BASE["RemoteTraceback"](str(value.__cause__)))
+                try:
+                    result._set(index, (is_success, value))
+                except BaseException as error:
+                    # A callback has raised. The base class would leave the result unfinished, and `get` would wait for ever.
+                    _errors.log.exception("coterie: a callback of the pool has failed")
+                    del self._results[job]
+                    result._success, result._value, result._pool = False, error, None
+                    result._event.set()
 
 
 class Pool(multiprocessing.pool.Pool):
@@ -165,6 +232,9 @@ class Pool(multiprocessing.pool.Pool):
         if initializer is not None and not callable(initializer):
             raise TypeError("initializer must be callable")
         self._executor = _PoolExecutor(processes, context, initializer, initargs, max_tasks_per_child=maxtasksperchild, **options)
+        # The standard pool starts its processes here. If pickling fails, the first call tries again and reports the error.
+        with contextlib.suppress(Exception):
+            self._executor._environment.copy_initializer()
         self._cache: dict[int, Any] = {}
         self._taskqueue = _Tasks(self._executor, self._cache)
         weakref.finalize(self, self._taskqueue.close).atexit = False

@@ -24,7 +24,7 @@ _REMEMBERED_BATCHES = 4096
 
 
 class Relay:
-    """In a worker, for one batch. Copies its standard output, standard error and log records from three files to standard error.
+    """Copies one batch's standard output, standard error and log records from three files to the worker's standard error.
 
     For a client, each piece is a line that says where it belongs. Without one, it is plain text for `coterie gather logs`.
     """
@@ -67,7 +67,7 @@ def _omitted(count: int) -> bytes:
 
 
 def without_pieces(stderr: str) -> str:
-    """What a worker has said itself."""
+    """A worker's standard error without the lines that a `Relay` has written."""
     return "".join(line for line in stderr.splitlines(keepends=True) if not line.startswith(f"{_PREFIX}["))
 
 
@@ -83,7 +83,7 @@ def _show(stream: int, data: bytes) -> None:
 
 
 class Printer:
-    """In the client. Shows each byte once, whichever way it arrives first. Safe across threads."""
+    """Shows each byte of output once in the client, whether a `Relay` or the reply brings it first. Safe across threads."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
@@ -91,7 +91,7 @@ class Printer:
         self._shown: dict[str, list[int]] = {}
 
     def show_piece(self, line: bytes) -> None:
-        """Takes any line of a worker's standard error."""
+        """Shows a line of a worker's standard error if a `Relay` has written it, and ignores others."""
         if not line.startswith(_PREFIX.encode()):
             return
         try:

@@ -11,7 +11,7 @@ import io
 import os
 import pickle
 import struct
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Sequence
 from importlib.machinery import EXTENSION_SUFFIXES
 from typing import Any, NamedTuple, cast
 
@@ -27,10 +27,10 @@ PREFIX = f"{DIRECTORY}/prefix"
 INTERPRETER = f"{PREFIX}/start-python"
 VALUES = f"{DIRECTORY}/values"
 CACHE = f"{DIRECTORY}/cache"
-#: In a shell. With `here`, the shipped files are not in the working directory.
+#: A shell expression for the folder of the shipped files. With `here`, that is not the working directory.
 FILES = '"${COTERIE_FILES:-.}"'
 LEAF = f"exec sh {FILES}/{DIRECTORY}/worker"
-#: Exists only in a pod with a file system and process ids of its own.
+#: This folder exists only in a pod with a file system and process ids of its own.
 POD_PROGRAMS = "/run/coterie/bin"
 #: A mount point if the shipped files are in an overlay.
 POD_FILES = "/run/coterie/job"
@@ -83,7 +83,7 @@ class Manifest(NamedTuple):
     infos: dict[str, list[str]] = {}
     #: The modules that the client ships if a worker asks.
     offered: Sequence[str] = ()
-    #: What the shipped ones need.
+    #: The platform that the shipped packages need, and the advice for nodes that lack it.
     platform: Platform | None = None
     remedy: str = ""
 
@@ -93,9 +93,9 @@ class Change(NamedTuple):
 
     module: str
     path: tuple[str, ...]
-    #: For the warning. An object that is new as a whole is named without its attributes.
+    #: The name in the warning. An object that is new as a whole is named without its attributes.
     name: str
-    #: The field of its `Mark` that is compared, and the values of that.
+    #: Which field of the value's `Mark` is compared, and what that field was at submission and after the import.
     field: str
     now: bytes
     at_import: bytes | None
@@ -125,18 +125,10 @@ class Start(NamedTuple):
     script: dict[str, str] | None = None
     #: A process is replaced after this many calls.
     calls_per_process: int | None = None
-    #: The client's folder that the working directory stands for, and those that `LIBRARY` does.
+    #: The client's folder that corresponds to the working directory, and its folders that correspond to `LIBRARY`.
     project: str | None = None
     libraries: Sequence[str] = ()
     changes: Sequence[Change] = ()
-
-
-class PickledCall(NamedTuple):
-    #: The globals and classes that the other two need and cannot import.
-    definitions: bytes
-    function: bytes
-    #: `(args, kwargs)`, which may refer to objects in `function`.
-    arguments: bytes
 
 
 class Setting(NamedTuple):
@@ -145,12 +137,13 @@ class Setting(NamedTuple):
     module: str
     path: tuple[str, ...]
     value: bytes
-    #: The worker fills its own container, to which other objects may refer.
+    #: Whether the worker refills its own container, to which other objects may refer, instead of replacing it.
     is_in_place: bool
 
 
 class Batch(NamedTuple):
-    #: Each has the parts of a `PickledCall`, which arrive as `Received`. Without any, the worker only checks `modules`.
+    #: For each call, three pickles that arrive as `Received`: the globals and classes that it cannot import, its callable, and
+    #: `(args, kwargs)`, which may refer to objects in the callable. Without any calls, the worker only checks `modules`.
     calls: list[tuple[Any, Any, Any]]
     #: No call starts after this many seconds. The client sends the others again, so that idle workers get them.
     budget: float
@@ -180,7 +173,7 @@ class Kind(enum.IntEnum):
     TIMED_OUT = 3  # nothing
     TOO_LARGE = 4  # nothing
     NEEDS_PACKAGES = 5  # a pickled `Needs`
-    NEEDS_VALUES = 6  # the digest of one
+    NEEDS_VALUES = 6  # the digest of a missing value
     TOO_MANY_FILES = 7  # nothing: the files of the whole batch do not fit
 
 
@@ -217,7 +210,7 @@ class File(NamedTuple):
 class Look(NamedTuple):
     """What a call has seen of the client's project."""
 
-    #: In the client.
+    #: The path in the client.
     path: str
     #: A pattern below `path`, and its matches in the worker. Without one, the worker lacks `path` itself.
     pattern: str = ""
@@ -225,7 +218,7 @@ class Look(NamedTuple):
 
 
 class News(NamedTuple):
-    """Since the worker's last reply."""
+    """What a worker has noticed since its last reply."""
 
     #: The `__version__` of each package that it has imported.
     versions: dict[str, str] = {}
@@ -235,7 +228,7 @@ class News(NamedTuple):
     notes: Sequence[str] = ()
     #: Some of the files that calls have left in the pod's own temporary folders.
     temporary_files: str = ""
-    #: The process has run its last call.
+    #: The process has run its `Start.calls_per_process`, and exits.
     is_spent: bool = False
     has_used_ticket: bool = False
     looks: Sequence[Look] = ()
@@ -246,7 +239,7 @@ class News(NamedTuple):
 
 
 class Reply(NamedTuple):
-    """Durable jobs store these, and other releases read them: see `encode_stored`."""
+    """A worker's answer to a batch. Durable jobs store replies, and other releases read them: see `encode_stored`."""
 
     #: The encoded outcomes of the first calls of the batch. The others have not started.
     outcomes: bytes
@@ -262,24 +255,25 @@ class Reply(NamedTuple):
     printed: tuple[int, ...]
 
 
-def encode(message: Batch | Needs | News | PickledCall | Raised | Reply | Start) -> bytes:
+def encode(message: Batch | Needs | News | Raised | Reply | Start) -> bytes:
     return pickle.dumps(message, pickle.HIGHEST_PROTOCOL)
 
 
-class _FirstNews:
-    """Unpickles as `News` with only the fields that every reader of a durable job knows."""
+class Deferred:
+    """Unpickles as the result of a call."""
 
-    def __init__(self, news: News) -> None:
-        self._fields = news.versions, news.distributions, news.notes, news.temporary_files
+    def __init__(self, function: Callable[..., object], *args: object) -> None:
+        self._reduced = function, args
 
     def __reduce__(self) -> tuple[object, ...]:
-        return News, self._fields
+        return self._reduced
 
 
 def encode_stored(reply: Reply) -> bytes:
-    """For a durable job. The other news follows as a second pickle, which a client of 0.3.0 does not read."""
+    """For a durable job. The fields of `News` that a client of 0.3.0 lacks follow as a second pickle, which it does not read."""
     later = {"looks": reply.news.looks, "removed": reply.news.removed, "lost": reply.news.lost}
-    return encode(reply._replace(news=cast(News, _FirstNews(reply.news)))) + pickle.dumps(later, pickle.HIGHEST_PROTOCOL)
+    earlier = Deferred(News, reply.news.versions, reply.news.distributions, reply.news.notes, reply.news.temporary_files)
+    return encode(reply._replace(news=cast(News, earlier))) + pickle.dumps(later, pickle.HIGHEST_PROTOCOL)
 
 
 def decode_stored(data: bytes) -> Reply:
@@ -289,11 +283,12 @@ def decode_stored(data: bytes) -> Reply:
     return reply._replace(news=reply.news._replace(**{name: later[name] for name in later.keys() & News._fields}))
 
 
-def decode_outcomes(data: bytes) -> Iterator[Outcome]:
+def decode_outcomes(data: bytes) -> list[Outcome]:
     """Ignores an incomplete outcome at the end, which a killed process may leave."""
-    start = 0
+    outcomes, start = [], 0
     while start + _OUTCOME.size <= len(data):
         kind, seconds, size = _OUTCOME.unpack_from(data, start)
         start += _OUTCOME.size + size
         if start <= len(data):
-            yield Outcome(kind, seconds, data[start - size : start])
+            outcomes.append(Outcome(kind, seconds, data[start - size : start]))
+    return outcomes

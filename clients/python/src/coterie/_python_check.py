@@ -28,13 +28,13 @@ for python in {candidates} ''; do
 done
 printf %s "$python" >{directory}/python
 """
-_PATIENCE_SECONDS = 10
-#: A node's answer counts for this long.
+_TIMEOUT_SECONDS = 10
+#: How long the local cache keeps a node's answer.
 _KEPT_SECONDS = 3600
 
 
 def script(python: str | None) -> str:
-    """Writes the interpreter's path into the file `python`, or the reason why there is none into `unfit`."""
+    """A shell script that writes the interpreter's path into the file `python`, or the reason why there is none into `unfit`."""
     version = "{}.{}".format(*sys.version_info)
     # On the client's own machine, or with a shared file system, its interpreter brings its virtual environment along.
     candidates = [python] if python else [INTERPRETER, sys.executable or "python", f"python{version}", "python3", "python"]
@@ -43,17 +43,17 @@ def script(python: str | None) -> str:
 
 
 def is_missing(transport: Transport, fields: Mapping[str, object]) -> bool:
-    """Whether one of the nodes that a job with these fields selects lacks it. False if none answers."""
+    """Asks one node that these fields select whether it lacks the client's version of Python. False if none answers."""
     options = {name: fields.get(name) for name in ("nodeSelector", "env")}
     key = "python", transport.first_url, options, sys.executable
     if (known := _local_cache.load(key)) and 0 <= time.time() - known["time"] < _KEPT_SECONDS:
         return bool(known["missing"])
     leaf = f"mkdir {DIRECTORY} && (\n{script(None)}) && ls {DIRECTORY} && rm -r {DIRECTORY}"
     try:
-        # With `parallel`, it does not wait for a core.
+        # With `parallel`, the job does not wait for a free core.
         with opening(transport, options | {"leaf": leaf, "index": 1, "parallel": 1}, {}) as job:
             transport.call("PUT", f"{job._path}/input")
-            missing = "unfit" in job.result(_PATIENCE_SECONDS)
+            missing = "unfit" in job.result(_TIMEOUT_SECONDS)
             discard(job)
     except (CoterieError, TimeoutError) as error:
         log.info("coterie: cannot find out whether the nodes have this Python: %s", error)

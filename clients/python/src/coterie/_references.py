@@ -12,13 +12,13 @@ from types import CodeType, MethodType, ModuleType
 from typing import Any, NamedTuple
 
 _Names = frozenset[str]
-#: Among the modules of code that lists the subclasses of a class.
+#: These four markers are added to the modules that code refers to. This one says that it lists the subclasses of a class.
 SUBCLASSES = "__subclasses__"
-#: Among the modules of code that imports by a computed name.
+#: The code imports by a computed name.
 ANY_MODULE = "__import__"
-#: Among the modules of code that may read the command line.
+#: The code may read the command line.
 ARGUMENTS = "__argv__"
-#: Among the modules of code that looks up the script's globals by name.
+#: The code looks up the script's globals by name.
 SCRIPT_GLOBALS = "__globals__"
 _ARGUMENT_READERS = {"argv", "parse_args", "parse_known_args", "parse_intermixed_args", "docopt", "FLAGS"}
 
@@ -66,7 +66,7 @@ def _scan(code: CodeType) -> tuple[_Names, _Names]:
 def _scan_source(source: bytes) -> tuple[_Names, _Names]:
     try:
         with warnings.catch_warnings():
-            warnings.simplefilter("ignore")  # The import shows them.
+            warnings.simplefilter("ignore")  # The import shows the compiler's warnings.
             return _scan(compile(source, "", "exec", dont_inherit=True))
     except (SyntaxError, ValueError, RecursionError):
         return frozenset(), frozenset()
@@ -80,14 +80,14 @@ class Reached(NamedTuple):
 
 
 class References:
-    """Of all calls so far."""
+    """The modules and environment variables that all calls so far refer to."""
 
     def __init__(self) -> None:
         self.modules: set[str] = set()
         self.variables: set[str] = set()
 
     def note(self, obj: Any) -> None:
-        """Takes an object of a pickle, unless it is a function or class that is pickled by value."""
+        """Notes what an object in a pickle refers to. A function or class that is pickled by value is not passed, only its parts."""
         kind = type(obj)
         if kind is CodeType:
             modules, variables = _scan(obj)

@@ -12,7 +12,7 @@ from ._archive import Content, StrPath, Tree, add_file
 from ._protocol import DIRECTORY
 
 _WHEELS = f"./{DIRECTORY}/wheels/"
-#: One version of a package, or an option that neither adds packages nor names a file of the project.
+#: Matches a pinned line: one version of a package, or an option that neither adds packages nor names a file of the project.
 _PINNED = re.compile(
     r"[\w.-]+\s*(\[[^\]]*\])?\s*===?\s*[\w.!+-]+\s*(;.*|--hash.*|\\)?"
     r"|(--hash|-i|--index-url|--extra-index-url|--no-index|--(only|no|prefer)-binary|--require-hashes|--trusted-host|--pre)\b.*"

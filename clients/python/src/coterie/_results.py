@@ -65,7 +65,7 @@ class RecordReader:
         return not self._rest
 
     def head(self) -> dict[str, Any] | None:
-        """None for a heartbeat."""
+        """Reads the JSON head of the next record. Returns None for a heartbeat."""
         (size,) = FRAME.unpack(self.read(FRAME.size))
         return json.loads(self.read(size)) if size else None
 

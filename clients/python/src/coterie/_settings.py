@@ -36,13 +36,13 @@ _Path = tuple[str, ...]
 
 def _parse(source: str | bytes) -> ast.Module:
     with contextlib.suppress(SyntaxError, ValueError, RecursionError), warnings.catch_warnings():
-        warnings.simplefilter("ignore")  # The import has shown them.
+        warnings.simplefilter("ignore")  # The import has shown the compiler's warnings.
         return ast.parse(source)
     return ast.Module([], [])
 
 
 def _path(node: ast.AST) -> _Path:
-    """Up to the first subscript. Empty if the expression does not start with a name."""
+    """The name and attributes of an expression such as `a.b[0]`, up to its first subscript. Empty if it starts otherwise."""
     names: list[str] = []
     while isinstance(node, ast.Attribute | ast.Subscript):
         names, node = [node.attr, *names] if isinstance(node, ast.Attribute) else [], node.value
@@ -64,13 +64,13 @@ class _Writer(NamedTuple):
     """A function that changes globals of its module."""
 
     name: str
-    #: Whether each is changed only in place.
+    #: The globals that it changes, and whether it changes each only in place.
     writes: dict[_Path, bool]
     #: It tests what it sets, as lazy initialization and caches do. Given the value, a worker would skip the rest of its work.
     is_lazy: bool
     returns: bool
     has_parameters: bool
-    #: It has a call for a statement, such as `random.seed(seed)`.
+    #: It has a statement that is only a call, such as `random.seed(seed)`, and so may have other effects.
     has_effects: bool
     runs_at_import: bool
 
@@ -117,7 +117,7 @@ def _writers(tree: ast.Module) -> Iterator[_Writer]:
 
 @functools.lru_cache(maxsize=4096)
 def _defaults(source: bytes) -> tuple[dict[str, object], dict[str, object], list[_Writer]]:
-    """The globals that are a literal after an import: those that the module never changes, and those that these functions do."""
+    """Returns the literal globals that the module never changes, those that its import leaves unchanged, and its `_Writer`s."""
     tree = _parse(source)
     literals: dict[str, object] = {}
     for node in tree.body:
@@ -167,7 +167,7 @@ def _stored(names: dict[str, Any], path: _Path) -> object:
 
 
 def _written_by(writer: _Writer, names: dict[str, Any], defaults: dict[str, object]) -> Iterator[tuple[_Path, object, bool, bool]]:
-    """Yields the values for workers, whether to set each in place, and whether it is known to be new. They compute a `_LAZY` one."""
+    """Yields a writer's globals with their values, whether to set each in place, and whether it is new. Workers compute `_LAZY` ones."""
     folder = os.fsencode(os.path.dirname(names.get("__file__") or ""))
     for path, is_in_place in writer.writes.items():
         value, default = _stored(names, path), defaults.get(path[0], _MISSING) if len(path) == 1 else _MISSING
@@ -179,7 +179,7 @@ def _written_by(writer: _Writer, names: dict[str, Any], defaults: dict[str, obje
                 yield path, _LAZY, is_in_place, is_new
         elif data is None or len(data) > _STORED_BYTES or is_in_place and type(value) not in (dict, list, set):
             continue
-        elif is_new or folder not in data:  # An import finds the worker's own paths.
+        elif is_new or folder not in data:  # A path within the module's folder is not sent, since the worker has its own.
             yield path, value, is_in_place, is_new
 
 
@@ -204,14 +204,14 @@ def without_arguments(settings: bytes) -> bytes:
 
 class Settings(NamedTuple):
     pickled: bytes
-    #: What has changed, and is not among them.
+    #: The changed globals that are not among the pickled settings.
     changes: list[Change]
     #: Warnings about functions whose globals arrive, but not their other effects.
     notes: list[str]
 
 
 def find_settings(modules: Mapping[str, bytes]) -> Settings:
-    """Takes the source of each module."""
+    """Finds the settings of these modules, whose sources are given by name."""
     found: dict[tuple[str, _Path], tuple[object, bool]] = {("sys", ("argv",)): (sys.argv, False)}
     lazy: defaultdict[str, set[_Path]] = defaultdict(set)
     notes: set[str] = set()
@@ -235,7 +235,7 @@ def find_settings(modules: Mapping[str, bytes]) -> Settings:
     found |= {(module, path): (value, is_in_place) for module, path, value, is_in_place in _written_by_main(modules)}
     settings = []
     for (module, path), (value, is_in_place) in found.items():
-        with contextlib.suppress(Exception):  # It is then among the changes.
+        with contextlib.suppress(Exception):  # A value that cannot be pickled is reported among the changes.
             settings.append(Setting(module, path, dumps(value), is_in_place))
     changes: list[Change] = []
     for module, source in sorted(modules.items()):

@@ -24,23 +24,23 @@ _ENTRIES = 10_000
 #: The state of a larger object is not noted after the import.
 _NOTED_BYTES = 4 << 20
 _WHOLE = object()
-#: What is compared of each entry.
+#: A fingerprint for each entry of an object, or one under `_WHOLE`.
 _Marks = dict[object, object]
 
 
 def can_merge(obj: object) -> bool:
-    """A plain object that is hashed by its state would be empty when a pickle puts it into a set."""
+    """Whether a worker can fill the object later. One that is hashed by its state would be empty when a pickle puts it into a set."""
     kind: type = type(obj)
     return kind in CONTAINERS or is_plain(kind) and kind.__hash__ in (None, vars(object)["__hash__"])
 
 
 def empty(obj: Any) -> tuple[type, tuple[object, ...]]:
-    """What makes an empty object of this kind."""
+    """The class and the arguments that make an empty object of this kind."""
     return type(obj), (obj.default_factory,) if type(obj) is defaultdict else ((), obj.maxlen) if type(obj) is deque else ()
 
 
 def contents(obj: Any) -> dict[Any, Any] | list[Any] | set[Any]:
-    """A shallow copy."""
+    """A shallow copy of a container's items, or of an object's attributes."""
     holder = _holder(obj)
     return dict(holder) if isinstance(holder, dict) else set(holder) if isinstance(holder, set) else list(holder)
 
@@ -59,7 +59,7 @@ def _replace(holder: Any, values: Any) -> None:
 
 
 class SharedObjects:
-    """In a worker."""
+    """A worker's record of the objects that the script shares with modules."""
 
     def __init__(self, fingerprint: Callable[[object, int], bytes | None], notes: list[str]) -> None:
         self._fingerprint, self._notes = fingerprint, notes
@@ -74,7 +74,7 @@ class SharedObjects:
         self._directory = ""
 
     def start(self) -> None:
-        """Before the user's code can change the working directory."""
+        """Notes the working directory, which holds the user's modules, before their code can change it."""
         self._directory = os.getcwd() + os.sep
 
     def is_users(self, module: str) -> bool:
@@ -84,7 +84,7 @@ class SharedObjects:
         return module != "__main__" and file.startswith(self._directory) and not file.startswith(f"{self._directory}{SITE}/")
 
     def before_run(self) -> None:
-        """Before the initializer and each call."""
+        """Notes the state of the user's newly imported modules, before the initializer or a call can change it."""
         if len(sys.modules) != len(self._used):
             for module in filter(self.is_users, sys.modules.copy().keys() - self._used):
                 for name, value in attributes(module).items():
@@ -119,7 +119,7 @@ class SharedObjects:
         self._notes.append(f"{problem}: write {name} in your functions, and set it in an initializer=")
 
     def attach(self, place: Place, kind: type, args: tuple[object, ...]) -> object:
-        """An object for `merge` to fill."""
+        """Returns the module's own object, or an empty one if it has none of this kind. `merge` then fills it."""
         module = import_module(place[0])
         if type(own := getattr(module, place[1], None)) is kind:
             return self._register(place, own)
@@ -131,7 +131,7 @@ class SharedObjects:
         return self._objects[place]
 
     def choose(self, place: Place, copy: object) -> object:
-        """For an object that cannot be merged: the module's own, unless the client has changed it."""
+        """For an object that cannot be merged, returns the module's own if it equals the client's `copy`, and otherwise that."""
         module = import_module(place[0])
         if module is None or (own := getattr(module, place[1], None)) is copy:
             return copy
@@ -145,7 +145,7 @@ class SharedObjects:
             ):
                 self._known[place] = theirs
                 return self._register(place, own)
-        # Many of a library differ in each process, such as the distributions of SciPy with their random state.
+        # Only own modules cause a warning. Many objects of libraries differ in each process, such as SciPy's distributions.
         if self.is_users(place[0]):
             self._warn_of_copy(place)
         return copy
@@ -186,7 +186,7 @@ class SharedObjects:
         return {place: contents(self._objects[place]) for place in self._arrived if can_merge(self._objects.get(place))}
 
     def _is_local_path(self, holder: Any, key: object) -> bool:
-        """What the module has derived from its `__file__` is right only here."""
+        """Whether an entry is a path that the module may have derived from its `__file__`. The client's would be wrong here."""
         value = None if key is _WHOLE else holder.get(key)
         return isinstance(value, str | os.PathLike) and f"{value}{os.sep}".startswith(self._directory)
 

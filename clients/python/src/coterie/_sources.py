@@ -32,10 +32,10 @@ class Loaded:
     source: Content
     #: A bytecode file, if the source that was loaded is gone.
     bytecode: Content | None
-    #: What the workers will have in another version, if neither was found.
+    #: A name that workers will have in another version, if neither the loaded source nor its bytecode was found.
     difference: str | None
     code: CodeType | None
-    #: Changes when the module is patched.
+    #: The module's functions and the identities of its globals, which change when it is patched.
     mark: object
 
 
@@ -65,7 +65,7 @@ def _mark(names: dict[str, Any]) -> object:
 
 
 def loaded_code(spec: ModuleSpec, names: dict[str, Any]) -> Loaded:
-    """The answer is kept until the module is reloaded or patched, so later edits do not matter."""
+    """The code that this process has loaded for a module. It is cached until a reload or patch, so later edits do not matter."""
     known = _loaded.get(spec.name)
     if known is None or not is_current(known):
         known = _loaded[spec.name] = _find(spec, names, known if known and known.spec is spec else None)
@@ -85,7 +85,7 @@ def _find(spec: ModuleSpec, names: dict[str, Any], before_patch: Loaded | None) 
     cache, cached = _cached(spec)
     is_valid = cache.data[4:16] == struct.pack("<3I", 0, source.mtime_ns // 10**9 & 0xFFFFFFFF, len(source.data) & 0xFFFFFFFF)
     compiled = cached if cached and is_valid and cache.mtime_ns > source.mtime_ns else _compiled(source, path)
-    # Of those that fit equally well, the first is taken.
+    # Of the candidates that fit the loaded functions equally well, the first is taken.
     candidates = [replace(on_disk, code=compiled)]
     if before_patch:
         candidates.append(replace(before_patch, mark=on_disk.mark))
@@ -109,7 +109,7 @@ def _cached(spec: ModuleSpec) -> tuple[Content, CodeType | None]:
 
 def _compiled(source: Content, path: Path) -> CodeType | None:
     with contextlib.suppress(SyntaxError, ValueError), warnings.catch_warnings():
-        warnings.simplefilter("ignore")  # The import has shown them.
+        warnings.simplefilter("ignore")  # The import has shown the compiler's warnings.
         return compile(source.data, path, "exec", dont_inherit=True) if source.mtime_ns or source.data else None
     return None
 
@@ -142,7 +142,7 @@ def _nested(code: CodeType, prefix: str = "") -> Iterator[tuple[str, CodeType]]:
 
 
 def _behavior(code: CodeType) -> object:
-    """Without line numbers."""
+    """What a code object does, without its line numbers."""
     return code.co_code, code.co_names, [_behavior(value) if isinstance(value, CodeType) else value for value in code.co_consts]
 
 

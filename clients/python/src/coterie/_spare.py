@@ -13,7 +13,7 @@ from ._executor import Executor
 
 #: Workers that no loop has taken over stop after this long.
 _IDLE_SECONDS = 30
-#: With these, idle workers would keep other jobs waiting, or new workers would start differently in ways that are not compared.
+#: With these options, no executor is kept: idle workers would block other jobs, or new ones could differ in ways that are not compared.
 _EXCLUDING = ("gpus", "memory", "cpus", "initializer", "out", "requirements")
 
 
@@ -25,14 +25,14 @@ class _Kept:
 
 
 class Spare:
-    """Safe across threads."""
+    """Holds at most one idle executor. Safe across threads."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._kept: _Kept | None = None
 
     def executor(self, options: Mapping[str, Any]) -> Executor:
-        """The kept one if a new one would be like it."""
+        """Returns the kept executor if a new one would start the same workers, and otherwise a new one."""
         new = Executor(**options)
         if (kept := self._swap(None)) is None:
             return new
@@ -46,7 +46,7 @@ class Spare:
         return new
 
     def keep(self, executor: Executor, options: Mapping[str, Any]) -> None:
-        """Takes an executor without unfinished calls."""
+        """Keeps an executor, which must have no unfinished calls, or stops it if its options forbid that."""
         if any(options.get(name) for name in _EXCLUDING):
             return executor.terminate_workers()
         if not executor._owns_cluster:

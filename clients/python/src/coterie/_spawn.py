@@ -12,7 +12,7 @@ from pathlib import Path
 
 from ._archive import Content
 
-#: In a worker, while it imports the script.
+#: True in a worker while it imports the script.
 _is_importing = False
 
 
@@ -24,7 +24,7 @@ def is_spawning(context: BaseContext | None) -> bool:
 class Script:
     """The client's `__main__`. A notebook has neither a module nor a file."""
 
-    #: Its name after `python -m`.
+    #: The module's name, if it was started with `python -m`.
     module: str | None = None
     file: tuple[Path, Content] | None = None
 
@@ -38,7 +38,7 @@ class Script:
 
 
 def import_script(script: Mapping[str, str], root: str) -> None:
-    """In a worker. Takes `Start.script`, and the folder of the job's files."""
+    """Imports the script in a worker. `script` is `Start.script`, and `root` the folder of the job's files."""
     global _is_importing
     from multiprocessing import spawn
 

@@ -18,21 +18,21 @@ from ._attributes import index
 
 #: cloudpickle gives each class and type variable a random name, by which a process recognizes its copies.
 _TRACKER = re.compile("[0-9a-f]{32}")
-#: Stands for such a name, until a worker derives one from the class's definition.
+#: Replaces cloudpickle's random name, until a worker derives one from the class's definition.
 UNTRACKED = "untracked"
 _PATH_LENGTH = 4096
 _ORDERED = (str, bytes, int, float, bool, type(None))
 
 
 class Tokens:
-    """Stand for objects by their names, and not by their addresses."""
+    """Gives objects tokens that derive from their names, and not from their addresses, which differ between processes."""
 
     def __init__(self) -> None:
         self._tokens: dict[int, int] = {}
         self._counts: Counter[str] = Counter()
 
     def of(self, value: object) -> int:
-        """The caller keeps the value alive."""
+        """The value's token. The caller must keep the value alive, because it is recognized by its `id`."""
         if id(value) not in self._tokens:
             if isinstance(value, type):
                 name = f"{value.__module__} {value.__qualname__}"
@@ -44,12 +44,12 @@ class Tokens:
 
 
 def untracked(args: tuple[object, ...], name: str | None) -> tuple[object, ...]:
-    """Takes the arguments from which cloudpickle makes a class or a type variable. The first ones have the user's names."""
+    """Replaces the random name in cloudpickle's arguments for a class or type variable. The first four have the user's names."""
     return (*args[:4], *(name if type(arg) is str and _TRACKER.fullmatch(arg) else arg for arg in args[4:]))
 
 
 def file_name(path: str) -> str:
-    """Jupyter keeps cells in a folder that is named after its process."""
+    """Removes the process id from the name of the folder in which Jupyter keeps cells."""
     return re.sub(r"(?<=/ipykernel)_\d+/", "/", path)
 
 
@@ -87,7 +87,7 @@ class StandIns:
             self.paths.add(os.path.dirname(os.path.abspath(obj.co_filename)))
         if kind is str:
             return self._earlier[obj] if obj in self._earlier else self._known.setdefault(obj, obj)
-        # A set of other objects may contain itself, and one of a module is shared with the worker's.
+        # Only sets of plain values are sorted: others may contain themselves. A module's set must stay that module's object.
         if (kind is set or kind is frozenset) and all(map(_is_ordered, obj)) and not index.find(obj):
             return self._earlier.get(id(obj)) or self._known.setdefault(id(obj), _SortedSet(obj))
         return None

@@ -4,31 +4,25 @@ from __future__ import annotations
 
 import contextlib
 import json
-import logging
 import os
 import secrets
 import ssl
-import sys
 import time
-import traceback
 from collections.abc import Callable, Iterator, Mapping
-from typing import TYPE_CHECKING, Any, TypeVar
+from email.message import Message
+from typing import Any, TypeVar
 from urllib.parse import quote, urlencode
 
 from ._discovery import Endpoint, host_of, is_safe_url
 from ._errors import CoterieError, log
+from ._http import Connections, Response
 from ._upload import Body
 from ._waits import WaitLog
-
-# A worker imports this package if the user's modules do, and has no httpx.
-if TYPE_CHECKING:
-    import httpx
 
 T = TypeVar("T")
 
 #: A node that is silent for this long, beyond the time that a request asks it to wait, is given up for the next one.
 _SILENCE_SECONDS = 10.0
-_CONNECT_SECONDS = 3.0
 _STORED_BYTES_PER_SECOND = 5e6
 _MEMBERS_SECONDS = 60.0
 #: All requests of a connection together say at most this often why they wait.
@@ -60,37 +54,23 @@ def error_from(document: Any) -> CoterieError:
     return CoterieError(document["error"]["code"], document["error"]["message"], document["error"].get("hint"))
 
 
-def _is_wanted(record: logging.LogRecord) -> bool:
-    """A program that logs at the level DEBUG gets the steps of our requests only if it sets the level of httpcore's logger too."""
-    packages = (str(frame.f_globals.get("__name__")).partition(".")[0] for frame, _ in traceback.walk_stack(sys._getframe(1)))
-    caller = next((name for name in packages if name not in ("logging", "httpcore", "httpx", "contextlib")), None)
-    return caller != "coterie" or logging.getLogger("httpcore").level != logging.NOTSET
-
-
 class _Session:
     """What belongs to one process: a forked child must use neither its parent's connections nor its idempotency keys."""
 
-    def __init__(self, tls: ssl.SSLContext, parent: _Session | None) -> None:
-        import httpx
-
-        for name in ("httpcore.connection", "httpcore.http11"):
-            logging.getLogger(name).addFilter(_is_wanted)
+    def __init__(self, tls: ssl.SSLContext, endpoint: Endpoint) -> None:
         self.process = os.getpid()
-        # Unlike a client, a bare transport logs no requests, and ignores proxies, which would see the token of a plain HTTP request.
-        self.connections = httpx.HTTPTransport(verify=tls, limits=httpx.Limits(max_connections=None, keepalive_expiry=30))
-        # Never closed or collected, because one of the parent's threads may have held its locks.
-        self._parent = parent
+        self.connections = Connections(tls, endpoint.relay)
         self._idle_keys: list[tuple[str, int]] = []
 
     @contextlib.contextmanager
     def key(self) -> Iterator[str]:
-        """Numbered keys let the cluster forget earlier answers, so each series serves one request at a time."""
+        """An idempotency key for one request. Numbered keys let the cluster forget answers, so a series serves one at a time."""
         try:
             client, count = self._idle_keys.pop()
         except IndexError:
             client, count = secrets.token_hex(12), 1
         yield f"{client}/{count}"
-        # Not after an error: that request may still arrive.
+        # The series is not reused after an error, because that request may still arrive.
         self._idle_keys.append((client, count + 1))
 
 
@@ -107,20 +87,21 @@ def _tls(endpoint: Endpoint) -> ssl.SSLContext:
 
 
 class Transport:
-    """Safe across threads and forks."""
+    """Sends requests, and repeats them at other nodes after a failure. Safe across threads and forks."""
 
     def __init__(self, endpoint: Endpoint, timeout: float) -> None:
         self.timeout = timeout
         self.url = self.first_url = endpoint.urls[0]
         self._endpoint, self._urls, self._tls = endpoint, list(endpoint.urls), _tls(endpoint)
         self._members_due = self._reminder_due = 0.0
-        self._last_session = _Session(self._tls, None)
+        self._last_session = _Session(self._tls, endpoint)
         self._is_closed = False
 
     @property
     def _session(self) -> _Session:
         if self._last_session.process != os.getpid():
-            self._last_session = _Session(self._tls, self._last_session)
+            self._last_session.connections.close()  # Only this process's copies of the sockets.
+            self._last_session = _Session(self._tls, self._endpoint)
         return self._last_session
 
     def close(self) -> None:
@@ -128,7 +109,7 @@ class Transport:
         self._session.connections.close()
 
     def learn_members(self) -> None:
-        """Asks each known node at most once."""
+        """Adds the cluster's live members to the nodes to fail over to. It asks each known node at most once."""
         self._members_due = time.monotonic() + _MEMBERS_SECONDS
         members = self.call("GET", "/v1/members", timeout=0)["members"]
         scheme = self.url.partition(":")[0]
@@ -153,23 +134,23 @@ class Transport:
         """The JSON answer. `once` adds an idempotency key, and `wait` is how long the node may hold the request."""
         content = json.dumps(body).encode() if isinstance(body, Mapping) else body
 
-        def parse(response: httpx.Response) -> Iterator[Any]:
+        def parse(response: Response) -> Iterator[Any]:
             try:
-                yield json.loads(response.read())
+                yield json.loads(response.body())
             except ValueError:
-                raise CoterieError("failed", f"{response.url} did not answer with JSON", "is it a Coterie node?") from None
+                raise CoterieError("failed", f"{response.url}{path} did not answer with JSON", "is it a Coterie node?") from None
 
         with self._session.key() if once else contextlib.nullcontext() as key:
             (answer,) = self._exchange(method, path, lambda: query, content, {"Idempotency-Key": key} if key else {}, parse, wait, timeout)
         return answer
 
-    def download(self, path: str) -> tuple[bytes, httpx.Headers]:
+    def download(self, path: str) -> tuple[bytes, Message]:
         """The whole body and its headers. A body that was cut is requested again."""
 
-        def parse(response: httpx.Response) -> Iterator[tuple[bytes, httpx.Headers]]:
+        def parse(response: Response) -> Iterator[tuple[bytes, Message]]:
             if "Content-Length" not in response.headers and "Transfer-Encoding" not in response.headers:
-                raise CoterieError("failed", f"{response.url} sent no length, so its answer may be cut", "let the proxy use HTTP/1.1")
-            yield response.read(), response.headers
+                raise CoterieError("failed", f"{response.url}{path} sent no length, so it may be cut", "let the proxy use HTTP/1.1")
+            yield response.body(), response.headers
 
         (answer,) = self._exchange("GET", path, lambda: None, b"", {}, parse, 0, None)
         return answer
@@ -178,7 +159,7 @@ class Transport:
         self, path: str, query: Callable[[], Mapping[str, str | int]], parse: Callable[[Iterator[bytes]], Iterator[T]]
     ) -> Iterator[T]:
         """What `parse` makes of the body. After a failure it starts again, with a new `query` that says where to resume."""
-        return self._exchange("GET", path, query, b"", {}, lambda response: parse(response.iter_bytes()), 0, None)
+        return self._exchange("GET", path, query, b"", {}, lambda response: parse(response.chunks()), 0, None)
 
     def _exchange(
         self,
@@ -187,19 +168,16 @@ class Transport:
         query: Callable[[], Mapping[str, str | int] | None],
         content: bytes | Body,
         headers: dict[str, str],
-        parse: Callable[[httpx.Response], Iterator[T]],
+        parse: Callable[[Response], Iterator[T]],
         wait: float,
         timeout: float | None,
     ) -> Iterator[T]:
-        import httpx
-
         if time.monotonic() > self._members_due:
             with contextlib.suppress(CoterieError):  # The request itself reports an outage.
                 self.learn_members()
         headers = headers | {"Authorization": f"Bearer {self._endpoint.token}"}
         size, headers = (len(content), headers) if isinstance(content, bytes) else (content.size, headers | content.headers)
-        silence = min(_SILENCE_SECONDS, timeout or _SILENCE_SECONDS)
-        limits = httpx.Timeout(silence + wait + size / _STORED_BYTES_PER_SECOND, connect=min(silence, _CONNECT_SECONDS))
+        silence = min(_SILENCE_SECONDS, timeout or _SILENCE_SECONDS) + wait + size / _STORED_BYTES_PER_SECOND
         failures: dict[str, CoterieError] = {}
         failing_since = deadline = 0.0
         pause = 0.02
@@ -208,15 +186,13 @@ class Transport:
                 raise RuntimeError("the connection to the cluster has been closed")
             url, session = self.url, self._session
             body = content if isinstance(content, bytes) else content.chunks()
-            # httpx would write a space as a plus sign, which nodes take literally.
+            # By default a space would become a plus sign, which nodes take literally.
             parameters = urlencode(query() or {}, quote_via=quote)
-            request = httpx.Request(method, f"{url}{path}?{parameters}" if parameters else url + path, content=body, headers=headers)
-            request.extensions["timeout"] = limits.as_dict()
+            target = f"{path}?{parameters}" if parameters else path
             try:
-                with contextlib.closing(session.connections.handle_request(request)) as response:
-                    response.request = request
-                    if not response.is_success:
-                        raise _error_of(response)
+                with session.connections.request(url, method, target, headers, body, silence) as response:
+                    if not 200 <= response.status < 300:
+                        raise _error_of(response, f"{method} {url}{target}")
                     for item in parse(response):
                         yield item
                         failures.clear()
@@ -225,8 +201,6 @@ class Transport:
                     else:
                         return
                 continue  # A forked child resumes on a connection of its own.
-            except httpx.TransportError as error:
-                failure = CoterieError("noCluster", f"{url}: {str(error) or type(error).__name__}")
             except CoterieError as error:
                 if error.code not in _RETRIED_CODES:
                     raise
@@ -263,14 +237,14 @@ class Transport:
         return CoterieError("noCluster", f"no node of {self._endpoint.origin} answers: {reasons}", hint)
 
 
-def _error_of(response: httpx.Response) -> CoterieError:
+def _error_of(response: Response, request: str) -> CoterieError:
+    body = response.body()
     try:
-        return error_from(json.loads(response.read()))
+        return error_from(json.loads(body))
     except (ValueError, KeyError, TypeError):
-        request = response.request
-        if response.status_code in (401, 403):
-            return CoterieError("notAllowed", f"{request.url}: {response.text[:200].strip()}")
+        text = body.decode("utf-8", "replace")[:200].strip()
+        if response.status in (401, 403):
+            return CoterieError("notAllowed", f"{request}: {text}")
         # A node of an older release has only the routes that read, so another node may do better.
-        code = "unavailable" if response.status_code in (405, 502, 503, 504) else "failed"
-        message = f"{request.method} {request.url} got status {response.status_code}: {response.text[:200].strip()}"
-        return CoterieError(code, message, "is it a node of a current Coterie release?")
+        code = "unavailable" if response.status in (405, 502, 503, 504) else "failed"
+        return CoterieError(code, f"{request} got status {response.status}: {text}", "is it a node of a current Coterie release?")

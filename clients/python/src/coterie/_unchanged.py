@@ -18,7 +18,7 @@ _MOST_PARTS = 1000
 
 @functools.lru_cache(maxsize=4096)
 def _names(code: CodeType) -> tuple[str, ...]:
-    """Its globals, among others."""
+    """All names that the code uses, which include its globals."""
     return (*code.co_names, *(name for inner in code.co_consts if isinstance(inner, CodeType) for name in _names(inner)))
 
 
@@ -46,7 +46,7 @@ def _inner(value: Any) -> list[object] | None:
 
 
 def parts_of(function: object) -> list[object] | None:
-    """All that its pickle is made of, if none of that can change in place."""
+    """All objects that the function's pickle is made of. None if any of them can change in place."""
     if cloudpickle.list_registry_pickle_by_value():
         return None
     parts, seen = [function], set()

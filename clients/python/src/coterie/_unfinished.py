@@ -31,12 +31,6 @@ def _finalizers() -> Iterator[str]:
             yield "a worker has registered a Finalize handler, which never runs"
 
 
-class Unfinished:
-    def __init__(self) -> None:
-        self._reported: set[str] = set()
-
-    def notes(self) -> list[str]:
-        """Returns each warning once."""
-        found = sorted({*_busy_threads(), *_finalizers()} - self._reported)
-        self._reported.update(found)
-        return [f"{problem}, so its files may be missing: finish that work before the call returns" for problem in found]
+def notes() -> list[str]:
+    found = sorted({*_busy_threads(), *_finalizers()})
+    return [f"{problem}, so its files may be missing: finish that work before the call returns" for problem in found]

@@ -21,7 +21,7 @@ def _lacking(look: Look) -> Iterator[str]:
 
 
 def _is_data(path: str) -> bool:
-    """Loaded code, environments and this process's own output are in many folders that calls list."""
+    """False for loaded code, environments, keys and this process's own output, which many listed folders have and no call misses."""
     parts = path.split(os.sep)
     if {"__pycache__", "site-packages"}.intersection(parts) or os.path.exists(os.path.join(path, "pyvenv.cfg")):
         return False
@@ -40,15 +40,15 @@ def _is_data(path: str) -> bool:
 
 
 def missed(looks: Iterable[Look]) -> str | None:
-    """A warning about the first file."""
+    """A warning about the first file that the client has and a call has missed."""
     for path in filter(_is_data, (path for look in looks for path in _lacking(look))):
-        remedy = "ship it with files=, or with workdir= unless git ignores it, and use a relative path"
+        remedy = "ship it with files=, or with workdir= unless git ignores it, and use a relative path within the working directory"
         return f"a call has looked for {path}, which its worker does not have: {remedy}"
     return None
 
 
 def kept(removed: Iterable[str]) -> str | None:
-    """A warning about the first file."""
+    """A warning about the first file that a call has removed and the client still has."""
     for path in filter(os.path.lexists, removed):
         remedy = "do that in the client, or pass here=True if the nodes share the folder"
         return f"a call has removed or renamed {path} only in its worker, so it is still here: {remedy}"

@@ -20,7 +20,7 @@ class ValueCache:
     def __init__(self) -> None:
         self._shipped, self._directory = Path(VALUES).absolute(), Path(CACHE).absolute()
         self._attached: dict[str, bytes] = {}
-        #: The most recently used one is last.
+        #: The size of each cached value by its digest. The most recently used one is last.
         self._sizes = {path.name: path.stat().st_size for path in self._directory.glob("?" * 64)}
 
     def receive(self, batch: Batch) -> None:

@@ -44,7 +44,7 @@ class _Segment:
 
 @dataclass(eq=False)
 class Value:
-    """Unpickles as its digest."""
+    """A large piece of a pickle, kept on disk if possible. In a batch it unpickles as its digest."""
 
     digest: str
     size: int
@@ -106,7 +106,7 @@ def _remember(counts: dict[str, int], digest: str) -> int:
 
 
 class Store:
-    """Safe across threads. A value lasts as long as a call refers to it."""
+    """Keeps each value once, for as long as a call refers to it. Safe across threads."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
@@ -131,11 +131,11 @@ class Store:
         return bytes(data)
 
     def whole(self, part: Part) -> Part:
-        """Makes values of the small pieces too."""
+        """Turns the small pieces of a part into values too."""
         return part and _part([self.add(memoryview(item)) if isinstance(item, bytes) else item for item in _items([part])])
 
     def use(self, *parts: Part) -> tuple[Value, ...]:
-        """The values in the parts of one call."""
+        """Returns the values in the parts of one call, and marks those as shared that an earlier call has used."""
         if Pieces not in map(type, parts):
             return ()
         values = tuple(dict.fromkeys(item for item in _items(parts) if isinstance(item, Value)))
@@ -150,7 +150,7 @@ class Store:
 
 
 class Writer:
-    """The file of a pickler."""
+    """The file to which a pickler writes. Large writes become values in the store."""
 
     __slots__ = ("_store", "_items")
 
@@ -173,7 +173,7 @@ class Writer:
 class Delivery:
     """Decides which values travel with the batches of one job.
 
-    Those among the job's files never do. A batch cannot be addressed to a worker, so another value is attached once for each
+    Values among the job's files never do. A batch cannot be addressed to a worker, so another value is attached once for each
     worker, and as often again whenever a worker reports that it lacks it.
     """
 

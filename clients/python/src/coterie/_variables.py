@@ -9,9 +9,9 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 
-#: These describe a machine or a process, so workers have their own.
+#: These variables describe a machine or a process, so workers have their own.
 _LOCAL = re.compile(r"PATH|HOME|PWD|OLDPWD|TMPDIR|TEMP|TMP|LC_CTYPE|DISPLAY|VIRTUAL_ENV|(PYTHON|LD_|DYLD_|COTERIE_|XDG_).*")
-#: Workers get these even if they are inherited, like `TZ`.
+#: Workers get these variables, and `TZ`, even if the client has inherited them.
 _LOCALE = re.compile(r"LANG|LC_(ALL|COLLATE|MESSAGES|MONETARY|NUMERIC|TIME)")
 _AT_IMPORT = dict(os.environ)
 
@@ -25,7 +25,7 @@ def _inherited() -> Mapping[str, str]:
 
 
 def _is_local(name: str, value: str) -> bool:
-    """Libraries point to their own files in this way, and Jupyter to a backend that needs its kernel."""
+    """Whether a variable is wrong on another machine: also a library's path to its own files, or Jupyter's backend for plots."""
     return bool(_LOCAL.fullmatch(name)) or "/site-packages/" in value or name == "MPLBACKEND" and "inline" in value
 
 
@@ -45,7 +45,7 @@ def _has_locale(name: str) -> bool:
 
 
 def adopt(variables: Mapping[str, str]) -> None:
-    """In a worker. A locale that the node lacks would make programs complain or fail."""
+    """Sets the client's variables in a worker, except a locale that the node lacks, which would make programs complain or fail."""
     os.environ.update({name: value for name, value in variables.items() if not _LOCALE.fullmatch(name) or _has_locale(value)})
 
 

@@ -20,8 +20,7 @@ import time
 import traceback
 from typing import BinaryIO, NoReturn
 
-from . import _pids, _variables
-from ._calls import CallRunner
+from . import _calls, _pids, _unfinished, _variables
 from ._imports import Imports
 from ._logs import Forwarder
 from ._open_files import OpenFiles
@@ -47,7 +46,6 @@ from ._protocol import (
     encode,
     encode_stored,
 )
-from ._unfinished import Unfinished
 from ._written import Strays, TemporaryFiles, Watch
 
 _POLL_SECONDS = 0.05
@@ -75,16 +73,20 @@ class _Spool:
         os.close(descriptor)
         os.unlink(path)
 
-    @property
-    def size(self) -> int:
-        return os.fstat(self.file.fileno()).st_size
+    def stamp(self) -> tuple[int, int]:
+        """The size and the time, of which one changes with each write and `touch`."""
+        status = os.fstat(self.file.fileno())
+        return status.st_size, status.st_mtime_ns
+
+    def touch(self) -> None:
+        os.utime(self.file.fileno(), ns=(0, time.time_ns()))
 
     def take(self) -> bytes:
         return self.take_end(sys.maxsize)[0]
 
     def take_end(self, limit: int) -> tuple[bytes, int]:
         """The last `limit` bytes, and the size of all."""
-        size = self.size
+        size, _ = self.stamp()
         if not size:
             return b"", 0
         omitted = self.file.seek(max(0, size - limit))
@@ -121,7 +123,7 @@ class _Group:
 
 
 def _kill_tree(root: int) -> None:
-    """Also reaches descendants that have left the process group."""
+    """Kills a process and its descendants, including those that have left the process group."""
     children: dict[int, list[int]] = {}
     for name in filter(str.isdigit, os.listdir("/proc") if os.path.isdir("/proc") else ()):
         with contextlib.suppress(OSError, IndexError), open(f"/proc/{name}/stat", "rb") as file:
@@ -163,15 +165,14 @@ class _Child:
         try:
             faulthandler.enable()
             runner = self._worker.prepare_child()
-            unfinished = Unfinished()
             _write_frame(answers, b"")
             while request := _read_frame(requests):
                 for outcome in runner.run(pickle.loads(request)):
-                    self._outcomes.file.write(outcome)
-                    self._outcomes.file.flush()
+                    while outcome:
+                        outcome = outcome[os.write(self._outcomes.file.fileno(), outcome) :]
                 news = runner.news()
                 if self._worker.open_files:
-                    news = news._replace(notes=[*news.notes, *self._worker.open_files.flush(), *unfinished.notes()])
+                    news = news._replace(notes=[*news.notes, *self._worker.open_files.flush(), *_unfinished.notes()])
                 _write_frame(answers, encode(news))
                 if news.is_spent:
                     break
@@ -189,8 +190,8 @@ class _Child:
         return self._status is not None
 
     def _await_answer(self, call_timeout: float | None) -> bytes | None:
-        """None if the child has ended."""
-        began, size = time.monotonic(), 0
+        """Waits for the child's answer, and kills it if a call exceeds the timeout. Returns None if the child has ended."""
+        began, seen = time.monotonic(), None
         # The end of the pipe is not enough to notice a crash: a process that a call has forked keeps it open.
         while not self.has_ended():
             self._worker.relay.poll()
@@ -198,8 +199,8 @@ class _Child:
                 if (answer := _read_frame(self._answers)) is not None:
                     return answer
                 self.has_ended(wait=True)
-            elif self._outcomes.size != size:
-                began, size = time.monotonic(), self._outcomes.size
+            elif (stamp := self._outcomes.stamp()) != seen:
+                began, seen = time.monotonic(), stamp
             elif call_timeout is not None and time.monotonic() - began > call_timeout:
                 self._has_timed_out = True
                 _kill_tree(self._pid)
@@ -210,7 +211,7 @@ class _Child:
         return None
 
     def run(self, request: bytes, batch: Batch) -> tuple[bytes, News]:
-        """The outcomes are encoded."""
+        """Runs a batch in the child. Returns the encoded outcomes, and the child's news."""
         began = time.monotonic()
         with contextlib.suppress(BrokenPipeError):
             _write_frame(self._requests, request)
@@ -219,7 +220,7 @@ class _Child:
             if news.is_spent:
                 self.has_ended(wait=True)
             return self._outcomes.take(), news
-        outcomes = list(decode_outcomes(self._outcomes.take()))
+        outcomes = decode_outcomes(self._outcomes.take())
         missing = self._worker.missing.take().decode().split()
         if len(outcomes) < len(batch.calls) and missing:
             outcomes.append(_needs(missing, has_interrupted=True))
@@ -244,8 +245,8 @@ def _needs(modules: list[str], has_interrupted: bool) -> Outcome:
 class _Worker:
     def __init__(self, start: Start) -> None:
         self._start, self._imports = start, Imports(start.manifest)
-        if obstacle := self._imports.obstacle():
-            print(UNFIT + obstacle, file=sys.stderr)
+        if blocker := self._imports.blocker():
+            print(UNFIT + blocker, file=sys.stderr)
             sys.exit(UNFIT_EXIT)
         self._name = f"{os.environ.get('COTERIE_NODE', 'node')}-{secrets.token_hex(3)}"
         self.outcomes, self.stdout, self.stderr, self._records, self.missing = (_Spool() for _ in range(5))
@@ -256,24 +257,25 @@ class _Worker:
         self._child: _Child | None = None
         self._batches = (f"{self._name}/{number}" for number in itertools.count())
         self.relay = Relay([], None)
-        #: The last forecast that a slow call has refuted.
+        #: The last `Batch.forecast` in which this worker has met a slow call.
         self._refuted = -1
 
-    def prepare_child(self) -> CallRunner:
+    def prepare_child(self) -> _calls.CallRunner:
         child = os.getpid()
 
         def interrupt(module: str) -> None:
-            """An exception would not do: the code may catch it, and continue without a package that it has in the client."""
+            """Kills the child for a missing package. The code could catch an exception, and go on without what it has in the client."""
             os.write(self.missing.file.fileno(), f"{module}\n".encode())
             os.kill(child, signal.SIGKILL)
-            os._exit(1)  # A process that a call has forked.
+            os._exit(1)  # Reached only in a process that a call has forked.
 
         _variables.adopt(self._start.variables)
         time.tzset()
         Forwarder(self._records.file.fileno()).install(self._start.log_levels, self._start.loggers)
         if self._start.manifest.offered and not self._start.is_durable:
             self._imports.watch(interrupt)
-        return CallRunner(self._imports, self._start)
+        _calls.restart_timeout = self.outcomes.touch
+        return _calls.CallRunner(self._imports, self._start)
 
     def answer(self, request: bytes) -> Reply:
         batch: Batch = pickle.loads(request)
@@ -295,11 +297,11 @@ class _Worker:
                 self._refuted = batch.forecast
         files = self._watch.take(batch.room - len(outcomes)) if self._watch else []
         if files is None:
-            count = len(list(decode_outcomes(outcomes)))
+            count = len(decode_outcomes(outcomes))
             outcomes = Outcome(Kind.TOO_LARGE if len(batch.calls) == 1 else Kind.TOO_MANY_FILES, 0, b"").encode() * count
         if strays := self._strays.notes():
             news = news._replace(notes=[*news.notes, *strays])
-        if self._start.is_durable and (outcome := next(decode_outcomes(outcomes))).kind != Kind.VALUE:
+        if self._start.is_durable and (outcome := decode_outcomes(outcomes)[0]).kind != Kind.VALUE:
             self.relay.flush(RECORD_BYTES)
             sys.stderr.buffer.write(f"{self._failure(outcome, batch)}\n".encode(errors="replace"))
             sys.exit(_FAILED_EXIT)

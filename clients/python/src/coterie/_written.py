@@ -29,7 +29,7 @@ _REPLACED = ".coterie-replaced"
 
 
 class Watch:
-    """In a worker. If it lacks the client's folder `out`, a call may make one of that path, whose files then count too."""
+    """Finds the files that calls write in a worker's directory, and at the path of the client's `out` if a call has to make that."""
 
     def __init__(self, out: Sequence[str] = ()) -> None:
         self._roots = [os.getcwd(), *(folder for folder in out if not os.path.exists(folder))]
@@ -60,7 +60,7 @@ class Watch:
             return []
         if sum(len(path) + stamp[0] for path, stamp in written.items()) > room:
             return None
-        # The next write must get another time.
+        # Waits for the clock of file times, so that the next write to these files changes their stamps.
         time.sleep(min(_TICK_SECONDS, max(0, max(stamp[-1] for stamp in written.values()) / 1e9 + _TICK_SECONDS - time.time())))
         files = []
         for path, (size, mode, *_) in sorted(written.items()):
@@ -94,7 +94,7 @@ class TemporaryFiles:
     """In a worker. Finds what calls leave in the pod's own `/tmp` and `/var/tmp`, where the client would look for it in vain."""
 
     def __init__(self, handled: Sequence[str], may_be_shared: bool) -> None:
-        """Takes the folders that `Watch` and `Strays` look after. With `may_be_shared`, one that is in use counts as the host's."""
+        """`Watch` and `Strays` look after the `handled` folders. With `may_be_shared`, a `/tmp` that has files counts as the host's."""
         self._handled = handled
         self._known: dict[str, set[str]] = {}
         for folder in ("/tmp", "/var/tmp") if os.path.isdir(POD_PROGRAMS) else ():
@@ -104,7 +104,7 @@ class TemporaryFiles:
                     self._known[folder] = names
 
     def first(self) -> str:
-        """The names of a few, only once."""
+        """The names of a few new files. Once it has found any, it looks no more."""
         found: list[str] = []
         for folder, known in self._known.items():
             with contextlib.suppress(OSError):
@@ -125,7 +125,7 @@ class TemporaryFiles:
 
 
 class Output:
-    """In the client. Safe across threads."""
+    """Writes the files that calls return into the client's folder `out`. Safe across threads."""
 
     def __init__(self, directory: StrPath) -> None:
         self._directory = Path(directory).resolve()
@@ -142,7 +142,7 @@ class Output:
         self._replaced: Path | None = None
 
     def folders(self, shipped: Tree) -> Tree:
-        """Workers get them empty, because a script makes the folders for its calls' files."""
+        """The folders within `out`, which workers get empty, because a script often makes the folders for its calls' files."""
 
         def is_free(folder: Path) -> bool:
             source = shipped.get(folder.relative_to(self._directory).as_posix(), folder)
@@ -157,7 +157,7 @@ class Output:
         return {folder.relative_to(self._directory).as_posix(): folder for folder in found[1 : _MIRRORED_FOLDERS + 1]}
 
     def write(self, files: list[File], worker: str) -> list[str]:
-        """Returns warnings."""
+        """Writes a batch's files, and returns warnings about those that replace other content."""
         notes = []
         with self._lock:
             for file in files:

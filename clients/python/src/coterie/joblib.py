@@ -42,7 +42,7 @@ class CoterieBackend(ParallelBackendBase):  # type: ignore[misc]
         #: The initializer of the loop that has started the executor, and all its options.
         self._start: dict[str, Any] = {}
         self._pool_options: dict[str, Any] = {}
-        #: The parallel loops that use the executor.
+        #: How many parallel loops use the executor.
         self._loops = 0
         self._has_failed = False
         self._futures: set[Future[Any]] = set()
@@ -84,7 +84,7 @@ class CoterieBackend(ParallelBackendBase):  # type: ignore[misc]
         return self.effective_n_jobs(n_jobs)
 
     def compute_batch_size(self) -> int:
-        """Goes by the time on the worker. Going by the round trip, as joblib does, would end batching just when round trips are slow."""
+        """Sizes batches by their time on the worker. joblib uses the round trip, which would end batching just when that is slow."""
         return self._batch_size
 
     def _observe(self, calls: int, future: Future[Any]) -> None:
@@ -95,7 +95,7 @@ class CoterieBackend(ParallelBackendBase):  # type: ignore[misc]
     def submit(self, func: BatchedCalls, callback: Callable[[Future[Any]], object] | None = None) -> Future[Any]:
         if (executor := self._pool) is None:
             raise RuntimeError("the parallel loop has ended")
-        (future,) = executor._submit_all(func, executor._pickle_function(func, is_shared_by_joblib), [((), {})])
+        future: Future[Any] = executor._submit(func, (), {}, is_shared_by_joblib)
         self._futures.add(future)
         future.add_done_callback(functools.partial(self._observe, len(func)))
         if callback:

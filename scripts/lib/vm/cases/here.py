@@ -58,7 +58,7 @@ def check(lab: Lab) -> None:
         expect(f"{user} writes as itself", owners.splitlines(), [f"{server.name} {user}", f"{client.name} {user}"])
     elsewhere = refusal(client, as_user("alice", f"{job} --on kubernetes.io/hostname={hosts[2].name}"))
     expect_text("the host without the mount is refused", elsewhere, "another directory than the submitter's")
-    nodes = client.run(as_user("alice", f"{coterie} scatter --here --index 12 --leaf 'echo $COTERIE_NODE' --merge 'sort -u'"))
+    nodes = client.run(as_user("alice", f"{coterie} scatter --here --retries 1 --index 12 --leaf 'echo $COTERIE_NODE' --merge 'sort -u'"))
     expect("a job uses only the hosts that share the folder", set(nodes.split()) <= {server.name, client.name})
 
     client.run(as_user("alice", f"{coterie} scatter --here --detach --name held --index 1 --leaf 'echo $COTERIE_POD >pod; sleep 9999'"))

@@ -1,6 +1,11 @@
 from vm import workloads
 from vm.commands import expect, until
+from vm.hosts import Host
 from vm.lab import Lab, await_cluster, form_cluster
+
+
+def member_versions(host: Host) -> dict[str, str]:
+    return {member["name"]: member["version"] for member in host.json("members")["members"] if member["state"] == "alive"}
 
 
 def check(lab: Lab) -> None:
@@ -9,14 +14,17 @@ def check(lab: Lab) -> None:
     form_cluster(hosts)
     first = hosts[0]
     old_level = first.json("status")["featureLevel"]["cluster"]
+    old_version = member_versions(first)[first.name]
     workloads.start_database(first)
     job = first.run("coterie queue put mail", input="survives")
     workloads.start_long_job(first, "long", 120)
     for host in hosts:
         host.install(lab.package)
         await_cluster(hosts)
-        expect(f"{host.name} runs the new agent", host.json("status")["featureLevel"]["node"] > old_level)
-    until("the feature level has risen", lambda: first.json("status")["featureLevel"]["cluster"] > old_level)
+        expect(f"{host.name} runs the new agent", member_versions(host)[host.name] != old_version)
+    # A release need not add a feature level.
+    new_level = first.json("status")["featureLevel"]["node"]
+    until("the cluster runs the new release's feature level", lambda: first.json("status")["featureLevel"]["cluster"] == new_level >= old_level)
     expect("the pod was never stopped", workloads.database_log(first), ["started"])
     expect("the queue is whole", workloads.job_bodies(first, [job]), ["survives"])
     expect("the running job gives the exact result", first.run("coterie gather result long"), workloads.squares(120))

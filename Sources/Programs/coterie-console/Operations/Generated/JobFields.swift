@@ -43,6 +43,8 @@ extension JobOptions {
         Field(name: "fromJob", schema: .string, isRequired: false, text: "A job whose output is the input. This job waits until that one has succeeded."),
         Field(name: "fromFiles", schema: .list(.string, limit: 64), isRequired: false, text: "With fromJob: one shard for each of its returned files that matches a pattern, or each folder if that ends with /."),
         Field(name: "fileFrom", schema: .list(.string, limit: 64), isRequired: false, text: "Jobs whose returned files every shard and the merge get. This job waits until they have succeeded."),
+        Field(name: "each", schema: .list(.string, limit: 64), isRequired: false, text: "One shard for each shard of these jobs, with its variables, argument, returned files and output."),
+        Field(name: "after", schema: .list(.string, limit: 64), isRequired: false, text: "Jobs that must succeed before this one starts. It gets none of their data."),
         Field(name: "grid", schema: .list(.string, limit: 64), isRequired: false, text: "Axes such as NAME=A,B or NAME=1..5: one shard for each combination, in $NAME."),
         Field(name: "files", schema: .strings, isRequired: false, text: "Relative paths to texts, put into the working directories of leaves and merge."),
         Field(name: "copyFiles", schema: .boolean, isRequired: false, text: "Give each leaf a plain copy of the shipped files, however large, and let it run the setup itself."),
@@ -101,6 +103,8 @@ extension JobOptions {
         self.fromJob = body["fromJob"]?.stringValue
         self.fromFiles = body["fromFiles"]?.arrayValue?.compactMap(\.stringValue) ?? []
         self.fileFrom = body["fileFrom"]?.arrayValue?.compactMap(\.stringValue) ?? []
+        self.each = body["each"]?.arrayValue?.compactMap(\.stringValue) ?? []
+        self.after = body["after"]?.arrayValue?.compactMap(\.stringValue) ?? []
         self.grid = body["grid"]?.arrayValue?.compactMap(\.stringValue) ?? []
         self.hasFiles = body["files"]?.objectValue?.isEmpty == false
         self.copyFiles = body["copyFiles"] == true

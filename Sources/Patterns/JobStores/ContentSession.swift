@@ -1,0 +1,167 @@
+// One stream to this node's store of job data. The peer is either a client, which may use the data of one job, or
+// another node.
+import EventLoop
+import Model
+import NodeCore
+import Protocol
+import Replicas
+import ScatterJobs
+
+final class ContentSession: StoreSession {
+    /// The most streams of one pod or credential.
+    static let streamLimit = 256
+    /// How many blobs `results` must remember at least. This covers the blobs of the largest possible result.
+    static let resultLimit = 16_384
+
+    let authority: Authority
+    /// The job whose data the client may use; nil if the peer is another node.
+    let job: (id: String, key: UInt64)?
+    private let loop: EventLoop
+    private let copies: ContentCopies
+    private let cache: ResultCache
+    /// The latest result blobs that were stored over this stream. Only these may be discarded, which a leaf does when
+    /// it cannot store the rest of a result.
+    private var results: [Blob] = []
+    /// The blobs of the source that the root asked about last.
+    private var sourceBlobs: SourceBlobs?
+
+    init(
+        loop: EventLoop, copies: ContentCopies, cache: ResultCache, authority: Authority,
+        job: (id: String, key: UInt64)?
+    ) {
+        self.loop = loop
+        self.copies = copies
+        self.authority = authority
+        self.job = job
+        self.cache = cache
+    }
+
+    public var quota: StreamQuota? {
+        authority.jobOwner.isEmpty ? nil : StreamQuota(client: authority, streams: ContentSession.streamLimit)
+    }
+
+    func answer(_ payload: [UInt8], attachment: [UInt8]) async throws(CoterieError) -> [UInt8] {
+        let request = try ContentRequest(received: payload, attachment: attachment)
+        guard let (id, key) = job else {
+            guard request.node == copies.node else {
+                throw CoterieError(.unavailable, "another node has taken its address")
+            }
+            if request.kind == .put, try await ContentCopies.digest(of: request.bytes, on: loop) != request.blob.digest
+            {
+                throw CoterieError(.failed, "the data was damaged on its way")
+            }
+            return try await copies.serveLocally(request)
+        }
+        guard let record = copies.view.jobs[id], record.key == key else {
+            throw CoterieError(.notFound, "there is no gather \(id)")
+        }
+        if request.cache != .absent {
+            guard request.blob == .absent else { throw CoterieError(.notFound, "the result is no longer in the cache") }
+            return request.cache.emptyAnswer
+        }
+        if request.source != 0 { return try await answer(aboutSource: request, of: record) }
+        let owner: ContentCopies.Job = copies.job(record)
+        let count = ContentPlan.copies(of: record.spec, members: copies.view.members)
+        // Only the job's owner may reuse data. The job's pods must not reach the data of the owner's other jobs.
+        let mayReuse: Bool = authority.jobOwner == record.owner
+        switch request.kind {
+        case .get:
+            // A reference names only a digest, because holders change.
+            var request: ContentRequest = request
+            if let borrowed = record.borrowedBlob(request.blob.digest) { request.blob.holders = borrowed.holders }
+            return try await copies.fetchResolved(request, for: owner)
+        case .slices: return try await copies.fetch(slicesIn: request, of: record)
+        case .put:
+            var bytes: [UInt8] = request.bytes
+            if request.omitsPieces {
+                guard mayReuse else { throw notOwner }
+                bytes = try await copies.complete(request, for: owner)
+            }
+            let blob = try await copies.store(
+                bytes, copies: count, as: request.contentClass, for: owner, pieces: request.pieces,
+                stripe: request.stripe)
+            if request.contentClass == .result { remember(blob) }
+            return blob.encoded
+        case .reuse, .offer:
+            let answer: OfferAnswer =
+                mayReuse ? await copies.offer(request.blob, pieces: request.pieces, copies: count, for: owner) : .absent
+            return request.kind == .offer ? answer.encoded : answer.blob?.encoded ?? []
+        case .recall:
+            guard mayReuse else { throw notOwner }
+            return try await copies.recall(request.pieces, for: owner)
+        case .discard:
+            guard let blob = results.last(where: { $0.digest == request.blob.digest }) else {
+                throw CoterieError(.notAllowed, "only nodes remove job data that was not just stored")
+            }
+            await copies.discard(blob, for: owner)
+            return []
+        case .locate:
+            try await copies.locate(request, of: record)
+            return []
+        case .lookUp:
+            try requireRoot(of: record)
+            guard let lookup = try? CacheRequest(encoded: request.bytes) else {
+                throw CoterieError(.badInput, "malformed question to the cache")
+            }
+            return try await cache.answer(lookup, for: record).encoded
+        case .record, .outline: throw CoterieError(.badInput, "the request names no source")
+        case .makeRoom: throw CoterieError(.notAllowed, "only nodes ask each other to make room")
+        case .link: throw CoterieError(.notAllowed, "only nodes ask each other for reused results")
+        }
+    }
+
+    private func requireRoot(of job: ScatterJob) throws(CoterieError) {
+        guard authority != .pod(ScatterPods.rootName(job.id)) else { return }
+        throw CoterieError(.notAllowed, "only the root of a job reads the result cache, and the job's sources")
+    }
+
+    /// Answers a root's request for the data of a source, a job whose results the root's job takes. The submitter's
+    /// permission to read the source was checked when the job was created.
+    private func answer(aboutSource request: ContentRequest, of job: ScatterJob) async throws(CoterieError) -> [UInt8] {
+        try requireRoot(of: job)
+        guard let named = (job.chain.inputSources + job.chain.files).first(where: { $0.key == request.source }) else {
+            throw CoterieError(.notAllowed, "that job is no source of gather \(job.id)")
+        }
+        guard let source = copies.view.jobs.job(withKey: named.key) else {
+            throw CoterieError(.notFound, "gather \(named.id) was deleted")
+        }
+        guard job.chain.isReady, source.run == named.run, source.state.isTerminal else {
+            throw CoterieError(.unavailable, "this node knows another run of gather \(named.id)")
+        }
+        switch request.kind {
+        case .record:
+            return ScatterJobUpdate(
+                of: source, segments: request.count, batches: request.offset, withRows: true, now: 0
+            )
+            .encoded
+        case .get:
+            var request: ContentRequest = request
+            if request.blob.holders.isEmpty { request.blob = try blobs(of: source)[request.blob.digest] }
+            return try await copies.fetchResolved(request, for: copies.job(source))
+        case .outline:
+            return try await copies.outline(request.blob.digest, among: blobs(of: source), of: copies.job(source))
+        case .link:
+            return try await copies.borrow(request, among: blobs(of: source), of: copies.job(source), for: job).encoded
+        case .locate:
+            try await copies.locate(request, of: source)
+            return []
+        default: throw CoterieError(.notAllowed, "a source can only be read")
+        }
+    }
+
+    private func blobs(of source: ScatterJob) -> SourceBlobs {
+        if let sourceBlobs, sourceBlobs.areCurrent(for: source) { return sourceBlobs }
+        let blobs = SourceBlobs(of: source)
+        sourceBlobs = blobs
+        return blobs
+    }
+
+    private var notOwner: CoterieError {
+        CoterieError(.notAllowed, "only the owner of a job can give it the data of earlier jobs")
+    }
+
+    private func remember(_ blob: Blob) {
+        if results.count >= 2 * ContentSession.resultLimit { results.removeFirst(ContentSession.resultLimit) }
+        results.append(blob)
+    }
+}

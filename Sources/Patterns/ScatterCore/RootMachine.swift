@@ -1,0 +1,286 @@
+// The root of a scatter job as a state machine: when it may assign shards, what it tells each leaf, which results it
+// commits, and how the job ends. It contains a ``GatherMachine``, which plans the attempts.
+//
+//     adopting ──▶ awaitingLeaves ──▶ dispatching ◀──▶ unconfirmed          any phase ──▶ closed
+//
+// The driver passes an input, and then carries out ``nextEffect()`` until there is none. The plan's decisions become
+// effects once for all inputs of an event loop turn. The machine keeps no bytes of inputs or results.
+import Model
+import ScatterJobs
+
+public struct RootMachine {
+    /// A root assigns shards only for this long after the cluster last confirmed that it is still the job's current
+    /// root. A successor starts only when gossip has declared this root's node dead, which takes longer. So a root that
+    /// is cut off has stopped before its successor starts.
+    public static let lease: TimeSpan = .seconds(3)
+    /// The driver calls ``beat(silence:now:)`` this often.
+    public static let beatInterval: TimeSpan = .milliseconds(250)
+    /// A root that replaces another waits this long before it assigns shards. That gives the leaves time to report the
+    /// attempts that they still have, so that those shards do not run again.
+    static let adoptionTime: TimeSpan = .milliseconds(400)
+    /// The pause between two reads of the placement while a node is suspected to be unfit.
+    private static let placesInterval: TimeSpan = .milliseconds(100)
+
+    /// Shards are assigned only while the root is `dispatching`. Results are accepted until it is `closed`.
+    public enum Phase: Equatable, Sendable {
+        /// The leaves of an earlier root may still report their attempts.
+        case adopting
+        /// In a job with `here`, a leaf of an earlier root may still be writing into the shared directory.
+        case awaitingLeaves
+        case dispatching
+        /// The lease has expired, or the job has a newer root.
+        case unconfirmed
+        case closed
+    }
+
+    enum PlacementRead: Equatable {
+        case idle(until: MonotonicTime)
+        case pending(since: MonotonicTime)
+    }
+
+    /// Why the job as a whole has failed or was cancelled.
+    struct Abort {
+        var failure: GatherFailure
+        var cancels: Bool
+        var setupOutput: String
+    }
+
+    let settings: RootSettings
+    let jobID: String
+    let spec: ScatterGatherSpec
+    let grid: Grid?
+    let epoch: Int
+    private let opensAt: MonotonicTime
+    public private(set) var phase: Phase = .adopting
+    /// The job's epoch in the last read of its record, and when that read began.
+    private var confirmation: (epoch: Int, at: MonotonicTime)?
+    /// Whether the job's files are stored, so that leaves can be welcomed.
+    var hasFiles: Bool
+
+    public internal(set) var plan: GatherMachine
+    var silent: SilentLeaves
+    private var placementRead: PlacementRead = .idle(until: .zero)
+    /// The open connections, sorted by id.
+    var links: [RootLink] = []
+    var lastLink: UInt64
+    /// The attempts that are neither accepted nor discarded.
+    var attempts: [AttemptID: Attempt] = [:]
+    /// The last failed attempt of each shard that is not settled yet.
+    var lastFailures: [Int: FailedAttempt] = [:]
+    /// The first setup failure. It is kept while other nodes try the setup, and fails the job if none succeeds.
+    var failedSetup: LeafFailure?
+    private var abort: Abort?
+    private var reportedUnfitCount: Int = 0
+    private var hasReportedStart: Bool = false
+
+    var effects: FIFO<RootEffect> = FIFO()
+    private var awaitsEndOfTurn: Bool = false
+
+    /// - Parameters:
+    ///   - job: the job's record after this root has claimed it.
+    ///   - epoch: the epoch that the claim returned.
+    ///   - elapsed: the time since the job began, or since it was last retried.
+    public init(_ settings: RootSettings, job: ScatterJob, epoch: Int, elapsed: TimeSpan, now: MonotonicTime) {
+        self.settings = settings
+        self.epoch = epoch
+        jobID = job.id
+        spec = job.spec
+        grid = job.spec.grid.isEmpty ? nil : try? Grid(job.spec.grid)
+        opensAt = now + (epoch - job.run > 1 ? RootMachine.adoptionTime : .zero)
+        hasFiles = job.isOpen
+        var plan = GatherMachine(claiming: job, elapsed: elapsed, observesFitness: settings.isPlacedByLeader, now: now)
+        var lastLink: UInt64 = 0
+        func newLeaf() -> LeafID {
+            lastLink += 1
+            return LeafID(lastLink)
+        }
+        plan.locate(job.input)
+        silent = SilentLeaves(of: job, machine: &plan, newLeaf: newLeaf, now: now)
+        self.plan = plan
+        self.lastLink = lastLink
+    }
+
+    // MARK: - What is known
+
+    public mutating func nextEffect() -> RootEffect? { effects.popFirst() }
+
+    /// - Parameter blocker: why the driver cannot store or fetch data at present.
+    public func status(blocker: String?, now: MonotonicTime) -> RootStatus {
+        var status = RootStatus()
+        status.running = plan.busyCount
+        status.retried = plan.counts.retried
+        status.hedged = plan.counts.hedged
+        status.nodes = plan.nodeShares
+        status.stoppedAttempts = silent.stoppedAttempts
+        status.unfitNodes = plan.unfitNodes
+        status.runningShards = runningShards(now: now)
+        status.waiting = blocker ?? silent.blocker(now: now) ?? ""
+        if status.waiting.isEmpty, !plan.needsPlaces { status.waiting = plan.awaitedFitNode ?? "" }
+        if status.waiting.isEmpty, let reason = plan.awaitedNode(now: now) {
+            status.waiting = reason
+            // Report at least one retry, because the leader adds leaves on other nodes only for a job that has had a
+            // retry.
+            status.retried = max(status.retried, 1)
+        }
+        return status
+    }
+
+    private func runningShards(now: MonotonicTime) -> [RunningShard] {
+        // With `here` (a shared directory), report even shards that have just started, so that the next root can say
+        // which attempts were stopped.
+        let age: TimeSpan = plan.options.isExclusive ? .zero : SilentLeaves.youngShard
+        return plan.oldestAttempts(startedBy: now - age).compactMap { attempt in
+            guard let at = position(of: attempt.leaf) else { return silent[attempt.leaf] }
+            guard links[at].mayRun(attempt.id) else { return nil }
+            return RunningShard(shard: attempt.shard, pod: links[at].pod, node: links[at].node)
+        }
+    }
+
+    /// How the job ends, once all outcomes are committed in its record `job`.
+    public func end(of job: ScatterJob) -> JobEnd {
+        var end = JobEnd(abort.map { $0.cancels ? .cancelled : .failed } ?? plan.state)
+        end.deadlinePassed = plan.deadlinePassed
+        end.failure = abort?.failure
+        end.setupOutput = abort?.setupOutput ?? ""
+        if plan.deadlinePassed { end.unfinished = plan.counts.failures.filter { !job.isSettled($0.shard ?? 0) } }
+        return end
+    }
+
+    // MARK: - The job's record and the lease
+
+    /// Renews the lease if `epoch` is still this root's. Takes effect with the next input.
+    /// - Parameter time: when the request began that showed the job to have this epoch.
+    public mutating func confirmed(epoch: Int, at time: MonotonicTime) { confirmation = (epoch, time) }
+
+    private func hasLease(now: MonotonicTime) -> Bool {
+        guard settings.isReplicated else { return true }
+        guard let confirmation, confirmation.epoch == epoch else { return false }
+        return now - confirmation.at < RootMachine.lease
+    }
+
+    /// Precedes every change of the plan, so that no shard is assigned on the strength of an expired lease.
+    mutating func review(now: MonotonicTime) {
+        guard phase != .closed else { return }
+        if !awaitsEndOfTurn {
+            awaitsEndOfTurn = true
+            effects.append(.awaitEndOfTurn)
+        }
+        let wasDispatching: Bool = phase == .dispatching
+        if now < opensAt {
+            phase = .adopting
+        } else if !silent.allowsDispatch {
+            phase = .awaitingLeaves
+        } else {
+            phase = hasLease(now: now) ? .dispatching : .unconfirmed
+        }
+        guard wasDispatching != (phase == .dispatching) else { return }
+        if wasDispatching { plan.pause() } else { plan.open(now: now) }
+    }
+
+    /// The job's record has changed.
+    public mutating func follow(_ job: ScatterJob, now: MonotonicTime) {
+        plan.locate(job.input)
+        review(now: now)
+        plan.follow(job, now: now)
+        hasFiles = job.isOpen
+        for at in links.indices { welcome(at) }
+    }
+
+    // MARK: - The placement of the job's pods
+
+    private var needsPlacement: Bool { silent.needsPlacement || plan.needsPlaces }
+
+    /// - Parameter placement: nil if it could not be read.
+    public mutating func placementRead(_ placement: PodPlacement?, now: MonotonicTime) {
+        guard phase != .closed, case .pending(let since) = placementRead else { return }
+        review(now: now)
+        if let placement {
+            silent.read(placement, askedAt: since, machine: &plan, now: now)
+            review(now: now)
+            plan.read(places: placement.places, now: now)
+        }
+        placementRead = .idle(until: now + (plan.needsPlaces ? RootMachine.placesInterval : SilentLeaves.pollInterval))
+    }
+
+    // MARK: - Direct shards
+
+    /// Returns the shard's number, or nil if the job accepts no more shards.
+    public mutating func addDirectShard(now: MonotonicTime) -> Int? {
+        review(now: now)
+        return plan.addDirectShard(now: now)
+    }
+
+    public mutating func cancelDirectShards(_ numbers: [Int], now: MonotonicTime) {
+        review(now: now)
+        plan.cancelDirectShards(numbers, now: now)
+    }
+
+    // MARK: - Time
+
+    /// Also the first input, which starts the machine.
+    public mutating func woke(now: MonotonicTime) {
+        review(now: now)
+        plan.tick(now: now)
+    }
+
+    public mutating func turnEnded(now: MonotonicTime) {
+        guard phase != .closed else { return }
+        while case let decisions = plan.takeEffects(), !decisions.isEmpty {
+            for decision in decisions { carryOut(decision, now: now) }
+        }
+        awaitsEndOfTurn = false
+        if needsPlacement, case .idle(let until) = placementRead, until <= now {
+            placementRead = .pending(since: now)
+            effects.append(.readPlacement)
+        }
+        if plan.options.isExclusive, !hasReportedStart, !runningShards(now: now).isEmpty {
+            hasReportedStart = true
+            effects.append(.reportStatus)
+        }
+        if case let count = plan.unfitNodes.count, count != reportedUnfitCount {
+            reportedUnfitCount = count
+            effects.append(.reportStatus)
+        }
+        effects.append(.wake(at: nextDeadline))
+    }
+
+    private var nextDeadline: MonotonicTime? {
+        var next: MonotonicTime? = plan.nextDeadline
+        if phase == .adopting { next = min(next ?? opensAt, opensAt) }
+        if needsPlacement, case .idle(let until) = placementRead { next = min(next ?? until, until) }
+        return next
+    }
+
+    // MARK: - The end
+
+    /// Fails or cancels the job as a whole. What is finished is still committed.
+    public mutating func fail(_ why: String, cause: Cause? = nil, cancels: Bool = false, now: MonotonicTime) {
+        let failure = GatherFailure(shard: nil, node: settings.node, attempts: 1, error: why, cause: cause)
+        end(by: Abort(failure: failure, cancels: cancels, setupOutput: ""), now: now)
+    }
+
+    mutating func fail(by report: LeafFailure, now: MonotonicTime) {
+        let failure = GatherFailure(
+            shard: nil, node: report.node, attempts: 1, error: report.why, standardError: report.standardError)
+        end(by: Abort(failure: failure, cancels: false, setupOutput: report.output), now: now)
+    }
+
+    private mutating func end(by abort: Abort, now: MonotonicTime) {
+        guard plan.state == .running else { return }
+        self.abort = abort
+        endEarly(now: now)
+    }
+
+    /// Cancels all unfinished shards, and fails the job.
+    public mutating func endEarly(now: MonotonicTime) {
+        review(now: now)
+        plan.abort()
+    }
+
+    /// The root's process ends. The driver closes the connections itself.
+    public mutating func close() {
+        phase = .closed
+        links = []
+        effects = FIFO()
+    }
+}

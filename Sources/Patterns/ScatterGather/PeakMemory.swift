@@ -1,0 +1,56 @@
+// Measures the largest resident set of a command's processes. The kernel's own figure is exact only above the size of this
+// process: a child shares its parent's memory until it calls exec, and its peak includes that. Smaller commands are
+// sampled instead, so one that ends before the first sample has no figure.
+import EventLoop
+import Glibc
+import Model
+
+final class PeakMemory {
+    private static let firstDelay: TimeSpan = .milliseconds(20)
+    private static let longestDelay: TimeSpan = .seconds(2)
+    /// The most processes in one sample.
+    private static let processLimit: Int = 64
+
+    private let timer: LoopTimer
+    private var sampled: Int = 0
+
+    init(loop: EventLoop) { timer = LoopTimer(loop: loop) }
+
+    func start(command: Int32, after delay: TimeSpan = PeakMemory.firstDelay) {
+        timer.start(after: delay) { [weak self] in
+            self?.sample(command)
+            self?.start(command: command, after: min(delay + delay, PeakMemory.longestDelay))
+        }
+    }
+
+    /// Ends the measurement. Returns the peak in bytes, or 0 if it is unknown.
+    /// - Parameter reported: the kernel's figure for the command, which has ended.
+    func finish(reported: UInt64) -> Int {
+        timer.close()
+        var own = rusage()
+        getrusage(RUSAGE_SELF.rawValue, &own)
+        // The kernel's counters are approximate, so a figure near this process's peak may still be that peak.
+        return reported > UInt64(clamping: own.ru_maxrss + own.ru_maxrss / 8) << 10 ? Int(clamping: reported) : sampled
+    }
+
+    private func sample(_ command: Int32) {
+        var processes: [Int32] = [command]
+        for _ in 0..<PeakMemory.processLimit {
+            guard let id = processes.popLast() else { return }
+            let status: [Substring] = PeakMemory.words(of: "/proc/\(id)/status")
+            let kibibytes: Int? = status.drop { $0 != "VmHWM:" }.dropFirst().first.flatMap { Int($0) }
+            sampled = max(sampled, (kibibytes ?? 0) << 10)
+            processes += PeakMemory.words(of: "/proc/\(id)/task/\(id)/children").compactMap { Int32($0) }
+        }
+    }
+
+    /// The words at the beginning of a file; none if its process has ended.
+    private static func words(of path: String) -> [Substring] {
+        let descriptor: Int32 = open(path, O_RDONLY | O_CLOEXEC)
+        guard descriptor >= 0 else { return [] }
+        defer { close(descriptor) }
+        var bytes: [UInt8] = Array(repeating: 0, count: 4_096)
+        let count: Int = read(descriptor, &bytes, 4_096)
+        return bytes.prefix(max(0, count)).split { $0 <= 32 }.map { String(decoding: $0, as: UTF8.self)[...] }
+    }
+}

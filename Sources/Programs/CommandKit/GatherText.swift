@@ -1,0 +1,35 @@
+// Describes scatter jobs in tables and lines, for all commands that list them.
+import Model
+import Wire
+
+package enum GatherText {
+    package static func table(_ gathers: [JSONValue]) -> String {
+        var table = Table("ID", "STATE", "SHARDS", "FAILED", "RETRIED", "TIME", "SUBMITTED", "LEAF")
+        for gather in gathers {
+            let shards = gather["shards"] ?? .null
+            table.add(
+                gather.cell("id"), gather.cell("state"), "\(shards.int("successful"))/\(shards.int("total"))",
+                "\(shards.int("failed") + shards.int("timedOut"))", gather.cell("retried"),
+                age(milliseconds: gather.int("milliseconds")), gather["submittedAt"]?.stringValue ?? "-",
+                String(gather.cell("leaf").prefix(48)))
+        }
+        return table.text()
+    }
+
+    package static func line(_ gather: JSONValue) -> String {
+        let shards = gather["shards"] ?? .null
+        return
+            "\(gather.cell("id"))  \(gather.cell("state"))  \(shards.int("successful")) of \(shards.int("total")) shards, "
+            + "\(shards.int("running")) running, \(shards.int("failed") + shards.int("timedOut")) failed"
+            + (gather["waiting"] == nil ? "" : "; waits: \(gather.cell("waiting"))") + "\n"
+    }
+
+    package static func isOver(_ gather: JSONValue) -> Bool {
+        GatherState(rawValue: gather.string("state"))?.isTerminal ?? false
+    }
+}
+
+/// The text to append to the message about a deleted job. `keepers` are the jobs that still need its results.
+package func keepersNote(_ keepers: [String]) -> String {
+    keepers.isEmpty ? "" : "; its results are kept for: \(keepers.joined(separator: ", "))"
+}

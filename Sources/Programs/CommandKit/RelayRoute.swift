@@ -1,0 +1,128 @@
+// Reaches the nodes of an `up --hosts` cluster: directly if they answer, and otherwise through the user's ssh relay.
+//
+// The relay (`SSHHosts/RelayServer`) listens on a Unix socket. A client writes `HOST:PORT` and a line break, and reads
+// one byte: 0 if the stream now leads to that port, or else an errno value. The Python client does the same.
+import Client
+import EventLoop
+import Glibc
+import Model
+import NodeFiles
+import Wire
+
+package struct RelayRoute: Sendable {
+    /// The relay's answer for an address that is not a port of its cluster.
+    package static let foreignPort: Int32 = EACCES
+    private static let probeTimeout: TimeSpan = .seconds(1)
+    private static let answerTimeout: TimeSpan = .seconds(10)
+
+    package let login: SavedLogin
+
+    /// Nil unless `up --hosts` has made this login.
+    package init?(_ login: SavedLogin?) {
+        guard let login, HostsRecord.names.contains(login.name) else { return nil }
+        self.login = login
+    }
+
+    /// Lies among the logins, which are private and hidden from pods. Its name has the host's, because a home may be
+    /// shared between machines and a socket is not.
+    package var directory: String { "\(SavedLogin.directory)/\(login.name)@\(hostName())" }
+    package var socket: String { directory + "/socket" }
+    package var isRelayRunning: Bool { (try? UnixSocket.connect(to: socket)).map { close($0) } != nil }
+
+    /// Whether one of these addresses accepts a connection from this machine.
+    package static func anyAnswers(_ addresses: [String], loop: EventLoop) async -> Bool {
+        let targets: [SocketAddress] = addresses.compactMap { SocketAddress(text: $0) }
+        let changed = LoopCondition()
+        var failed: Int = 0
+        var hasAnswered: Bool = false
+        for target in targets {
+            ByteStream.connect(loop: loop, to: target, timeout: probeTimeout) { result in
+                if case .success(let stream) = result {
+                    stream.close()
+                    hasAnswered = true
+                } else {
+                    failed += 1
+                }
+                changed.signal()
+            }
+        }
+        while !hasAnswered, failed < targets.count { await changed.wait() }
+        return hasAnswered
+    }
+
+    /// Starts the relay, unless it runs or a node answers directly. Returns why that has failed, with the code
+    /// `notAllowed` if all hosts have refused the user.
+    package func prepare(loop: EventLoop) async -> CoterieError? {
+        if isRelayRunning { return nil }
+        return await RelayRoute.anyAnswers(login.addresses, loop: loop) ? nil : await startRelay(loop: loop)
+    }
+
+    /// Runs `coterie ssh-relay`, which starts the relay if the nodes or their consoles need it.
+    package func startRelay(loop: EventLoop) async -> CoterieError? {
+        var options = ChildProcess.Options(capturing: AgentOptions.Programs.ownProgram, relayArguments)
+        options.parentDeathSignal = SIGTERM
+        // The logins have their own deadlines, which allow for prompts.
+        let outcome: ProgramOutcome = await ProgramRun.outcome(of: options, timeout: nil, loop: loop)
+        return outcome.status == .exited(0) ? nil : RelayRoute.failure(in: outcome.output)
+    }
+
+    package var relayArguments: [String] {
+        let options: GlobalOptions = Invocation.options
+        let milliseconds: Int64 = max(1, Int64(options.timeout.seconds * 1_000))
+        return ["ssh-relay", login.name, "--json"] + (options.timeoutGiven ? ["--timeout", "\(milliseconds)ms"] : [])
+    }
+
+    /// The error in the output of a failed `coterie ssh-relay --json`.
+    package static func failure(in output: [UInt8]) -> CoterieError {
+        guard let error = (try? JSONValue(parsing: output))?["error"] else {
+            return CoterieError(.noCluster, "the ssh relay has ended without a reason")
+        }
+        return CoterieError(
+            CoterieError.Code(rawValue: error.string("code")) ?? .failed, error.string("message"),
+            hint: error["hint"]?.stringValue)
+    }
+
+    /// Opens a stream to a port of a node. A relay that has lost its host is replaced on the way.
+    package func connect(
+        to address: SocketAddress, loop: EventLoop, then: @escaping (Result<ByteStream, UVError>) -> Void
+    ) {
+        if askRelay(for: address, loop: loop, then: then) { return }
+        NodeDialer.connectDirectly(to: address, loop: loop) { result in
+            guard case .failure = result else { return then(result) }
+            loop.spawn {
+                // If there is still no relay, the direct attempt's error stands, and the client tries again.
+                _ = await prepare(loop: loop)
+                if !askRelay(for: address, loop: loop, then: then) { then(result) }
+            }
+        }
+    }
+
+    /// Returns false, and never calls `then`, if no relay runs.
+    private func askRelay(
+        for address: SocketAddress, loop: EventLoop, then: @escaping (Result<ByteStream, UVError>) -> Void
+    ) -> Bool {
+        guard let descriptor = try? UnixSocket.connect(to: socket),
+            let stream = try? ByteStream.adopt(loop: loop, descriptor: descriptor)
+        else { return false }
+        let timer = LoopTimer(loop: loop)
+        func finish(_ code: Int32) {
+            timer.close()
+            stream.pauseReading()
+            stream.onBytes = nil
+            stream.onEnd = nil
+            stream.onClose = nil
+            if code == 0 { return then(.success(stream)) }
+            stream.close()
+            guard code == RelayRoute.foreignPort else { return then(.failure(UVError(errno: code))) }
+            NodeDialer.connectDirectly(to: address, loop: loop, then: then)
+        }
+        timer.start(after: RelayRoute.answerTimeout) { finish(ETIMEDOUT) }
+        // Nothing follows the answer, because nodes and consoles never speak first.
+        stream.onBytes = { finish(Int32($0[0])) }
+        stream.onEnd = { finish(ECONNRESET) }
+        stream.onClose = { _ in finish(ECONNRESET) }
+        stream.write("\(address)\n".utf8)
+        stream.resumeReading()
+        return true
+    }
+}

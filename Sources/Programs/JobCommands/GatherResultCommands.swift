@@ -1,0 +1,276 @@
+// The `gather` commands that read or complete what a job has stored.
+import API
+import ArgumentParser
+import Client
+import CommandKit
+import EventLoop
+import Model
+import ScatterClient
+import ScatterCore
+import ScatterGather
+import ScatterJobs
+import Wire
+
+extension ClusterAPI {
+    /// Opens a job. Throws for a job of an older release, whose input and results the cluster does not store.
+    func storedJob(_ id: String) async throws(CoterieError) -> JobHandle {
+        guard let handle = try await job(id) else {
+            throw CoterieError(
+                .failed, "the input and the results of gather \(id) are not kept, because an older release ran it",
+                hint: "run its scatter command again")
+        }
+        WaitNotices(handle)
+        return handle
+    }
+}
+
+package struct GatherRetry: ParsableCommand {
+    package static let configuration = CommandConfiguration(
+        commandName: "retry",
+        abstract: "Run the shards of an ended job that have no result, and print the whole result.",
+        discussion: """
+            Finished shards do not run again, and changed settings stay for later retries. --workdir and --file replace all files of the job. With --merge alone, a job that \
+            succeeded runs only its merge.
+
+            coterie gather retry 4f2a91c07e --leaf 'python3 fixed.py' --workdir . > result
+            coterie gather retry align --memory 8GiB --shard-timeout 2h
+            """)
+    @Argument(help: "The job's id.") var id: String
+    @Option(
+        parsing: .unconditional, help: ArgumentHelp("Another command for the missing shards.", valueName: "command"))
+    var leaf: String?
+    @Option(parsing: .unconditional, help: ArgumentHelp("Another command for all results.", valueName: "command"))
+    var merge: String?
+    @OptionGroup var settings: RetryFlags
+    @OptionGroup var shipped: ShippedFileFlags
+    @OptionGroup var output: ResultFlags
+    @Flag(help: "Return at once; prints the job's id.") var detach = false
+    @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
+
+    package init() {}
+
+    package func run() throws {
+        let command = UnsafeTransfer(self)
+        let changes = try settings.changes()
+        let tree = try shipped.list()
+        try Invocation.withClientAndLoop { client, loop in
+            let command = command.value
+            let api = ClusterAPI(client, loop)
+            var display = try JobDisplay(command.output, client: client, loop: loop)
+            display.cancelsOnSignal = true
+            let handle = try await api.storedJob(command.id)
+            defer { handle.close() }
+            // Refuse if the job has succeeded but its stored results are incomplete or unreliable: no shard would run,
+            // and the output would be wrong.
+            if handle.job.state == .succeeded, command.merge == nil, !command.detach,
+                let refusal = handle.job.retryRefusal
+            {
+                throw CoterieError(.notFound, refusal.message, hint: refusal.hint)
+            }
+            var request = RetryRequest(leaf: command.leaf, merge: command.merge, files: tree.files, changes: changes)
+            request.doubts = tree.doubts
+            if try await !api.retry(handle, request, onWarning: writeWarning) {
+                writeError("coterie: gather \(handle.id) has succeeded, so nothing runs again")
+            }
+            guard !command.detach else {
+                handle.job.sourceWarnings().forEach(writeWarning)
+                return Invocation.show(["id": .string(handle.id)]) { _ in handle.id + "\n" }
+            }
+            try await JobRun(display).show(handle)
+        }
+    }
+}
+
+package struct GatherAttach: ParsableCommand {
+    package static let configuration = CommandConfiguration(
+        commandName: "attach", abstract: "Continue the output of a job where its last client stopped.",
+        discussion: "Ctrl-C ends only this command.\n\ncoterie gather attach 4f2a91c07e >> result")
+    @Argument(help: "The job's id.") var id: String
+    @OptionGroup var output: ResultFlags
+    @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
+
+    package init() {}
+
+    package func run() throws {
+        let id = id
+        let output = UnsafeTransfer(output)
+        try Invocation.withClientAndLoop { client, loop in
+            var display = try JobDisplay(output.value, client: client, loop: loop)
+            display.resumes = true
+            try await JobRun(display).show(ClusterAPI(client, loop).storedJob(id))
+        }
+    }
+}
+
+package struct GatherResult: ParsableCommand {
+    package static let configuration = CommandConfiguration(
+        commandName: "result", abstract: "Print the result of a job, waiting for it if the job runs.",
+        discussion: """
+            Exits as scatter does. A job that failed or was cancelled gives the results of its finished shards.
+
+            coterie gather result 4f2a91c07e > result
+            coterie gather result 4f2a91c07e --shard 7
+            coterie gather result 4f2a91c07e --failed --out reports
+            """)
+    @Argument(help: "The job's id.") var id: String
+    @Option(
+        help: ArgumentHelp("Only this shard.", valueName: "number"),
+        transform: parseNumber(in: 0...ScatterGatherSpec.shardLimit))
+    var shard: Int?
+    @Flag(help: "Do not wait: print the shards that are finished now. Exits 6 if the job still runs.") var partial =
+        false
+    @Flag(help: "The results of the shards instead of the merge's.") var unmerged = false
+    @Flag(
+        help: "With --out: fetch the files of each failed shard's last attempt into failed-N, instead of the results.")
+    var failed = false
+    @OptionGroup var output: ResultFlags
+    @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
+
+    package init() {}
+
+    package func validate() throws {
+        guard failed else { return }
+        guard output.out != nil else {
+            throw ValidationError("--failed needs --out; for the output of failed shards: coterie gather logs \(id)")
+        }
+        guard !unmerged, output.summary == nil, !output.propagate else {
+            throw ValidationError("--failed does not go with --unmerged, --summary or --propagate")
+        }
+    }
+
+    package func run() throws {
+        let command = UnsafeTransfer(self)
+        try Invocation.withClientAndLoop { client, loop in try await command.value.run(client, loop) }
+    }
+
+    private func run(_ client: ClusterClient, _ loop: EventLoop) async throws {
+        let api = ClusterAPI(client, loop)
+        let isPlain = shard == nil && !partial && !unmerged && output.out == nil
+        guard let handle = isPlain ? try await api.job(id) : try await api.storedJob(id) else {
+            return try await fetchFromRoot(client, loop)
+        }
+        defer { handle.close() }
+        if failed, let directory = output.out { return try await saveFailedFiles(of: handle, below: directory) }
+        var display = try JobDisplay(output, client: client, loop: loop)
+        (display.acknowledgesParts, display.follows) = (false, !partial && shard == nil)
+        display.isUnmerged = unmerged || partial && !handle.job.state.isTerminal
+        guard let shard else { return try await JobRun(display).show(handle) }
+        guard let result = try await ResultReader(handle, follows: false).result(of: shard) else {
+            throw CoterieError(
+                .notFound, "shard \(shard) of gather \(id) has no result", hint: "see: coterie gather shards \(id)")
+        }
+        let printer = ResultPrinter(display, line: ProgressLine())
+        try await printer.showNotes(of: result)
+        try await result.read(.output, printer.write)
+        try await printer.flush()
+        guard result.head.state == .done else {
+            throw CoterieError(
+                .failed, result.head.failure.summary(label: result.head.label),
+                hint: result.failedAttempt.map { _ in "what it wrote: coterie gather logs \(id) --shard \(shard)" })
+        }
+    }
+
+    /// Saves the files of failed shards below `directory`. Does not wait for a running job.
+    private func saveFailedFiles(of handle: JobHandle, below directory: String) async throws(CoterieError) {
+        let saved = try await handle.saveFailedFiles(below: directory, shard: shard, onWarning: writeWarning)
+        guard !saved.isEmpty else {
+            throw CoterieError(
+                .notFound,
+                shard.map { "shard \($0) of gather \(id) has not failed, or has left no files" }
+                    ?? "no failed shard of gather \(id) has left files", hint: "only files in $COTERIE_OUT are kept")
+        }
+        let folders: [String] = saved.map(\.folder)
+        Invocation.show(["folders": .array(folders.map { .string($0) })]) { _ in folders.map { $0 + "\n" }.joined() }
+    }
+
+    /// Fetches the result of an older release's job from its root pod. Such a result exists only while that pod runs.
+    private func fetchFromRoot(_ client: ClusterClient, _ loop: EventLoop) async throws {
+        let gather = try await client.query(.gather(id))
+        // The root of a running job may not have started yet.
+        let hasRoot = try await existingPods(of: gather, client).contains(ScatterPods.rootName(id))
+        guard hasRoot || !GatherText.isOver(gather) else {
+            throw CoterieError(
+                .notFound, "the result of gather \(id) (\(gather.string("state"))) is not kept",
+                hint: "an older release ran it, whose root keeps a result for ten minutes")
+        }
+        var options = GatherClientOptions(id: id)
+        options.fetch = true
+        options.propagate = output.propagate
+        try await LegacyScatterRun.run(options, summary: output.summary, client, loop)
+    }
+}
+
+package struct GatherShards: ParsableCommand {
+    package static let configuration = CommandConfiguration(
+        commandName: "shards",
+        abstract: "List the finished shards of a job, with node, exit code, time and peak memory; or those that run.",
+        discussion: "coterie gather shards 4f2a91c07e --failed\ncoterie gather shards 4f2a91c07e --running")
+    @Argument(help: "The job's id.") var id: String
+    @Flag(help: "Only those that failed.") var failed = false
+    @Flag(help: "Those that run now instead.") var running = false
+    @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
+
+    package init() {}
+
+    package func validate() throws {
+        if failed, running { throw ValidationError("--failed does not go with --running") }
+    }
+
+    private static func showRunning(_ root: RootConnection) async throws(CoterieError) {
+        defer { root.close() }
+        let running: [ShardActivity] = try await root.running()
+        var table = Table("SHARD", "STATE", "NODE", "ATTEMPT", "TIME", "INPUT")
+        for attempt in running {
+            // The running time is 0 if the attempt's leaf has not answered, so show it as unknown. The shard is then
+            // only presumed to be running.
+            let isKnown: Bool = attempt.milliseconds > 0
+            table.add(
+                "\(attempt.shard)", "running", attempt.node, "\(attempt.attempt)",
+                isKnown ? age(milliseconds: Int64(attempt.milliseconds)) : "-", attempt.label)
+        }
+        Invocation.show(["shards": .array(running.map(\.document))]) { _ in table.text() }
+    }
+
+    package func run() throws {
+        let id = id
+        let failed = failed
+        let running = running
+        try Invocation.withClientAndLoop { client, loop in
+            let api = ClusterAPI(client, loop)
+            let handle = try await api.storedJob(id)
+            defer { handle.close() }
+            if running { return try await GatherShards.showRunning(RootConnection(api, handle)) }
+            let reader = ResultReader(handle, follows: false, onlyNotes: failed)
+            var heads: [ShardResult] = []
+            while let head = try await reader.next()?.head { if !failed || head.state != .done { heads.append(head) } }
+            if reader.releasedCount > 0 {
+                writeError("coterie: \(reader.releasedCount) delivered shards have been removed to make room")
+            }
+            heads.sort { $0.shard < $1.shard }
+            guard !Invocation.options.json else { return Invocation.print(["shards": .array(heads.map(\.document))]) }
+            var table = Table("SHARD", "STATE", "NODE", "EXIT", "ATTEMPTS", "TIME", "MEMORY", "INPUT", "ERROR")
+            for head in heads {
+                table.add(
+                    "\(head.shard)", "\(head.state)", head.node, head.facts.exitCode.map { "\($0)" } ?? "-",
+                    "\(head.attempts)",
+                    "\(head.facts.milliseconds)ms",
+                    head.facts.peakMemory > 0 ? "\(head.facts.peakMemory >> 20)MiB" : "-", head.label, head.error)
+            }
+            writeOut(table.text())
+        }
+    }
+}
+
+extension ShardResult {
+    fileprivate var failure: GatherFailure { GatherFailure(shard: shard, node: node, attempts: attempts, error: error) }
+
+    fileprivate var document: JSONValue {
+        [
+            "shard": JSONValue(shard), "state": .string("\(state)"), "node": .string(node), "input": .string(label),
+            "exitCode": facts.exitCode.map { JSONValue($0) } ?? .null, "attempts": JSONValue(attempts),
+            "milliseconds": JSONValue(facts.milliseconds), "peakMemoryBytes": JSONValue(facts.peakMemory),
+            "outputBytes": JSONValue(facts.outputBytes), "stderrBytes": JSONValue(facts.errorBytes),
+            "error": .string(error), "discarded": .string(facts.leftover),
+        ]
+    }
+}

@@ -1,0 +1,263 @@
+// Follows a scatter job from the command line, for `scatter` and for `gather attach`, `result` and `retry`. Shows the
+// job's progress and why it waits, passes the results to a ``ResultPrinter``, reacts to signals, and exits with the
+// job's exit code.
+import API
+import Client
+import CommandKit
+import EventLoop
+import Glibc
+import JobFiles
+import Model
+import ScatterClient
+import ScatterCore
+import ScatterGather
+import ScatterJobs
+import Transport
+import Wire
+
+struct JobDisplay {
+    let flags: ResultFlags
+    let client: ClusterClient
+    let loop: EventLoop
+    let folder: OutputFolder?
+    /// Whether SIGINT and SIGTERM cancel the job. Otherwise they only end this process.
+    var cancelsOnSignal = false
+    /// Whether the output continues after the results that an earlier client has acknowledged.
+    var resumes = false
+    /// Whether results are acknowledged as they are written, so that the cluster may delete them to make room for later
+    /// ones.
+    var acknowledgesParts = true
+    /// Whether to wait for the job's end.
+    var follows = true
+    /// Whether to print the results of the shards even if the job has a merge.
+    var isUnmerged = false
+
+    init(_ flags: ResultFlags, client: ClusterClient, loop: EventLoop) throws(CoterieError) {
+        self.flags = flags
+        self.client = client
+        self.loop = loop
+        folder = try flags.out.map { path throws(CoterieError) in try OutputFolder(path: path) }
+    }
+}
+
+final class JobRun {
+    /// The job has vanished from the cluster while it was shown.
+    private(set) var wasLost = false
+    var delivered: ShardSet { printer.delivered }
+
+    private let display: JobDisplay
+    private let loop: EventLoop
+    private let line = ProgressLine()
+    private let printer: ResultPrinter
+    private var isEnding = false
+
+    init(_ display: JobDisplay) {
+        (self.display, loop) = (display, display.loop)
+        printer = ResultPrinter(display, line: line)
+    }
+
+    private func say(_ text: String) { line.report("scatter: \(text)") }
+
+    /// Shows the job's progress and results, and then closes the handle. Throws ``Invocation/Exit`` unless the job
+    /// succeeded.
+    func show(_ handle: JobHandle, upload: LoopFuture<[InputWarning]>? = nil, detaches: Bool = false) async throws {
+        signal(SIGPIPE, SIG_IGN)
+        var watchers: [SignalWatcher] = []
+        defer {
+            for watcher in watchers { watcher.close() }
+            handle.close()
+            line.clear()
+        }
+        for number in [SIGINT, SIGTERM] + (JobRun.isIgnored(SIGHUP) ? [] : [SIGHUP]) {
+            watchers.append(
+                try SignalWatcher(loop: loop, signal: number) { [self] in
+                    loop.spawn { await self.interrupt(handle, by: number) }
+                })
+        }
+        let notices = WaitNotices(handle, freesRoom: display.acknowledgesParts && !detaches) { [self] in say($0) }
+        let uploaded = LoopFuture(on: loop) { () throws(CoterieError) in
+            do throws(CoterieError) {
+                for warning in try await upload?.value() ?? [] {
+                    // Skip warnings about data that the job takes from another job. The job's record has them too, so
+                    // they are shown when the job ends. A client that detaches does not see the end, and prints them
+                    // now.
+                    if case .source = warning, !detaches { continue }
+                    writeWarning("\(warning)")
+                }
+            } catch {
+                // A conflict means that the job has ended for another reason and takes no more input. Keep the handle
+                // open then, so that the job's own reason is reported.
+                if error.code != .conflict || detaches { handle.close(error) }
+                throw error
+            }
+        }
+        do throws(CoterieError) {
+            if detaches { return try await uploaded.value() }
+            try await handle.refresh()
+            if display.follows { handle.follow(beginsWithRecords: true) }
+            if display.follows, !handle.job.state.isTerminal {
+                loop.spawn { [self] in await showProgress(handle, notices) }
+            }
+            try await printer.print(handle)
+            // If all input is submitted, wait for the upload in order to print its warnings. Otherwise do not wait,
+            // because the upload may be blocked on its input. If the job was cancelled, a failed upload may be the
+            // cause, so give the upload a moment to report its error.
+            if handle.job.isSubmitted { try await uploaded.value() }
+            if handle.job.state == .cancelled, upload != nil {
+                await loop.sleep(.milliseconds(100))
+                try handle.checkOpen()
+            }
+        } catch {
+            while isEnding { await loop.sleep(.seconds(1)) }
+            if printer.isPipeClosed { await end(handle, code: 141, cancels: display.cancelsOnSignal, isQuiet: true) }
+            wasLost = error.code == .notFound && error != handle.loss
+            if error.code != .notFound, handle.job.isSubmitted, !handle.job.state.isTerminal {
+                say("gather \(handle.id) may still run: coterie gather attach \(handle.id)")
+            }
+            throw error
+        }
+        while isEnding { await loop.sleep(.seconds(1)) }
+        let code = try await conclude(handle)
+        if let error = printer.clash ?? (code == 0 ? printer.doubt : nil) { throw error }
+        if code != 0 { throw Invocation.Exit(code: code) }
+    }
+
+    private static func isIgnored(_ number: Int32) -> Bool {
+        let old = signal(number, SIG_IGN)
+        signal(number, old)
+        return unsafeBitCast(old, to: Int.self) == 1
+    }
+
+    /// Says how the job ended, and returns the exit code.
+    private func conclude(_ handle: JobHandle) async throws(CoterieError) -> Int32 {
+        let job = handle.job
+        let progress = job.progress(now: handle.logTime)
+        let details: [Int: GatherReport.Details] = await GatherReport.details(of: handle)
+        let leafExit: Int32? = details.sorted { $0.key < $1.key }.lazy.compactMap(\.value.head.facts.exitCode).first
+        let end = GatherEnd(
+            state: job.state, progress: progress, resultBytes: progress.bytesOut, leafExit: leafExit,
+            deadlinePassed: job.end.deadlinePassed,
+            message: job.state == .failed ? job.end.failure?.error : nil)
+        if let reused = progress.reused, progress.total > 0 {
+            say("reused \(reused) of \(progress.total) shards from the cache")
+        }
+        if progress.reused == 0, !job.cacheDifference.isEmpty { say("nothing is reused: \(job.cacheDifference)") }
+        // A shard's "not found" error normally gets a hint to ship the missing program with the job. Leave the hint out
+        // if the leaf command uses bash syntax: /bin/sh reports that as "not found" too, and the user was warned at
+        // submission. Also leave it out for `--here` jobs, which use the host's files.
+        let needsBash: Bool = job.spec.foreignConstruct(in: job.spec.leaf) != nil
+        func applies(_ text: String) -> Bool { !needsBash && job.spec.here == nil || text != GatherReport.shippingHint }
+        printer.warnings(job).filter(applies).forEach(writeWarning)
+        let report: [String] = GatherReport.end(end, id: job.id, details: details, setupOutput: job.end.setupOutput)
+        (report + printer.hints(job)).filter(applies).forEach(say)
+        if job.state == .failed, job.isSubmitted, job.end.failure?.cause != .sourceUnusable {
+            await adviseOnRetry(handle)
+        }
+        try writeSummary(progress, job)
+        if !job.state.isTerminal {
+            say("gather \(job.id) still runs: \(job.done.count) of \(progress.total) shards are done")
+        }
+        return printer.isIncomplete || job.state == .failed && handle.loss != nil
+            ? Model.ExitCode.notFound.rawValue : end.exitCode(propagate: display.flags.propagate)
+    }
+
+    /// Suggests `gather retry` if a retry can still produce the whole result. Otherwise says that the job cannot be
+    /// retried.
+    private func adviseOnRetry(_ handle: JobHandle) async {
+        do { try await handle.checkRetry() } catch {
+            guard error == handle.loss || error.code == .conflict else { return }
+            let isReported: Bool = handle.job.end.failure?.error.contains(error.message) ?? false
+            return say(isReported ? "the job cannot be retried" : "the job cannot be retried: \(error)")
+        }
+        guard !handle.job.hasInheritedFailures else {
+            return say("some shards have failed in an earlier stage: retry that stage, and submit the later ones again")
+        }
+        let out: String = display.flags.out.map { " --out " + shellQuoted($0) } ?? ""
+        let limit = Int(clamping: handle.job.spec.resources.memoryBytes)
+        let lacksMemory: Bool =
+            limit > 0 && handle.job.failures.contains { $0.cause == .outOfMemory }
+        let memory: String = lacksMemory ? " --memory \(2 * max(1, limit >> 20))MiB" : ""
+        say("finished shards are kept; run the rest with: coterie gather retry \(handle.id)\(memory)\(out)")
+        guard handle.job.spec.cache, handle.job.spec.shardsAreFiles, !handle.job.spec.takesInputFromJob else { return }
+        say("a retry uses the stored input; if you correct an input file, submit the job again instead")
+    }
+
+    private func writeSummary(_ progress: GatherProgress, _ job: ScatterJob, state: GatherState? = nil)
+        throws(CoterieError)
+    {
+        guard let path = display.flags.summary else { return }
+        try writeFileDurably(
+            path, Array((progress.document(id: job.id, state: state ?? job.state).text() + "\n").utf8), mode: 0o644)
+    }
+
+    // MARK: - Signals
+
+    private func interrupt(_ handle: JobHandle, by signal: Int32) async {
+        if isEnding { Invocation.end(128 + signal) }
+        let cancels = display.cancelsOnSignal && signal != SIGHUP
+        await end(
+            handle, code: signal == SIGHUP ? 129 : Model.ExitCode.interrupted.rawValue, cancels: cancels, isQuiet: false
+        )
+    }
+
+    private func end(_ handle: JobHandle, code: Int32, cancels: Bool, isQuiet: Bool) async -> Never {
+        isEnding = true
+        LoopTimer(loop: loop).start(after: .seconds(5)) { [self] in
+            if cancels { say("the cluster did not confirm that the job is cancelled") }
+            Invocation.end(code)
+        }
+        var progress = handle.job.progress(now: handle.logTime)
+        if cancels {
+            do {
+                try await display.client.schedule(.cancelGather(id: handle.id))
+                if !isQuiet { say(GatherReport.cancelled(progress, id: handle.id)) }
+                progress.cancelRest()
+                try writeSummary(progress, handle.job, state: .cancelled)
+                if !isQuiet {
+                    await EarlierStages.stillRunning(before: handle.id, display.client).map(say)
+                }
+            } catch { say("the job could not be cancelled: \(error.message)") }
+        } else if !isQuiet {
+            await printer.stop(handle)
+            if !handle.job.state.isTerminal { say("gather \(handle.id) continues: coterie gather attach \(handle.id)") }
+        }
+        line.clear()
+        Invocation.end(code)
+    }
+
+    // MARK: - Progress
+
+    private func showProgress(_ handle: JobHandle, _ notices: WaitNotices) async {
+        let began = loop.now
+        var (rate, rates): (WorkRate, [String: WorkRate]) = (WorkRate(now: began), [:])
+        var (said, turns): ([WaitReason], Int) = ([], 0)
+        while true {
+            await loop.sleep(.milliseconds(250))
+            guard (try? handle.checkOpen()) != nil, !handle.job.state.isTerminal, !isEnding else { return }
+            let job = handle.job
+            turns += 1
+            if line.isShown {
+                rate.add(done: UInt64(job.settledCount), now: loop.now)
+                for share in job.status.nodes {
+                    rates[share.node, default: WorkRate(now: began)].add(done: UInt64(share.done), now: loop.now)
+                }
+                let text = GatherReport.progress(
+                    job.progress(now: handle.logTime), rate: rate, knowsTotal: job.inputEnded)
+                line.show(text, more: GatherReport.nodes(job.status.nodes, rates: rates, limit: 12))
+            }
+            // Start with the reasons for waiting that the job's record has. The record does not say why pods have no
+            // node, so that reason comes from an occasional query for the job's document.
+            var blockers: [WaitReason] = job.status.waits
+            let lacksLeaves: Bool = !job.spec.sharesSlots && job.status.running < job.spec.parallel
+            if blockers.isEmpty, job.status.running == 0 || lacksLeaves {
+                guard turns % (job.status.running == 0 ? 4 : 20) == 0,
+                    let document = try? await display.client.query(.gather(job.id))
+                else { continue }
+                blockers = [WaitReason](inGather: document)
+            }
+            blockers = blockers.filter { notices.isDue($0.cause) }
+            if !blockers.isEmpty, blockers != said { say(GatherReport.waiting(blockers, id: job.id)) }
+            said = blockers
+        }
+    }
+}

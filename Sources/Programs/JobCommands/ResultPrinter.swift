@@ -1,0 +1,248 @@
+// Writes the committed results of a job: output to standard output, the standard error of each shard as a group of
+// lines, and output files into `--out`. Acknowledges the written results to the cluster, so that `gather attach` can
+// resume and the cluster can delete them.
+import CPlatform
+import CommandKit
+import EventLoop
+import Glibc
+import JobFiles
+import Model
+import ScatterClient
+import ScatterCore
+import ScatterGather
+import ScatterJobs
+
+final class ResultPrinter {
+    static let bufferBytes = 256 << 10
+
+    /// The shards whose output has been passed on.
+    private(set) var delivered = ShardSet()
+    private(set) var isPipeClosed = false
+    /// Whether the cluster has already deleted part of the result to free disk space.
+    private(set) var isIncomplete = false
+    /// A problem with the output that fails a job with `--strict`, even though its whole result was delivered. Without
+    /// `--strict`, the same problem is only a warning.
+    private(set) var doubt: CoterieError?
+
+    private let display: JobDisplay
+    private let line: ProgressLine
+    private var buffer: ArraySlice<UInt8> = []
+    /// Two positions in the job's sequence of results: `buffered` is after the last complete result in the buffer, and
+    /// `written` is after the last result that was written out.
+    private var position = (buffered: 0, written: 0)
+    private var results: JobResults?
+    private var isWriting = false
+    private var isWidened = false
+    private var isStopped = false
+    private var failuresSeen = 0
+    private var headerWarning: String?
+    private var folderWarning: String?
+    private var files = FileNotes()
+    private let delivery: FileDelivery?
+    /// Whether two shards have written a file of the same name. Cached here, because another thread uses the output
+    /// folder while it installs files.
+    private var hasClash = false
+    /// The shell of a shard did not find a program, perhaps within a pipeline that succeeded.
+    private var hasMissingProgram = false
+
+    init(_ display: JobDisplay, line: ProgressLine) {
+        self.display = display
+        self.line = line
+        delivery = display.folder.map { FileDelivery(to: $0, on: display.loop) }
+    }
+
+    /// The error if two shards have written a file of the same name, which fails the delivery.
+    var clash: CoterieError? { display.folder?.clashes.error }
+
+    /// Whether some output files have not been saved locally, so that the cluster must keep them.
+    private var lacksFiles: Bool { display.folder == nil ? files.hasFiles : hasClash }
+
+    func print(_ handle: JobHandle) async throws(CoterieError) {
+        let isMerged = handle.job.spec.merge != nil && !display.isUnmerged
+        let start = display.resumes && !isMerged ? handle.job.delivered : 0
+        if start > 0 {
+            let place = handle.job.spec.unordered ? "what was delivered" : "shard \(start - 1)"
+            line.report("scatter: continuing after \(place); for all of it: coterie gather result \(handle.id)")
+        }
+        position = (start, start)
+        let results = JobResults(handle, from: start, follows: display.follows, onlyNotes: isMerged)
+        let reader = results.reader
+        self.results = results
+        if display.acknowledgesParts, handle.job.spec.merge == nil {
+            handle.loop.spawn { [self] in await acknowledgeParts(handle) }
+        }
+        while let result = try await next(of: reader) {
+            try await showNotes(of: result)
+            if !isMerged {
+                try await results.pass(result, to: write)
+                if result.head.state == .done { delivered.insert(result.head.shard..<result.head.shard + 1) }
+            }
+            position.buffered = reader.position
+            if buffer.isEmpty, delivery?.hasPending != true { position.written = position.buffered }
+        }
+        try await flush()
+        headerWarning = results.headerWarning
+        if isMerged, let merged = try await results.merged() {
+            headerWarning = results.headerWarning
+            if merged.head.state == .done { show(try await merged.standardError(), of: "merge", on: merged.head.node) }
+            files.add(merge: merged.head)
+            if let folder = display.folder {
+                try await merged.installFiles(in: folder, isMerge: true, on: display.loop)
+                hasClash = clash != nil
+            }
+            try await merged.read(.output, write)
+        }
+        try await flush()
+        let job = handle.job
+        // Check whether the output folder has files that are not from this job. That is possible only if this command
+        // has delivered the whole result, because an earlier command may otherwise have put files of this job there.
+        if let folder = display.folder, start == 0, reader.releasedCount == 0, !display.isUnmerged {
+            (doubt, folderWarning) = await job.check(folder, on: display.loop)
+        }
+        if let headerDoubt = job.doubt(about: headerWarning, code: .failed) {
+            doubt = headerDoubt
+            headerWarning = nil
+        }
+        isIncomplete = reader.releasedCount > 0 && !isMerged && !display.resumes
+        let isWhole = !display.isUnmerged && !lacksFiles && doubt == nil && !isIncomplete
+        if isWhole, results.awaitsAcknowledgement {
+            display.client.endsSessionWithNextCommand = true
+            await results.acknowledgeAll(upTo: position.written)
+        } else if display.acknowledgesParts {
+            await acknowledge()
+        }
+    }
+
+    /// Reads the next result. If that fails, the files of the earlier results are still installed.
+    private func next(of reader: ResultReader) async throws(CoterieError) -> StoredResult? {
+        do { return try await reader.next(beforeWaiting: flush) } catch {
+            try? await delivery?.flush()
+            throw error
+        }
+    }
+
+    /// Warnings about the result, such as unreturned files or a missing program.
+    func warnings(_ job: ScatterJob) -> [String] {
+        let missingProgram: String? = hasMissingProgram && job.failures.isEmpty ? GatherReport.shippingHint : nil
+        return [headerWarning, folderWarning, files.warning(job: job.id), missingProgram].compactMap { $0 }
+            + job.warnings
+    }
+
+    /// What else the user should know beside the job's outcome.
+    func hints(_ job: ScatterJob) -> [String] {
+        var hints: [String] = display.folder == nil ? files.reminder(job: job.id).map { [$0] } ?? [] : []
+        if job.spec.resources.memoryBytes > 0,
+            job.failures.contains(where: { $0.cause == .exited(128 + SIGKILL) || $0.cause == .signalled(SIGKILL) })
+        {
+            hints.append("a shard was killed, probably because it exceeded its memory limit; raise --memory")
+        }
+        if job.hasFailedFast, job.settledCount < job.shardCount || !job.inputEnded {
+            let early: String = job.isSubmitted ? "" : ", before it had all its input, so it cannot be retried"
+            hints.append("--fail-fast has stopped the job at its first failure" + early)
+        }
+        if isIncomplete { hints.append("a part of the result was delivered before, and has been removed to make room") }
+        if job.spec.merge != nil, !display.isUnmerged, job.end.merged?.done.isEmpty != false, !job.done.isEmpty,
+            job.state.isTerminal
+        {
+            hints.append("the merge has no result; for those of the shards: coterie gather result \(job.id) --unmerged")
+        }
+        return hints
+    }
+
+    /// Stops between two writes, and records how far the output has come.
+    func stop(_ handle: JobHandle) async {
+        isStopped = true
+        for _ in 0..<100 where isWriting { await handle.loop.sleep(.milliseconds(10)) }
+        if display.acknowledgesParts { await acknowledge() }
+    }
+
+    /// Tells the cluster how far the output has been written. Does nothing if output files were not fetched, because
+    /// the cluster would delete them together with the acknowledged results.
+    private func acknowledge() async {
+        if !lacksFiles { await results?.acknowledge(upTo: position.written) }
+    }
+
+    private func acknowledgeParts(_ handle: JobHandle) async {
+        while (try? handle.checkOpen()) != nil {
+            await handle.loop.sleep(.milliseconds(250))
+            await acknowledge()
+        }
+    }
+
+    // MARK: - Standard error and files
+
+    func showNotes(of result: StoredResult) async throws(CoterieError) {
+        let head = result.head
+        if head.state != .done { failuresSeen += 1 }
+        if head.facts.errorBytes > 0 {
+            let text = try await result.standardError()
+            // Avoid printing standard error twice. The final report quotes it for the first few failed shards, so it is
+            // skipped here for those, unless it is too long to be quoted in full.
+            let isInReport =
+                head.state != .done && failuresSeen <= GatherReport.told
+                && text.count { $0 == 10 } <= GatherReport.lines
+                && text.count <= GatherFailure.standardErrorBytes && display.follows
+            if !isInReport {
+                try await flush()
+                show(text, of: "shard \(head.shard)", on: head.node)
+            }
+            hasMissingProgram = hasMissingProgram || ResultDoubt(standardError: text) == .missingProgram
+        }
+        files.add(head)
+        guard let delivery else { return }
+        try await delivery.add(result)
+        hasClash = clash != nil
+    }
+
+    private func show(_ standardError: [UInt8], of part: String, on node: String) {
+        guard !standardError.isEmpty else { return }
+        line.clear()
+        writeError(ResultPrinter.lines(standardError).map { "[\(part) on \(node)] \($0)" }.joined(separator: "\n"))
+    }
+
+    /// Splits standard error into lines. A line that was redrawn with carriage returns, as by a progress bar, keeps
+    /// only its last state.
+    static func lines(_ standardError: [UInt8]) -> [String] {
+        let lines = standardError.dropLast(standardError.last == 10 ? 1 : 0).split(
+            separator: 10, omittingEmptySubsequences: false)
+        let cut =
+            standardError.count >= AttemptFacts.errorLimit
+            ? ["(only the last \(AttemptFacts.errorLimit >> 20) MiB is kept)"] : []
+        return standardError.isEmpty
+            ? [] : cut + lines.map { String(decoding: $0.split(separator: 13).last ?? [], as: UTF8.self) }
+    }
+
+    // MARK: - Standard output
+
+    func write(_ bytes: ArraySlice<UInt8>) async throws(CoterieError) {
+        if buffer.count + bytes.count > ResultPrinter.bufferBytes { try await flush() }
+        if buffer.isEmpty, bytes.count > ResultPrinter.bufferBytes { buffer = bytes } else { buffer += bytes }
+        if !isWidened, bytes.count > ResultPrinter.bufferBytes {
+            isWidened = true
+            coterie_widen_pipe(1)
+        }
+    }
+
+    /// Writes on another thread, because the reader of the output may be slow. A shard's files appear before its output.
+    func flush() async throws(CoterieError) {
+        while isStopped { await display.loop.sleep(.seconds(1)) }
+        if let delivery, delivery.hasPending {
+            isWriting = true
+            defer { isWriting = false }
+            try await delivery.flush()
+            hasClash = clash != nil
+        }
+        guard !buffer.isEmpty else { return position.written = position.buffered }
+        let bytes = buffer
+        let reached = position.buffered
+        buffer = []
+        isWriting = true
+        line.output(isAtLineStart: false)
+        let code = await display.loop.blocking { writeAll(1, bytes) }
+        isWriting = false
+        if bytes.last == 10 { line.output(isAtLineStart: true) }
+        isPipeClosed = code == EPIPE
+        if let code { throw CoterieError(.failed, "cannot write the result: \(errnoText(code))") }
+        position.written = reached
+    }
+}

@@ -1,0 +1,139 @@
+// `coterie scatter`: submits a scatter job that is described by flags instead of a manifest, sends its input, and shows its result.
+import API
+import ArgumentParser
+import Client
+import CommandKit
+import EventLoop
+import Glibc
+import JobFiles
+import Manifests
+import Model
+import ScatterClient
+import ScatterCore
+import ScatterJobs
+import Transport
+import Wire
+
+package struct ScatterCommand: ParsableCommand {
+    package static let configuration = CommandConfiguration(
+        commandName: "scatter",
+        abstract: "Cut input into shards, run a command on each across the cluster, merge the results.",
+        discussion: """
+            Leaf and merge are lines for /bin/sh -c: a shard on standard input, its result on standard output. A leaf's exit code 0 is done, 75 is tried again \
+            elsewhere, 64-74, 76-78, 126 and 127 are final. Results come in shard order, or through --merge. Progress goes to stderr \
+            on a terminal. Once its input is stored, the job outlives this command; Ctrl-C and SIGTERM cancel it.
+
+            coterie scatter --leaf 'grep ERROR' --ok-exit 0,1 --shards 12 --input big.log
+            coterie scatter --files 'photos/*.jpg' --leaf 'convert "$1" -resize 50% "$COTERIE_OUT/${1##*/}"' --out small
+            coterie scatter --rows samples.csv --file-column reads --strict --cache --leaf 'echo "$sample"; wc -l < "$reads"'
+            coterie scatter --each "$bams" --strict --cache --leaf 'samtools flagstat "$sample.bam"'
+            coterie scatter --csv --input orders.csv.gz --workdir . --leaf 'python3 score.py'
+            coterie scatter --grid lr=0.1,0.01 --grid seed=1..5 --workdir . --leaf 'python3 train.py $lr $seed' --detach
+            echo 'free software' | coterie scatter --to search --deadline 200ms
+            """)
+    @OptionGroup var command: LeafFlags
+    @Option(
+        help: ArgumentHelp(
+            "Instead of --leaf: send the input to this standing service, as one request or cut by --lines.",
+            valueName: "name"))
+    var to: String?
+    @OptionGroup var flags: GatherFlags
+    @OptionGroup var source: SourceFlags
+    @OptionGroup var records: RecordFlags
+    @OptionGroup var shipped: ShippedFileFlags
+    @OptionGroup var output: ResultFlags
+    @OptionGroup var submission: SubmissionFlags
+    @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
+
+    package init() {}
+
+    package func run() throws {
+        for warning in try ignoredFlags(in: Invocation.options.rest) { writeWarning(warning) }
+        if let to { return try ServiceRequests(to: to, self).run() }
+        var options = try JobOptions(flags: [command, flags, source, records, shipped, output, submission])
+        if options.fromJob != nil {
+            options.fromFiles = source.files
+            options.hasShardFiles = false
+        }
+        guard options.leaf != nil else { throw CoterieError(.badInput, "scatter: --leaf or --to is needed") }
+        let warnings: [String] = try options.check()
+        let spec: ScatterGatherSpec = try options.spec(id: String(hexadecimal(.random(in: 0 ... .max)).prefix(10)))
+        let id: String = spec.name
+        if let why = ScatterPods.violation(id: id) { throw CoterieError(.badInput, "--name \(id): \(why)") }
+        let input = try ScatterInput(source, options, for: spec)
+        for warning in warnings + spec.commandWarnings { writeWarning(warning) }
+        let files: [TreeFile] = try shipped.list(isStrict: spec.strict).files
+        let template: ManifestFile? = try readTemplate()
+        let command = UnsafeTransfer(self)
+        // In a pod, keep trying to connect. On Kubernetes, jobs are submitted to a pool (a long-running root with its
+        // leaves), and this pod may start before the pool.
+        try Invocation.withClientAndLoop(givesUpOnNobody: environment("COTERIE_POD") == nil) { client, loop in
+            try await command.value.submit(spec, input, files, template, client, loop)
+        }
+        if submission.detach { Invocation.show(["id": .string(id)]) { _ in id + "\n" } }
+    }
+
+    /// Reads the file of `--template`, and checks everything in it that can be checked without a cluster.
+    private func readTemplate() throws -> ManifestFile? {
+        guard let template = submission.template else { return nil }
+        let file = ManifestFile(name: template, text: try readFile(template, limit: Limits.manifestBytes))
+        _ = try LeafTemplateFile(name: file.name, text: file.text, cluster: nil)
+        return file
+    }
+
+    private func submit(
+        _ spec: ScatterGatherSpec, _ plan: ScatterInput, _ files: [TreeFile], _ templateFile: ManifestFile?,
+        _ client: ClusterClient, _ loop: EventLoop
+    )
+        async throws
+    {
+        let api = ClusterAPI(client, loop)
+        client.prepareToDial()
+        let support = try await api.scatterSupport()
+        // The input is first read here, after the cluster has answered, so that none is consumed if there is no
+        // cluster.
+        var (spec, begun): (ScatterGatherSpec, [UInt8]) = (spec, [])
+        let sizing = ShardSizing(spec, clusterSlots: support.slots)
+        if plan.sharder == nil, spec.fromJob != nil {
+            spec.sharder = .bytes(UInt64(sizing.longPipeBytes))
+        } else if plan.sharder == nil {
+            (spec.sharder, begun) = await loop.blocking { plan.chooseSharder(sizing) }
+        }
+        guard support.isDurable else { return try await submitLegacyJob(spec, plan, begun, support, client, loop) }
+        var request = try await api.request(for: spec, template: templateFile, in: support) {
+            writeWarning($0)
+        }
+        let keepsCopy = support.isPool && !plan.isRegularFile
+        (request.input, request.files) = (try plan.open(spec, begun: begun, keepsCopy: keepsCopy, on: loop), files)
+        request.leavesSharderOpen = plan.sharder == nil
+        request.readsAhead = true
+        request.dialsAhead = support.holdsEarlyStreams && submission.name == nil
+        var display = try JobDisplay(output, client: client, loop: loop)
+        display.cancelsOnSignal = true
+        let run = JobRun(display)
+        while true {
+            do {
+                let job = try await api.submit(request)
+                return try await run.show(job.handle, upload: job.upload, detaches: submission.detach)
+            } catch let error as CoterieError where support.isPool && error.code == .notFound && run.wasLost {
+                writeError("coterie: scatter: the pool has lost gather \(spec.name), so it is submitted again")
+                request.skipped = run.delivered
+                if !keepsCopy { request.input = try plan.open(spec, begun: [], keepsCopy: false, on: loop) }
+            } catch let error as CoterieError where output.propagate {
+                Invocation.fail(error, code: Model.ExitCode.ownFailure.rawValue)
+            }
+        }
+    }
+}
+
+extension ShippedFileFlags {
+    func list(isStrict: Bool = false) throws(CoterieError) -> ProjectTree {
+        for path in file where access(path, R_OK) != 0 {
+            throw CoterieError(.badInput, "cannot read the file \(path): \(errnoMessage())")
+        }
+        let tree = try ProjectTree(workdir: workdir, files: file)
+        try tree.check(isStrict: isStrict)
+        for warning in tree.warnings { writeWarning(warning) }
+        return tree
+    }
+}

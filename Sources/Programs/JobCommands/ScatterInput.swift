@@ -1,0 +1,104 @@
+// Where the input of `coterie scatter` comes from, and how it is cut if the user has not said so.
+import API
+import CommandKit
+import EventLoop
+import Glibc
+import JobFiles
+import Model
+import ScatterClient
+import ScatterCore
+
+struct ScatterInput: Sendable {
+    /// The input file; nil for standard input.
+    let path: String?
+    /// How the input is split into shards; nil if that is still to be chosen from the input's size.
+    let sharder: ScatterGatherSpec.Sharder?
+    private let decompresses: Bool
+    private let files: [LocalShard]
+
+    /// Checks the input as far as that is possible without reading it. Only a sample sheet (`--rows`) is read here.
+    init(_ flags: SourceFlags, _ options: JobOptions, for spec: ScatterGatherSpec) throws(CoterieError) {
+        (path, sharder) = (flags.input == "-" ? nil : flags.input, try options.sharder())
+        decompresses = options.decompress == true || options.sharders.isEmpty || RecordFormat(of: spec) != .lines
+        var doubts: [String] = []
+        let matches: [ShardFile]
+        do {
+            matches = try FileGlob.expand(spec.fromJob == nil ? flags.files : []) { doubts.append($0) }
+        } catch {
+            doubts.forEach(writeWarning)
+            throw error
+        }
+        if spec.strict, let doubt = doubts.first { throw CoterieError(doubt: doubt) }
+        doubts.forEach(writeWarning)
+        files =
+            if let sheet = flags.rows { try LocalShard.list(sheet: sheet, for: spec, warn: writeWarning) } else {
+                try LocalShard.list(matches, isStrict: spec.strict, warn: writeWarning)
+            }
+        if let path, access(path, R_OK) != 0 {
+            throw CoterieError(errno == ENOENT ? .notFound : .failed, "cannot read \(path): \(errnoMessage())")
+        }
+    }
+
+    /// Chooses the shard size from the size of the input. A pipe has no known size, so its beginning is read to see
+    /// whether it ends soon. The bytes read are returned as `begun`. This call blocks.
+    func chooseSharder(_ sizing: ShardSizing) -> (ScatterGatherSpec.Sharder, begun: [UInt8]) {
+        func sharder(for size: Int) -> ScatterGatherSpec.Sharder { .bytes(UInt64(sizing.shardBytes(ofInput: size))) }
+        var info = stat()
+        guard path.map({ stat($0, &info) }) ?? fstat(0, &info) == 0 else { return (.bytes(1 << 20), []) }
+        if info.st_mode & S_IFMT == S_IFREG {
+            let beginning: [UInt8] = beginningOfFile()
+            return (sharder(for: ScatterInput.plainSize(of: Int(info.st_size), beginning: beginning)), [])
+        }
+        var (begun, piece): ([UInt8], [UInt8]) = ([], Array(repeating: 0, count: 64 << 10))
+        var entry = pollfd(fd: 0, events: Int16(POLLIN), revents: 0)
+        while path == nil, begun.count < 16 << 20, poll(&entry, 1, begun.isEmpty || sizing.isRepeatable ? -1 : 500) > 0
+        {
+            let count = read(0, &piece, piece.count)
+            guard count > 0 else {
+                return (sharder(for: ScatterInput.plainSize(of: begun.count, beginning: begun)), begun)
+            }
+            begun += piece[..<count]
+        }
+        return (.bytes(begun.count < 16 << 20 ? 64 << 10 : UInt64(sizing.longPipeBytes)), begun)
+    }
+
+    /// Up to 1 MiB of a regular file. Standard input keeps its position.
+    private func beginningOfFile() -> [UInt8] {
+        let descriptor: Int32 = path.map { Glibc.open($0, O_RDONLY | O_CLOEXEC) } ?? 0
+        defer { if path != nil, descriptor >= 0 { close(descriptor) } }
+        var bytes = [UInt8](repeating: 0, count: 1 << 20)
+        let count: Int = pread(descriptor, &bytes, 1 << 20, max(0, lseek(descriptor, 0, SEEK_CUR)))
+        return Array(bytes.prefix(max(0, count)))
+    }
+
+    /// Estimates the size after decompression, which for a log in xz can be a thousand times as much.
+    private static func plainSize(of size: Int, beginning: [UInt8]) -> Int {
+        guard Compression(beginning: beginning) != nil else { return size }
+        let source = InputSource(bytes: beginning, decompress: true)
+        var plain = 0
+        while plain < 16 << 20, let piece = try? source.read(), !piece.isEmpty { plain += piece.count }
+        return max(size, plain * min(max(size / beginning.count, 1), 1 << 20))
+    }
+
+    /// Whether the input is a regular file. Such a file can be opened again if the job must be submitted a second time;
+    /// other input needs a copy for that.
+    var isRegularFile: Bool {
+        var info = stat()
+        return path.map { stat($0, &info) == 0 && info.st_mode & S_IFMT == S_IFREG } ?? false
+    }
+
+    func open(_ spec: ScatterGatherSpec, begun: [UInt8], keepsCopy: Bool, on loop: EventLoop) throws(CoterieError)
+        -> SubmitRequest.Input
+    {
+        guard !spec.takesInputFromJob else { return .inline }
+        if spec.shardsAreFiles { return .files(files) }
+        guard Sharder.readsInput(spec.sharder) else { return .inline }
+        let source =
+            if let path { try InputSource(path: path, decompress: decompresses) } else {
+                InputSource(descriptor: 0, name: "standard input", begun: begun, decompress: decompresses)
+            }
+        // Fall back to /dev/shm, because Coterie's own container image has no /tmp.
+        let scratch = environment("TMPDIR") ?? (access("/tmp", W_OK) == 0 ? "/tmp" : "/dev/shm")
+        return .stream(try JobInput(source, loop: loop, copyIn: keepsCopy ? scratch : nil))
+    }
+}

@@ -1,0 +1,265 @@
+// `coterie scale` and `coterie rollout`: change a Deployment or another object that keeps pods, and follow how its pods change.
+import ArgumentParser
+import Client
+import CommandKit
+import EventLoop
+import Model
+import Scheduling
+import Wire
+
+/// One workload as the cluster describes it.
+struct WorkloadRow {
+    let document: JSONValue
+
+    private var status: JSONValue { document["status"] ?? .null }
+    private var spec: JSONValue { document["spec"] ?? .null }
+    /// The desired number of pods. A DaemonSet has no `replicas`: it wants one pod on each suitable node.
+    private var wanted: Int64 { spec["replicas"]?.intValue ?? status.int("desiredNumberScheduled") }
+    private var name: String { document["metadata"]?.string("name") ?? "" }
+    private var ready: String { "\(status.int("readyReplicas"))/\(wanted)" }
+    private var age: String { document["metadata"]?["creationTimestamp"]?.stringValue.flatMap(ago) ?? "-" }
+
+    static let legacyNote = "an older release stored only its pods; apply its manifest again to manage it"
+    var isLegacy: Bool { document["metadata"]?["annotations"]?[WorkloadRecord.legacyAnnotation] != nil }
+
+    /// Whether exactly the desired number of pods exist, all from the current template, and each is ready or a standby
+    /// of a leader election.
+    var isRolledOut: Bool {
+        ["replicas", "updatedReplicas"].allSatisfy { status.int($0) == wanted }
+            && status.int("readyReplicas") + status.int("standbyReplicas") == wanted
+    }
+
+    /// A description of how far the rollout has come, and what it waits for.
+    var progress: String {
+        let waiting = status.list("waiting").compactMap(\.stringValue)
+        return
+            "\(status.int("updatedReplicas")) of \(wanted) pods are up to date, \(status.int("readyReplicas")) are ready"
+            + (waiting.isEmpty ? "" : " (\(waiting.joined(separator: "; ")))")
+    }
+
+    static func table(_ documents: [JSONValue], kind: String) -> String {
+        let rows = documents.map(WorkloadRow.init(document:))
+        var table: Table
+        switch kind {
+        case "Job":
+            table = Table("NAME", "STATUS", "COMPLETIONS", "DURATION", "AGE")
+            for row in rows { table.add(row.name, row.jobState, row.completions, row.duration, row.age) }
+        case "CronJob":
+            table = Table("NAME", "SCHEDULE", "SUSPEND", "ACTIVE", "LAST SCHEDULE", "AGE")
+            for row in rows {
+                let last = row.status["lastScheduleTime"]?.stringValue.flatMap(ago) ?? "-"
+                table.add(
+                    row.name, row.spec.string("schedule"), row.spec.cell("suspend"),
+                    "\(row.status.list("active").count)",
+                    last, row.age)
+            }
+        default:
+            table = Table("NAME", "READY", "UP-TO-DATE", "AGE")
+            for row in rows { table.add(row.name, row.ready, "\(row.status.int("updatedReplicas"))", row.age) }
+        }
+        return table.text()
+    }
+
+    private var jobState: String {
+        status.list("conditions").first.map { $0.string("type") } ?? "Running"
+    }
+    private var completions: String { "\(status.int("succeeded"))/\(spec.int("completions"))" }
+    private var duration: String { status["durationSeconds"]?.intValue.map { "\($0)s" } ?? "-" }
+
+    /// The description for `coterie describe`.
+    var text: String {
+        var table = Table("name", name)
+        table.add("kind", document.string("kind"))
+        switch document.string("kind") {
+        case "Job":
+            let reason = status.list("conditions").first?.string("reason") ?? ""
+            table.add("status", jobState + (reason.isEmpty ? "" : ", \(reason)"))
+            table.add("completions", completions)
+            table.add("failures", "\(status.int("failed")) of \(spec.int("backoffLimit")) that are allowed")
+            table.add("duration", duration)
+        case "CronJob":
+            table.add("schedule", spec.string("schedule") + (spec["suspend"] == true ? ", suspended" : ""))
+            table.add("running jobs", status.cell("active"))
+            table.add("last start", status.cell("lastScheduleTime"))
+        default:
+            table.add("ready", ready)
+            table.add("up to date", "\(status.int("updatedReplicas"))")
+        }
+        for (number, reason) in status.list("waiting").compactMap(\.stringValue).enumerated() {
+            table.add(number == 0 ? "waits for" : "", reason)
+        }
+        if isLegacy { table.add("note", WorkloadRow.legacyNote) }
+        table.add("age", age)
+        table.add("revision", status.string("revision"))
+        if !status.list("earlierRevisions").isEmpty { table.add("earlier", status.cell("earlierRevisions")) }
+        return table.text()
+    }
+}
+
+/// The arguments that name a workload.
+struct WorkloadArguments: ParsableArguments {
+    @Argument(help: "KIND/NAME, or KIND and NAME.", completion: .list(KindName.rollable.map { $0.lowercased() }))
+    var target: [String]
+    @Option(name: Namespace.flag, help: Namespace.help, transform: Namespace.init) var namespace: Namespace?
+
+    func id(for command: String, among kinds: [String] = KindName.rollable) throws(CoterieError) -> WorkloadID {
+        let (kind, name) = try KindName.object(target, among: kinds, for: command)
+        return WorkloadID(kind: kind, name: namespace.qualified(name, kind: kind))
+    }
+}
+
+extension WorkloadID {
+    fileprivate var text: String { "\(kind.lowercased())/\(name)" }
+
+    /// Sends a command about the workload, and says what was done.
+    fileprivate func send(_ command: WorkloadCommand, done: String) throws {
+        try send(done: done) { _ in command }
+    }
+
+    /// Sends a command that `command` builds from the cluster's current state.
+    fileprivate func send(done: String, _ command: @escaping @Sendable (ClusterClient) async throws -> WorkloadCommand)
+        throws
+    {
+        try Invocation.withClient { client in
+            let result: SchedulingResult
+            do {
+                result = try await client.schedule(.workload(try await command(client)))
+            } catch let error as CoterieError where error.code == .notFound {
+                let listed = try? await client.query(.workload(kind: kind, name: name))
+                guard let listed, WorkloadRow(document: listed).isLegacy else { throw error }
+                throw CoterieError(.notFound, "\(text): \(WorkloadRow.legacyNote)", hint: "coterie apply -f FILE")
+            }
+            let what = result == .unchanged ? "unchanged" : done
+            Invocation.show(["kind": .string(kind), "name": .string(name), "result": .string(what)]) { _ in
+                "\(text) \(what)\n"
+            }
+        }
+    }
+}
+
+package struct ScaleCommand: ParsableCommand {
+    package static let configuration = CommandConfiguration(
+        commandName: "scale", abstract: "Change the number of pods.",
+        discussion: "coterie scale deployment/web --replicas 5\ncoterie scale workqueue images --replicas 0")
+    @OptionGroup var workload: WorkloadArguments
+    @Option(help: "The number of pods.", transform: parseNumber(in: 0...SchedulingLimits.replicas)) var replicas: Int
+    @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
+
+    package init() {}
+
+    package func run() throws {
+        let id = try workload.id(for: "scale", among: KindName.scalable)
+        try id.send(.scale(id, replicas: replicas), done: "scaled")
+    }
+}
+
+package struct RolloutGroup: ParsableCommand {
+    package static let configuration = CommandConfiguration(
+        commandName: "rollout", abstract: "Follow, take back or repeat the replacement of pods.",
+        subcommands: [RolloutStatus.self, RolloutHistory.self, RolloutUndo.self, RolloutRestart.self])
+
+    package init() {}
+}
+
+package struct RolloutStatus: ParsableCommand {
+    package static let configuration = CommandConfiguration(
+        commandName: "status", abstract: "Wait until all pods are as wanted, and ready.",
+        discussion: """
+            Waits for as long as it takes, or as --timeout says; then the exit code is 6.
+
+            coterie rollout status deployment/web --timeout 2m
+            """)
+    @OptionGroup var workload: WorkloadArguments
+    @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
+
+    package init() {}
+
+    package func run() throws {
+        let id = try workload.id(for: "rollout status")
+        try Invocation.withClientAndLoop { client, loop in
+            let objects = [AwaitedObject(kind: id.kind, name: id.name)].compactMap(\.self)
+            try await AwaitedObject.untilReady(objects, client, loop) { object, document in
+                Invocation.show(document) { _ in "\(object.text) is rolled out\n" }
+            }
+        }
+    }
+}
+
+package struct RolloutHistory: ParsableCommand {
+    package static let configuration = CommandConfiguration(
+        commandName: "history", abstract: "List the templates that a roll-out can return to.",
+        discussion: "The template in force comes first.\n\ncoterie rollout history deployment/web")
+    @OptionGroup var workload: WorkloadArguments
+    @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
+
+    package init() {}
+
+    package func run() throws {
+        let id = try workload.id(for: "rollout history")
+        try Invocation.withClient { client in
+            Invocation.show(
+                try await client.query(.workloadHistory(kind: id.kind, name: id.name)), human: RolloutHistory.text)
+        }
+    }
+
+    private static func text(_ document: JSONValue) -> String {
+        var table = Table("REVISION", "CONTAINERS")
+        for item in document.list("revisions") {
+            let containers = (item["template"]?["spec"]?.list("containers") ?? []).map { container in
+                let command = (container.list("command") + container.list("args")).compactMap(\.stringValue)
+                let words = ([container.string("image")] + command).joined(separator: " ")
+                return
+                    "\(container.string("name")): \(words.split(whereSeparator: \.isNewline).joined(separator: " ").prefix(80))"
+            }
+            let mark = item["isCurrent"] == true ? " (current)" : ""
+            table.add(item.string("revision") + mark, containers.joined(separator: "; "))
+        }
+        return table.text()
+    }
+}
+
+package struct RolloutUndo: ParsableCommand {
+    package static let configuration = CommandConfiguration(
+        commandName: "undo", abstract: "Return to an earlier template.",
+        discussion: """
+            Without --to-revision to the one before the last change; a second undo takes back the first.
+
+            coterie rollout undo deployment/web
+            """)
+    @OptionGroup var workload: WorkloadArguments
+    @Option(help: "A revision that `rollout history` lists.") var toRevision: String?
+    @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
+
+    package init() {}
+
+    package func run() throws {
+        let id = try workload.id(for: "rollout undo")
+        guard let toRevision else { return try id.send(.undo(id), done: "rolled back") }
+        try id.send(done: "rolled back") { client in
+            let document = try await client.query(.workload(kind: id.kind, name: id.name))
+            let revisions = document["status"]?.list("earlierRevisions") ?? []
+            guard let position = revisions.firstIndex(of: .string(toRevision)) else {
+                throw CoterieError(
+                    .notFound, "\(id.text) has no earlier revision \(toRevision)",
+                    hint: "list them: coterie rollout history \(id.text)")
+            }
+            let generation = UInt64(clamping: document["metadata"]?.int("generation") ?? 0)
+            return .revert(id, earlier: position, generation: generation)
+        }
+    }
+}
+
+package struct RolloutRestart: ParsableCommand {
+    package static let configuration = CommandConfiguration(
+        commandName: "restart", abstract: "Replace all pods, a few at a time.",
+        discussion: "coterie rollout restart leaderelection/reporter")
+    @OptionGroup var workload: WorkloadArguments
+    @OptionGroup(title: GlobalFlags.title) var global: GlobalFlags
+
+    package init() {}
+
+    package func run() throws {
+        let id = try workload.id(for: "rollout restart")
+        try id.send(.restart(id), done: "restarted")
+    }
+}

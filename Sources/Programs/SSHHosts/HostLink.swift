@@ -1,0 +1,111 @@
+// One ssh connection to a host: first it sends the ``HostBootstrap`` script, which starts `coterie host-session`.
+// Then it sends that program requests, each a line of JSON. Confined to the event loop.
+import CommandKit
+import EventLoop
+import Model
+import Wire
+
+final class HostLink {
+    private static let chunkBytes: Int = 256 << 10
+
+    let host: SSHHost
+    private(set) var copiedBytes: Int = 0
+    private let loop: EventLoop
+    private let ssh: SSHConnection
+
+    init(_ host: SSHHost, loop: EventLoop) {
+        self.host = host
+        self.loop = loop
+        ssh = SSHConnection(host, loop: loop)
+    }
+
+    /// Opens the links, and returns for each whether the host has a directory for this cluster.
+    static func open(_ links: [HostLink], _ bootstrap: HostBootstrap, record: HostsRecord?) async -> [Result<
+        Bool, CoterieError
+    >] {
+        guard let loop = links.first?.loop else { return [] }
+        let queue = LoginQueue()
+        let programs = PackedPrograms(bootstrap.programs, loop: loop)
+        let futures: [LoopFuture<Bool>] = links.map { link in
+            let known: String? = record?.entries.first { $0.host == link.host }?.directory
+            return LoopFuture(on: loop) { () async throws(CoterieError) in
+                try await link.ssh.logIn(running: bootstrap.script(known: known), queue: queue)
+                return try await link.supply(programs)
+            }
+        }
+        return await results(of: futures)
+    }
+
+    /// Copies the programs that the host asks for. Returns false if it has no directory for the cluster.
+    private func supply(_ programs: PackedPrograms) async throws(CoterieError) -> Bool {
+        while true {
+            let said: Substring = try await ssh.line(within: SSHConnection.longTimeout)
+            let rest: Substring = said.drop { $0 != " " }.dropFirst()
+            switch said.prefix(while: { $0 != " " }) {
+            case "absent": return false
+            case "fails": throw CoterieError(.failed, String(rest))
+            case "warns": writeWarning("\(host.destination): \(rest)")
+            case "needs":
+                if copiedBytes == 0 {
+                    let megabytes: Int = programs.bundle.size / 1_000_000
+                    writeError("coterie: copying the programs to \(host.destination) (\(megabytes) MB)")
+                }
+                try await send(try await programs.bytes(for: rest))
+            default:
+                _ = try HostLink.answer(in: said)
+                return true
+            }
+        }
+    }
+
+    private func send(_ bytes: [UInt8]) async throws(CoterieError) {
+        let input: ByteStream? = ssh.process?.input
+        let timeout: TimeSpan = SSHConnection.longTimeout
+        input?.write("\(bytes.count)\n".utf8)
+        for start in stride(from: 0, to: bytes.count, by: HostLink.chunkBytes) {
+            // If ssh has ended, stop sending. The host has printed the reason, which the caller reads next.
+            guard ssh.status == nil else { return }
+            input?.write(Array(bytes[start...].prefix(HostLink.chunkBytes)))
+            guard await ssh.wait(timeout, until: { ssh.status != nil || input?.isCongested != true }) else {
+                throw ssh.giveUp("the copy of the programs has stood still for \(timeout)")
+            }
+        }
+        copiedBytes += bytes.count
+    }
+
+    func ask(_ verb: HostSession.Verb, _ arguments: JSONValue = [:]) async throws(CoterieError) -> JSONValue {
+        let order: JSONValue = .object(
+            JSONMembers.pairs(["verb": .string(verb.rawValue)]) + (arguments.objectValue ?? []))
+        if ssh.status == nil { ssh.process?.input?.write((order.text() + "\n").utf8) }
+        let timeout: TimeSpan = SSHConnection.longTimeout + Invocation.options.timeout
+        return try HostLink.answer(in: try await ssh.line(within: timeout))
+    }
+
+    /// Ends the session and waits for it. On exit, the session removes any new node that it was not told to keep.
+    func close() async {
+        guard let process = ssh.process else { return }
+        if ssh.status == nil { process.input?.shutdown() }
+        if await !ssh.wait(SSHConnection.longTimeout, until: { ssh.status != nil }) {
+            writeWarning("\(host.destination): \(ssh.giveUp("the connection does not end").message)")
+        }
+        ssh.closePipes()
+    }
+
+    private static func answer(in line: Substring) throws(CoterieError) -> JSONValue {
+        guard let document = try? JSONValue(parsing: Array(line.utf8)) else {
+            throw CoterieError(.failed, "its answer is unreadable: \(line.prefix(200))")
+        }
+        guard let error = document["error"] else { return document }
+        throw CoterieError(
+            CoterieError.Code(rawValue: error.string("code")) ?? .failed, error.string("message"),
+            hint: error["hint"]?.stringValue)
+    }
+}
+
+func results<Value>(of futures: [LoopFuture<Value>]) async -> [Result<Value, CoterieError>] {
+    var all: [Result<Value, CoterieError>] = []
+    for future in futures {
+        do { all.append(.success(try await future.value())) } catch { all.append(.failure(error)) }
+    }
+    return all
+}

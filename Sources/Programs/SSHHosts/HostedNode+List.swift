@@ -1,0 +1,131 @@
+// What a hosted node knows of its cluster: the list of hosts, the members, and its peers.
+import Client
+import CommandKit
+import EventLoop
+import Glibc
+import Model
+import NodeCommands
+import NodeCore
+import NodeFiles
+import Security
+import Transport
+import Wire
+
+extension HostedNode {
+    /// From this feature level on, all nodes refuse changes of the replicated list by other clients.
+    private static let listLevel: Int64 = 5
+    private static let recoveryTimeout: TimeSpan = .seconds(110)
+
+    private var membersFile: String { data + "/members.json" }
+    private var peers: [(id: NodeID, address: SocketAddress)] { KnownPeers.read(data + "/peers").peers }
+
+    /// Adds what another copy of the list knows to this node's copy, and returns the result.
+    @discardableResult
+    func merge(_ other: HostList, retired: [String] = []) throws(CoterieError) -> HostList {
+        try withFilesLocked { () throws(CoterieError) in
+            let stored: HostList? = try HostList.read(in: data)
+            var list: HostList =
+                stored.flatMap { $0.mark == mark ? $0 : nil } ?? HostList(cluster: other.cluster, mark: mark)
+            list.merge(other)
+            list.remove(retired)
+            if list != stored { try list.write(in: data) }
+            return list
+        }
+    }
+
+    /// Excludes other writers of the list and the login: the keeper, or a session.
+    func withFilesLocked<Value>(_ body: () throws(CoterieError) -> Value) throws(CoterieError) -> Value {
+        let lock: Int32 = open(data + "/hosts.lock", O_RDWR | O_CREAT | O_CLOEXEC, 0o600)
+        guard lock >= 0 else { throw CoterieError(.failed, "cannot open \(data)/hosts.lock: \(errnoMessage())") }
+        defer { close(lock) }
+        for _ in 0..<1_000 {
+            if flock(lock, LOCK_EX | LOCK_NB) == 0 { return try body() }
+            usleep(20_000)
+        }
+        throw CoterieError(.busy, "another process holds \(data)/hosts.lock", hint: "try again")
+    }
+
+    /// Merges this node's list with the replicated one, in both directions, and stores the members. Returns
+    /// `{"status","members","retired"}` of the agent; null if it does not answer. Without a leader, the replicated list
+    /// gets its update from a later call.
+    func exchangeList(_ client: ClusterClient) async throws(CoterieError) -> JSONValue {
+        let timeout: TimeSpan = HostSession.shortTimeout
+        guard NodeProcess.running(in: data) != nil, let status = try? await client.query(.status, deadline: timeout),
+            let members = try? await client.query(.members, deadline: timeout)
+        else { return .null }
+        let hasLeader: Bool = status["leader"]?.isNull == false
+        // An agent of release 0.4.0 does not know this request.
+        let answer: JSONValue? = try? await client.admin(["verb": .string(ReplicatedHostList.verb)], deadline: timeout)
+        let isGuarded: Bool = status["featureLevel"]?.int("cluster") ?? 0 >= HostedNode.listLevel
+        let replicated: HostList? = isGuarded ? answer?["list"].flatMap { try? HostList($0) } : nil
+        let own: HostList? = try HostList.read(in: data)
+        if let other = replicated?.mark == mark ? replicated : own {
+            let list: HostList = try merge(other, retired: answer?.texts("retired") ?? [])
+            if isGuarded, hasLeader, list != replicated {
+                _ = try? await client.command(
+                    .scheduling(ReplicatedHostList.command(storing: list.document)), deadline: timeout)
+            }
+        }
+        if hasLeader {
+            let full: [JSONValue] = members.list("members").filter { $0["role"] != "none" && $0["worker"] != true }
+            try withFilesLocked { () throws(CoterieError) in
+                try store(.array(full.map { ["id": $0["id"] ?? .null, "name": $0["name"] ?? .null] }), at: membersFile)
+                try OwnerLogin.follow(members, of: self)
+            }
+        }
+        return ["status": status, "members": members["members"] ?? .null, "retired": answer?["retired"] ?? .null]
+    }
+
+    func document(at path: String) -> JSONValue? { try? JSONValue(parsing: try readFile(path, limit: 1 << 20)) }
+
+    /// Writes the file unless it has this content.
+    func store(_ content: JSONValue, at path: String) throws(CoterieError) {
+        if document(at: path) != content { try writeFileDurably(path, content.utf8, mode: 0o600) }
+    }
+
+    /// Answers the request `identify`: which node this is, and what it knows of the others.
+    func identity(_ client: ClusterClient) async throws -> JSONValue {
+        let setup: HostSetup = try setup()
+        var live: JSONValue = .null
+        var note: String?
+        // A node that cannot write, as on a full disk, must still be stopped and deleted.
+        do { live = try await exchangeList(client) } catch { note = "\(error)" }
+        return [
+            "directory": .string(directory), "mark": mark.isEmpty ? .null : .string(mark),
+            "id": setup.hasNode ? JSONValue(id) : .null, "hasNode": .bool(setup.hasNode), "name": .string(setup.name),
+            "running": .bool(setup.isRunning), "worker": .bool(setup.isWorker), "flags": .strings(flags),
+            "list": try HostList.read(in: data)?.document ?? .null, "live": live, "note": JSONValue(note),
+            "fullMembers": document(at: membersFile) ?? .null, "owner": JSONValue(OwnerLogin.credential(in: data)),
+            "peers": .array(
+                peers.map { ["id": .string($0.id.description), "name": .string("the node at \($0.address)")] }),
+        ]
+    }
+
+    // MARK: - Recovery
+
+    /// The `node` parts of the statuses of the peers that answer at their last addresses.
+    func runningPeers(loop: EventLoop) async -> [JSONValue] {
+        guard let key = try? KeyFile.read(data + "/keys/cluster.key") else { return [] }
+        let futures: [LoopFuture<JSONValue>] = peers.map { peer in
+            LoopFuture(on: loop) { () async throws(CoterieError) in
+                let client: ClusterClient = ClusterClient(
+                    loop: loop, endpoints: [peer.address], key: key, origin: "a peer", timeout: HostSession.shortTimeout
+                )
+                defer { client.close() }
+                return try await client.query(.status)["node"] ?? .null
+            }
+        }
+        return await results(of: futures).compactMap { try? $0.get() }
+    }
+
+    /// Runs `coterie recover` on the stopped node.
+    func recover(loop: EventLoop) async throws(CoterieError) -> JSONValue {
+        let options: ChildProcess.Options = .init(
+            capturing: AgentOptions.Programs.ownProgram, ["recover", "--force-new-cluster", "--json", "--data", data])
+        let run: ProgramOutcome = await ProgramRun.outcome(of: options, timeout: HostedNode.recoveryTimeout, loop: loop)
+        guard run.status == .exited(0), let outcome = try? JSONValue(parsing: run.output) else {
+            throw CoterieError(.failed, "the recovery of \(data) has failed: \(run.lastErrorLine() ?? "\(run.end)")")
+        }
+        return outcome
+    }
+}

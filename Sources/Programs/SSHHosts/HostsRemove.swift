@@ -1,0 +1,49 @@
+// `coterie remove`, with a further step for a cluster of `coterie up --hosts`: a removed node no longer starts with its
+// host. The ``HostKeeper`` of a running node sees to that. For a node that is down, it is done through ssh.
+import ArgumentParser
+import Client
+import ClusterCommands
+import CommandKit
+import Model
+import NodeCore
+import Wire
+
+package struct HostsRemoveCommand: ParsableCommand {
+    package static let configuration: CommandConfiguration = RemoveCommand.configuration
+
+    @OptionGroup var removal: RemoveCommand
+
+    package init() {}
+
+    package func run() throws {
+        guard let node = removal.node, let record = try? HostsRecord.current(),
+            let entry = record.entries.first(where: { $0.node == node || $0.id == node }), let id = entry.id
+        else { return try removal.run() }
+        let wasAlive: UnsafeTransfer<Flag> = UnsafeTransfer(Flag())
+        try Invocation.withClient { client in
+            wasAlive.value.isSet = try await client.query(.members).list("members").contains {
+                $0.string("id") == id && $0["state"] == "alive"
+            }
+        }
+        try removal.run()
+        guard !wasAlive.value.isSet else { return }
+        try Invocation.withClientAndLoop { client, loop in
+            // The name may have meant an earlier node of that host.
+            let answer: JSONValue? = try? await client.admin(["verb": .string(ReplicatedHostList.verb)])
+            guard answer?.texts("retired").contains(id) == true else { return }
+            do throws(CoterieError) {
+                if let note = try await record.ask(entry, .stop, [:], loop: loop)?["note"]?.stringValue {
+                    writeWarning("\(entry.host.destination): \(note)")
+                }
+            } catch {
+                writeError(
+                    "coterie: \(entry.host.destination): \(error.message); "
+                        + "if it returns, its node ends for good as soon as it meets the cluster")
+            }
+        }
+    }
+
+    private final class Flag {
+        var isSet: Bool = false
+    }
+}

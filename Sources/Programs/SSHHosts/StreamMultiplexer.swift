@@ -1,0 +1,159 @@
+// Carries many streams over the standard input and output of one ssh session, so that neither port forwarding nor
+// further sessions are needed. Each stream has its own window, so a slow reader holds up no other stream.
+// Confined to the event loop.
+import EventLoop
+import Glibc
+import Model
+import Wire
+
+final class StreamMultiplexer {
+    /// The two ends may be of different releases, so unknown kinds are ignored.
+    private enum Kind: UInt8 {
+        /// Has the address as text, and is answered by `opened` with 0 or an errno value.
+        case open = 1
+        case opened, data
+        /// Returns a number of bytes to the sender's window.
+        case credit
+        /// The stream has ended in the sender's direction.
+        case end
+        /// The sender's stream has failed.
+        case reset
+        case heartbeat
+    }
+
+    private final class Channel {
+        let stream: ByteStream
+        /// How many more bytes the other end accepts.
+        var window: Int = StreamMultiplexer.windowBytes
+        /// Bytes that were received, and not yet returned to the other end's window.
+        var owed: Int = 0
+
+        init(_ stream: ByteStream) { self.stream = stream }
+    }
+
+    private static let windowBytes: Int = 1 << 20
+    private static let lingerTime: TimeSpan = .seconds(5)
+
+    /// Receives the address of a stream that the other end wants, and answers with the stream or an errno value.
+    var onOpen: ((String, @escaping (Result<ByteStream, UVError>) -> Void) -> Void)?
+    /// The connection has ended or fallen silent. The owner is expected to end the process.
+    var onLoss: (() -> Void)?
+    private let output: ByteStream
+    private let loop: EventLoop
+    private var decoder: FrameDecoder = FrameDecoder()
+    private var channels: [UInt32: Channel] = [:]
+    private var opening: [UInt32: (stream: ByteStream, then: (UInt8) -> Void)] = [:]
+    private var lastChannel: UInt32 = 0
+    private var silentSeconds: Int = 0
+
+    var isIdle: Bool { channels.isEmpty && opening.isEmpty }
+
+    /// `pending` was already read from `input`. The other end counts as lost after `silenceLimit` seconds of silence.
+    init(input: ByteStream, pending: [UInt8] = [], output: ByteStream, silenceLimit: Int, loop: EventLoop) {
+        self.output = output
+        self.loop = loop
+        decoder.feed(pending)
+        input.onBytes = { [self] in received($0) }
+        input.onEnd = { [self] in onLoss?() }
+        input.onClose = { [self] _ in onLoss?() }
+        output.onClose = { [self] _ in onLoss?() }
+        input.resumeReading()
+        // Count ticks instead of reading the clock, so that a pause of this process is not blamed on the other end.
+        LoopTimer(loop: loop).start(every: .seconds(1)) { [self] in
+            silentSeconds += 1
+            if silentSeconds > silenceLimit { onLoss?() } else { send(.heartbeat, 0) }
+        }
+    }
+
+    /// Asks the other end to connect to `address`. If `then` receives 0, `stream` is joined to that connection
+    /// afterwards. Otherwise it receives an errno value, and the caller keeps the stream.
+    func open(_ address: String, for stream: ByteStream, then: @escaping (UInt8) -> Void) {
+        lastChannel &+= 1
+        opening[lastChannel] = (stream, then)
+        send(.open, lastChannel, Array(address.utf8))
+    }
+
+    /// Closes a stream after its reader has had time for the last bytes.
+    static func closeGently(_ stream: ByteStream, loop: EventLoop) {
+        stream.onBytes = nil
+        stream.onEnd = nil
+        stream.onDrain = nil
+        stream.onClose = nil
+        stream.shutdown()
+        stream.resumeReading()
+        LoopTimer(loop: loop).start(after: lingerTime) { stream.close() }
+    }
+
+    private func send(_ kind: Kind, _ id: UInt32, _ payload: [UInt8] = []) {
+        output.write(Frame(kind: kind.rawValue, channel: id, payload: payload).encoded)
+    }
+
+    private func received(_ bytes: UnsafeRawBufferPointer) {
+        silentSeconds = 0
+        decoder.feed(raw: bytes)
+        do { while let frame = try decoder.next() { try handle(frame) } } catch { onLoss?() }
+    }
+
+    private func handle(_ frame: Frame) throws(WireError) {
+        let id: UInt32 = frame.channel
+        var reader = ByteReader(frame.payload)
+        switch Kind(rawValue: frame.kind) {
+        case .open:
+            onOpen?(String(decoding: frame.payload, as: UTF8.self)) { [self] result in
+                switch result {
+                case .success(let stream):
+                    send(.opened, id, [0])
+                    attach(stream, as: id)
+                case .failure(let error): send(.opened, id, [UInt8(exactly: -error.code) ?? UInt8(EIO)])
+                }
+            }
+        case .opened:
+            let code: UInt8 = try reader.u8()
+            guard let request = opening.removeValue(forKey: id) else { return }
+            request.then(code)
+            if code == 0 { attach(request.stream, as: id) }
+        case .data:
+            guard let channel = channels[id] else { return }
+            channel.owed += frame.payload.count
+            channel.stream.write(frame.payload)
+            returnCredit(id)
+        case .credit:
+            channels[id]?.window += Int(try reader.u32())
+            if let channel = channels[id], channel.window > 0 { channel.stream.resumeReading() }
+        case .end: channels[id]?.stream.shutdown()
+        case .reset:
+            if let channel = channels.removeValue(forKey: id) {
+                StreamMultiplexer.closeGently(channel.stream, loop: loop)
+            }
+        case .heartbeat, nil: break
+        }
+    }
+
+    private func attach(_ stream: ByteStream, as id: UInt32) {
+        guard !stream.isClosed else { return send(.reset, id) }
+        let channel = Channel(stream)
+        channels[id] = channel
+        stream.onBytes = { [self] bytes in
+            send(.data, id, Array(bytes))
+            channel.window -= bytes.count
+            if channel.window <= 0 { stream.pauseReading() }
+        }
+        stream.onDrain = { [self] in returnCredit(id) }
+        stream.onEnd = { [self] in send(.end, id) }
+        stream.onClose = { [self] error in
+            channels[id] = nil
+            if error != nil { send(.reset, id) }
+        }
+        stream.resumeReading()
+    }
+
+    private func returnCredit(_ id: UInt32) {
+        guard let channel = channels[id], channel.owed >= StreamMultiplexer.windowBytes / 4,
+            channel.stream.queuedBytes <= channel.stream.lowWater
+        else { return }
+        var writer = ByteWriter()
+        writer.u32(UInt32(clamping: channel.owed))
+        channel.owed = 0
+        send(.credit, id, writer.bytes)
+    }
+}

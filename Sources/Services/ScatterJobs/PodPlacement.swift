@@ -1,0 +1,52 @@
+// What a node tells a job's root about the job's pods. The record travels as members of the job's JSON document, where
+// clients and roots of earlier releases read it too.
+import Model
+import Wire
+
+public struct PodPlacement: Equatable, Sendable {
+    /// The nodes of the pods that may keep their shards while they are silent, by pod name.
+    public var podNodes: [String: String]
+    /// The nodes of the pods that are not being stopped, by pod name. Nil if the node does not report them.
+    public var wantedPods: [String: String]?
+    /// How long the leader keeps a pod whose node does not answer.
+    public var grace: TimeSpan
+    /// Nil unless the job has `here`.
+    public var leases: LeafLeases?
+    /// The nodes on which the job may get a leaf.
+    public var places: [String]
+
+    public init(
+        podNodes: [String: String], wantedPods: [String: String]?, grace: TimeSpan, leases: LeafLeases?,
+        places: [String]
+    ) {
+        self.podNodes = podNodes
+        self.wantedPods = wantedPods
+        self.grace = grace
+        self.leases = leases
+        self.places = places
+    }
+
+    // MARK: - In the job's document
+
+    public var members: JSONMembers {
+        var members: JSONMembers = .pairs(["podNodes": JSONValue(podNodes)])
+        members.value("wantedPods", wantedPods.map { JSONValue($0) })
+        members.value("graceMilliseconds", .int(grace.milliseconds))
+        if let leases { members.append(leases.member) }
+        members.value("places", .strings(places))
+        return members
+    }
+
+    /// Members are missing if the job has no pods, or the node is of an earlier release. They count as empty.
+    public init(inJob document: JSONValue) {
+        self.init(
+            podNodes: PodPlacement.nodes(in: document["podNodes"]) ?? [:],
+            wantedPods: PodPlacement.nodes(in: document["wantedPods"]),
+            grace: .milliseconds(document["graceMilliseconds"]?.intValue ?? 0), leases: LeafLeases(inJob: document),
+            places: document["places"]?.arrayValue?.compactMap(\.stringValue) ?? [])
+    }
+
+    private static func nodes(in object: JSONValue?) -> [String: String]? {
+        object?.objectValue?.reduce(into: [:]) { nodes, member in nodes[member.key] = member.value.stringValue }
+    }
+}

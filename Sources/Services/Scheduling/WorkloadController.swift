@@ -1,0 +1,172 @@
+// What the leader remembers about the pods of workloads in order to plan the next steps.
+import Model
+
+/// The inputs, apart from its pods, that decide a workload's next step.
+public struct WorkloadSurroundings {
+    /// The cluster's members. Called only if there is a DaemonSet.
+    public var nodes: () -> [NodeView]
+    /// The current wall-clock minute, counted from 1970; nil if unknown.
+    public var minute: UInt64?
+    /// How many jobs in a tube are ready or reserved.
+    public var jobs: (String) -> Int
+    /// Whether a pod of a WorkQueue has reserved a job.
+    public var isBusy: (PodRecord) -> Bool
+    public var holders: ElectionHolders
+
+    public init(
+        nodes: @escaping () -> [NodeView] = { [] }, minute: UInt64? = nil, jobs: @escaping (String) -> Int = { _ in 0 },
+        isBusy: @escaping (PodRecord) -> Bool = { _ in false }, holders: @escaping ElectionHolders = { _ in nil }
+    ) {
+        self.nodes = nodes
+        self.minute = minute
+        self.jobs = jobs
+        self.isBusy = isBusy
+        self.holders = holders
+    }
+}
+
+/// The state of the controller, which only the leader keeps, in memory. A new leader begins with an empty state.
+public struct WorkloadController: Sendable {
+    /// A pod counts as ready once it has been ready for this long. Otherwise a program that fails right after its start
+    /// would count, and a bad template would replace all pods.
+    static let steadyTime = TimeSpan.seconds(1)
+    /// An ended pod is replaced at once, but the next pod of that name not before this time has passed.
+    static let replacementPause = TimeSpan.seconds(10)
+    /// The pause before a Job tries again doubles with each failure, up to this.
+    static let longestPause = TimeSpan.seconds(360)
+    /// A command that did not change anything is proposed again after this time.
+    static let repetition = TimeSpan.seconds(1)
+    /// A WorkQueue is scaled down only after fewer workers have been enough for this long.
+    static let calmTime = TimeSpan.seconds(60)
+    /// A worker that had a job within this time counts as being between jobs rather than idle, so a scale-down removes
+    /// other workers first.
+    static let idleTime = TimeSpan.seconds(10)
+
+    /// When the workers with these uids last had a job, if within ``idleTime``.
+    private var busyAt: [UInt64: MonotonicTime] = [:]
+    /// Since when the pods with these uids have been ready. Nil before the first call of `commands`.
+    private var readySince: [UInt64: MonotonicTime]?
+    /// Ended pods with these names are not replaced before these times.
+    private var pausedUntil: [String: MonotonicTime] = [:]
+    /// For each workload by name: its ``WorkloadRecord/step`` when the last command for it was proposed, and the time
+    /// of that proposal.
+    private var proposed: [String: (number: UInt64, at: MonotonicTime)] = [:]
+    /// For each WorkQueue by name: since when fewer workers have been enough, and the highest number needed since then.
+    private var calm: [String: (since: MonotonicTime, most: Int)] = [:]
+    /// The minute for which CronJobs were last looked at.
+    private var minute: UInt64?
+
+    public init() {}
+
+    /// The commands to propose now.
+    public mutating func commands(
+        _ scheduling: SchedulingMachine, _ surroundings: WorkloadSurroundings = WorkloadSurroundings(),
+        now: MonotonicTime
+    ) -> [WorkloadCommand] {
+        let workloads = scheduling.workloads
+        guard !workloads.isEmpty else {
+            self = WorkloadController()
+            return []
+        }
+        let pods = Dictionary(grouping: scheduling.pods, by: \.owner)
+        let since = note(workloads.flatMap { pods[$0.id.owner] ?? [] }, now: now)
+        pausedUntil = pausedUntil.filter { $0.value > now }
+        let paused = Set(pausedUntil.keys)
+        busyAt = busyAt.filter { now - $0.value < WorkloadController.idleTime }
+        for workload in workloads where workload.id.kind == "WorkQueue" {
+            for pod in pods[workload.id.owner] ?? [] where surroundings.isBusy(pod) { busyAt[pod.uid] = now }
+        }
+        let busyAt = busyAt
+        proposed = proposed.filter { now - $0.value.at < WorkloadController.repetition }
+        let nodes = workloads.contains { $0.definition.rules == .everyNode } ? surroundings.nodes() : []
+        let isNewMinute = surroundings.minute != minute
+        minute = surroundings.minute
+        var commands: [WorkloadCommand] = []
+        for workload in workloads where proposed[workload.name]?.number != workload.step {
+            let sight = WorkloadSight(
+                pods: pods[workload.id.owner] ?? [], nodes: nodes, isTaken: { scheduling.pod(named: $0) != nil },
+                isSteady: { since[$0.uid].map { now - $0 >= WorkloadController.steadyTime } ?? false },
+                mayReplace: { !paused.contains($0.name) },
+                work: { busyAt[$0.uid].map { $0 == now ? .busy : .betweenJobs } ?? .idle },
+                leads: { $0.spec.leads(surroundings.holders) })
+            let command: WorkloadCommand
+            if let number = number(for: workload, sight, surroundings, now: now), number != workload.replicas {
+                command = .adjust(workload.id, replicas: number, step: workload.step)
+            } else if let minute, isNewMinute, workload.isAhead(ofMinute: minute) {
+                command = .start(workload.id, minute: minute)
+            } else if let minute, isNewMinute, let due = workload.dueStart(at: minute, scheduling) {
+                command = .start(workload.id, minute: due)
+            } else if let step = WorkloadPlan.next(workload, sight) {
+                pause(workload, step, scheduling, now: now)
+                command = .take(step)
+            } else {
+                continue
+            }
+            proposed[workload.name] = (workload.step, now)
+            commands.append(command)
+        }
+        return commands
+    }
+
+    /// Notes which pods are ready. A new leader treats pods that are already ready as if they had been ready for
+    /// ``steadyTime``.
+    private mutating func note(_ pods: [PodRecord], now: MonotonicTime) -> [UInt64: MonotonicTime] {
+        let known = readySince
+        var since: [UInt64: MonotonicTime] = [:]
+        for pod in pods where pod.isReady || pod.isStandby {
+            since[pod.uid] = known.map { $0[pod.uid] ?? now } ?? now - WorkloadController.steadyTime
+        }
+        readySince = since
+        return since
+    }
+
+    /// Starts a back-off for each ended pod that the step deletes, so that the next pod of that name is not replaced at
+    /// once if it ends too.
+    private mutating func pause(
+        _ workload: WorkloadRecord, _ step: WorkloadStep, _ scheduling: SchedulingMachine, now: MonotonicTime
+    ) {
+        var pause = WorkloadController.replacementPause
+        if let failures = workload.job?.failures {
+            pause = min(pause * (1 << min(max(0, failures - 1), 6)), WorkloadController.longestPause)
+        }
+        for name in step.deletes where scheduling.pod(named: name)?.status.phase.isTerminal ?? false {
+            pausedUntil[name] = now + pause
+        }
+    }
+
+    /// The number of pods that a workload should have, if that follows from the nodes (DaemonSet) or from the jobs in a
+    /// queue (WorkQueue). Nil if a client sets the number, or while a scale-down is being delayed.
+    private mutating func number(
+        for workload: WorkloadRecord, _ sight: WorkloadSight, _ surroundings: WorkloadSurroundings, now: MonotonicTime
+    ) -> Int? {
+        if workload.definition.rules == .everyNode {
+            return min(sight.nodeNames(for: workload).count, SchedulingLimits.replicas)
+        }
+        guard let scaling = workload.definition.scaling else { return nil }
+        let needed = scaling.workers(forJobs: tubeNames(in: scaling.tube).map(surroundings.jobs).reduce(0, +))
+        guard needed < workload.replicas else {
+            calm[workload.name] = nil
+            return needed
+        }
+        let earlier = calm[workload.name] ?? (now, needed)
+        let most = max(earlier.most, needed)
+        guard now - earlier.since >= WorkloadController.calmTime else {
+            calm[workload.name] = (earlier.since, most)
+            return nil
+        }
+        calm[workload.name] = nil
+        return most
+    }
+}
+
+extension WorkloadRecord {
+    /// The minute for which a CronJob should make a Job now; nil if there is none.
+    fileprivate func dueStart(at minute: UInt64, _ scheduling: SchedulingMachine) -> UInt64? {
+        guard case .schedule(let rules) = definition.rules, !rules.isSuspended,
+            let due = rules.schedule.latest(after: lastStart, notAfter: minute, origin: definition.seconds / 60)
+        else { return nil }
+        if let timeout = rules.startingSeconds, (minute - due) * 60 > timeout { return nil }
+        let waits = rules.concurrency == .forbid && scheduling.jobs(of: name).contains { $0.job?.state == .running }
+        return waits ? nil : due
+    }
+}
