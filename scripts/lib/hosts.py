@@ -90,7 +90,8 @@ def start_time(pid):
 
 
 def is_running(process):
-    return process is not None and start_time(process["pid"]) == process["started"]
+    # A process that had already ended when it was listed has no start time.
+    return process is not None and process["started"] is not None and start_time(process["pid"]) == process["started"]
 
 
 def process_state(process):
