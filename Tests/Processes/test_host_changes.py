@@ -134,6 +134,19 @@ def test_a_removal_that_loses_data_needs_force(new_cluster):
         assert client.run("gather", "result", "last") == SQUARED
 
 
+def test_a_removal_waits_for_a_node_that_learns_of_it_late(new_cluster):
+    """The departing node answers the client's node, but hears nothing from the leader until the command says that it waits."""
+    with new_cluster(3, hosts=True) as cluster:
+        leader = cluster.leader()
+        asked, late = cluster.others(leader)
+        log = cluster.directory / "remove.log"
+        cluster.cut([(leader, late)])
+        with cluster[asked].client.running("remove", "remove", late) as removal:
+            until("the command waits or ends", lambda: "moving data off" in log.read_text() or removal.poll() is not None)
+            cluster.heal()
+            assert removal.wait(TIMEOUT) == 0, log.read_text()
+
+
 @pytest.mark.parametrize("rounds", [6, pytest.param(100, marks=pytest.mark.long)])
 def test_workers_come_and_go(new_cluster, rounds):
     """A server keeps working while two workers stop, sleep and return."""

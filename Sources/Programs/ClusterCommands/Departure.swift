@@ -14,6 +14,8 @@ final class Departure {
     /// How long the command waits without progress for further replicas, after all data has at least one copy on
     /// another node.
     private static let copyTimeout: TimeSpan = .seconds(30)
+    /// How long the departing node may take to learn of the mark `emptying`, after the mark is committed.
+    private static let markTimeout: TimeSpan = .seconds(10)
     private static let pollInterval: TimeSpan = .milliseconds(200)
     private static let reportInterval: TimeSpan = .seconds(10)
 
@@ -23,6 +25,7 @@ final class Departure {
     private let before: JSONValue
     private let line: ProgressLine = ProgressLine()
     private var nextReport: MonotonicTime
+    private var markDeadline: MonotonicTime
     /// Whether an answer of the departing node has shown the `emptying` mark that this command has set.
     private var hasSeenMark: Bool = false
     /// Whether the node was already down when this command began, although gossip noticed that only later.
@@ -39,6 +42,7 @@ final class Departure {
             throw CoterieError(.failed, "the answer names no node")
         }
         (self.client, self.loop, self.id, nextReport) = (client, loop, id, loop.now + .seconds(1))
+        markDeadline = loop.now
     }
 
     /// Moves the data of a running node unless `force` is set, and then calls `order`, which sends the admin request
@@ -48,7 +52,7 @@ final class Departure {
             try await order()
             return warnOfLoss()
         }
-        try await client.schedule(.mark(id, .emptying, true))
+        try await markEmptying()
         do throws(CoterieError) {
             do throws(CoterieError) { try await moveData(remedy: "or give the data up with --force") } catch {
                 guard wasDownAllAlong else { throw error }
@@ -67,7 +71,7 @@ final class Departure {
     func finish() async throws(CoterieError) {
         defer { line.clear() }
         try await client.schedule(.mark(id, .finishing, true))
-        try await client.schedule(.mark(id, .emptying, true))
+        try await markEmptying()
         // Wait until the answer has `logBytes`. Only the departing node adds that field, and only after it has applied
         // both marks.
         _ = try await state(until: { $0["logBytes"] != nil }, saying: { _ in "waiting for \(self.name) to answer" })
@@ -94,6 +98,11 @@ final class Departure {
         }
     }
 
+    private func markEmptying() async throws(CoterieError) {
+        try await client.schedule(.mark(id, .emptying, true))
+        markDeadline = loop.now + Departure.markTimeout
+    }
+
     // MARK: - Waiting
 
     private func state(until isDone: (JSONValue) throws(CoterieError) -> Bool, saying text: (JSONValue) -> String)
@@ -109,7 +118,7 @@ final class Departure {
             }
             // Only uncordoning removes the mark `emptying`. But the first answers may lack the mark too, because the
             // node needs a moment to learn of it.
-            guard state["emptying"] == true || !hasSeenMark && loop.now < nextReport else {
+            guard state["emptying"] == true || !hasSeenMark && loop.now < markDeadline else {
                 throw CoterieError(.conflict, "\(name) was uncordoned meanwhile")
             }
             hasSeenMark = state["emptying"] == true && (hasSeenMark || state["logBytes"] != nil)
