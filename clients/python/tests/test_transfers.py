@@ -136,6 +136,16 @@ def test_a_piece_that_is_gone_is_sent_after_all(proxy: Proxy, proxied: coterie.C
     assert [len(body) > 1_000 for _, body in proxy.uploads] == [False, True]
 
 
+def test_a_piece_that_is_gone_does_not_cost_the_others(proxy: Proxy, proxied: coterie.Cluster) -> None:
+    kept = new_data()
+    proxied.submit("md5sum", input=kept, shards=1, keep=60).result(TIMEOUT)
+    data = kept[: 1 << 20] + new_data()[:10_000]
+    proxy.received = 0
+    proxy.faults["known"] = [lambda body: whole(body.replace(b"false", b"true"))]
+    assert proxied.submit("md5sum", input=data, shards=1).result(TIMEOUT).split()[0] == hashlib.md5(data).hexdigest()
+    assert not proxy.faults["known"] and proxy.received < 50_000
+
+
 def test_a_cut_download_is_repeated_or_raises(proxy: Proxy, proxied: coterie.Cluster, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO)
     job = proxied.submit("cat", input="a\nb\nc\n", lines=1, keep=60)

@@ -26,6 +26,8 @@ _PIECE_BYTES = 1 << 20
 _SMALLEST_PIECE_BYTES = 256
 #: For a smaller upload, asking which pieces are known takes as long as sending them.
 _OFFERED_BYTES = 32 << 10
+#: A known piece may vanish with a deleted job before it is used. A second offer still saves the other pieces.
+_OFFERS = 2
 _DIGESTS_PER_REQUEST = 4096
 _SAMPLE_BYTES = 16 << 10
 #: Up to this size a body is made first, so that it has a length and a digest. A larger one is made while it is sent.
@@ -173,7 +175,7 @@ def _shorter_bodies(transport: Transport, job: str, upload: Upload) -> Iterator[
         known = _known(transport, job, stretches)
     except CoterieError:  # A node of an earlier release, or an outage, which the upload itself waits for.
         return
-    # A known piece may belong to a job that is being deleted, and then everything is sent again. A small saving is not worth that.
+    # A known piece may belong to a job that is being deleted, and then the upload starts again. A small saving is not worth that.
     if sum(stretch.size for stretch in stretches if stretch.sha256 in known) < upload.size * _LEAST_SAVING:
         known = set()
     if decompressed:
@@ -184,12 +186,17 @@ def _shorter_bodies(transport: Transport, job: str, upload: Upload) -> Iterator[
 
 def send(transport: Transport, job: str, part: str, upload: Upload, query: Mapping[str, str | int]) -> Any:
     """Puts the `input` or the `files` of the job with this path, and returns the answer."""
-    for form, body in _shorter_bodies(transport, job, upload) if upload.size >= _OFFERED_BYTES else ():
-        try:
-            with body.prepared() as prepared:
-                return transport.call("PUT", f"{job}/{part}", prepared, query={**query, "pieces": form})
-        except CoterieError as error:
-            # A piece has been removed meanwhile, or the node does not take this form. Only the message tells that from bad data.
-            if error.code != "notFound" and not (error.code == "badInput" and "pieces" in error.message):
-                raise
+    for _ in range(_OFFERS if upload.size >= _OFFERED_BYTES else 0):
+        is_piece_gone = False
+        for form, body in _shorter_bodies(transport, job, upload):
+            try:
+                with body.prepared() as prepared:
+                    return transport.call("PUT", f"{job}/{part}", prepared, query={**query, "pieces": form})
+            except CoterieError as error:
+                # A piece has been removed meanwhile, or the node does not take this form. Only the message tells that from bad data.
+                is_piece_gone = error.code == "notFound"
+                if not is_piece_gone and not (error.code == "badInput" and "pieces" in error.message):
+                    raise
+        if not is_piece_gone:
+            break
     return transport.call("PUT", f"{job}/{part}", upload, query=query)
