@@ -49,7 +49,11 @@ def cpu_of(cluster, action, times=5):
 
 
 def stored(node):
-    return sum({(info := path.stat()).st_ino: info.st_size for path in node.data.glob("content/*/*")}.values())
+    def files():
+        return [{(info := path.stat()).st_ino: info.st_size for path in node.data.glob("content/*/*")}]
+
+    # The agent removes files in the background, so one may vanish between the listing and `stat`.
+    return sum(until("the store can be listed", files)[0].values())
 
 
 def ran(client, job):

@@ -129,6 +129,7 @@ def test_hosts_reboot_in_turn_during_a_chain(desk, hosts):
     assert [host["autostart"] for host in desk.json(AGAIN + " --autostart")["hosts"]] == ["cron"]
     desk.run("coterie down")
     assert crontab(hosts[0]) == OWN_CRONTAB
+    until("the ssh session of `down` has ended", lambda: not hosts[0].processes())
     hosts[0].run(line)
     assert hosts[0].processes() == []
 

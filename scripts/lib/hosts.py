@@ -395,14 +395,19 @@ def sweep():
         if not re.fullmatch("[0-9a-f]{6}", tag):
             continue
         path = os.path.join(REGISTER, tag)
-        with open(path) as file:
-            directory = file.read()
+        try:
+            with open(path) as file:
+                directory = file.read()
+        except FileNotFoundError:
+            # Its run has just removed it.
+            continue
         if os.path.exists(os.path.join(directory, "hosts.json")):
             continue
         for namespace in os.listdir("/run/netns") if os.path.isdir("/run/netns") else []:
             if namespace.startswith(f"coterie-{tag}-"):
                 run(["ip", "netns", "del", namespace])
-        os.remove(path)
+        with contextlib.suppress(FileNotFoundError):
+            os.remove(path)
 
 
 # --- Commands
@@ -467,8 +472,11 @@ def create(directory, count, **settings):
     made = Hosts(directory, state)
     made.save()
     os.makedirs(REGISTER, mode=0o755, exist_ok=True)
-    with open(os.path.join(REGISTER, tag), "w") as file:
+    # The entry appears whole, because the `sweep` of another run would take an empty one for that of a dead run.
+    entry = os.path.join(REGISTER, tag)
+    with open(entry + ".new", "w") as file:
         file.write(directory)
+    os.replace(entry + ".new", entry)
     try:
         made.make_network()
     except BaseException:
