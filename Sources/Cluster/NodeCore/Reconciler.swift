@@ -19,6 +19,9 @@ struct Reconciler: Sendable {
     static let restartGrace = TimeSpan.milliseconds(500)
     /// The maximum number of connections whose jobs are released in one run of the reconciler.
     static let returnsPerTurn = 1_000
+    /// The most time between two runs that counts towards the end of a pod's lease. After a longer gap, the leader
+    /// cannot tell whether it was paused or its clock jumped ahead. If the clock jumped, the pod may still be running.
+    private static let longestCountedGap: TimeSpan = .milliseconds(500)
 
     /// What the leader knows.
     struct View: Sendable {
@@ -49,6 +52,7 @@ struct Reconciler: Sendable {
     }
 
     private(set) var nextRun = MonotonicTime.zero
+    private var lastRun: MonotonicTime?
     /// Members that are down, and since when.
     var downSince: [NodeID: MonotonicTime] = [:]
     /// Members that are down and whose process is known to have ended, because their host refuses connections.
@@ -119,7 +123,20 @@ struct Reconciler: Sendable {
 
     /// Begins a run of the reconciler, and schedules the next run. Must be called on every node, not only on the
     /// leader.
-    mutating func turnBegins(now: MonotonicTime) { nextRun = now + Reconciler.interval }
+    mutating func turnBegins(now: MonotonicTime) {
+        if let lastRun, now - lastRun > Reconciler.longestCountedGap {
+            extendLeaseWaits(by: now - lastRun - Reconciler.longestCountedGap, now: now)
+        }
+        lastRun = now
+        nextRun = now + Reconciler.interval
+    }
+
+    private mutating func extendLeaseWaits(by span: TimeSpan, now: MonotonicTime) {
+        func later(_ time: MonotonicTime) -> MonotonicTime { min(time + span, now) }
+        leadsSince = leadsSince.map(later)
+        lastReads = lastReads.mapValues(later)
+        doubtedSince = doubtedSince.mapValues(later)
+    }
 
     /// Forgets the state that only a leader needs, because this node does not lead.
     mutating func stopLeading() {
