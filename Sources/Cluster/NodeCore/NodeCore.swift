@@ -64,6 +64,8 @@ public struct NodeCore: Sendable {
     var leaderSince: MonotonicTime?
     /// When this process last lost its leader; nil if it has never had one.
     var leaderLost: MonotonicTime?
+    /// The source of the leader's last heartbeat datagram, which tells the leader's process from a copy of it.
+    var heartbeatSource: (address: SocketAddress, term: UInt64)?
     /// Committed entries that are not applied yet, oldest first.
     var backlog: [LogEntry] = []
     /// When the last entry with commands was applied.

@@ -124,7 +124,18 @@ extension NodeCore {
             return membership.handle(.datagram(datagram, from: address), now: now)
         }
         // Damaged or foreign datagrams are ignored, as gossip does. The stream carries what must not get lost.
-        if let envelope = try? raftDatagrams.open(datagram, members: membership, now: now) { receive(envelope) }
+        guard let envelope = try? raftDatagrams.open(datagram, members: membership, now: now) else { return }
+        receive(envelope)
+        if case .heartbeat(let heartbeat) = envelope.message, heartbeat.term == raft?.term,
+            envelope.from == raft?.leader, envelope.group == lineage.rawValue
+        {
+            heartbeatSource = (address, heartbeat.term)
+        }
+    }
+
+    /// Whether this node's leader is the process that has this id and address.
+    public func follows(_ id: NodeID, at address: SocketAddress) -> Bool {
+        raft?.leader == id && heartbeatSource?.address == address && heartbeatSource?.term == raft?.term
     }
 
     mutating func receive(_ envelope: RaftEnvelope) {

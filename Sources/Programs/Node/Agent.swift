@@ -197,6 +197,7 @@ public final class Agent {
             self?.input(.peerLost(id, crashed: crashed))
         }
         peers.isMember = { [weak self] in self?.core.raft != nil }
+        peers.isLeader = { [weak self] id, address in self?.core.follows(id, at: address) ?? false }
         peers.onDouble = { [weak self] reason, member in self?.input(.refusedAsDouble(reason, by: member)) }
         peers.onRefused = { [weak self] id, reason in
             guard let self else { return }

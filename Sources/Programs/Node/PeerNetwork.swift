@@ -6,7 +6,8 @@
 // acknowledge entries in the name of the other. So both ends of a new stream look for an open stream to another process
 // with the peer's id or name, and ask that process whether it still runs. If it does, the newcomer is refused. If it does
 // not answer, its stream is closed and the newcomer takes its place. An ordinary restart does not wait for this: the
-// streams of a process end with it.
+// streams of a process end with it. A node never refuses the process that leads it, and refuses the other one instead.
+// Otherwise a leader whose followers had all met its copy first would keep leading by datagrams, and commit nothing.
 import EventLoop
 import Model
 import Protocol
@@ -49,6 +50,8 @@ final class PeerNetwork {
     var onDouble: ((CoterieError, NodeID) -> Void)?
     /// Whether this node belongs to a cluster. If so, it refuses a new peer that has the same name as this node.
     var isMember: () -> Bool = { false }
+    /// Whether the process with this id and address is this node's leader.
+    var isLeader: (NodeID, SocketAddress) -> Bool = { _, _ in false }
     private(set) var dropped: UInt64 = 0
     /// Counts the payload bytes of frames, without the overhead of encryption.
     private(set) var traffic = Traffic()
@@ -333,6 +336,12 @@ final class PeerNetwork {
             }
         }
         guard let rival = rival(of: id, process) else { return done(nil) }
+        if rival.shared == .id, rival.process.address != process.address, isLeader(id, process.address) {
+            let reason: CoterieError = PeerNetwork.refusal(of: rival.process, sharing: .id, with: process)
+            rival.link.send(kind: FrameKind.refused.rawValue, payload: reason.encoded)
+            giveUp(rival.link)
+            return examine(id, process, done)
+        }
         requests.ask(rival.link) { [weak self] isPresent in
             guard let self, !self.stopping else { return }
             if isPresent {
@@ -367,7 +376,7 @@ final class PeerNetwork {
         return nil
     }
 
-    /// Closes the stream of a process that no longer answers, so that a new process with its id or name can replace it.
+    /// Closes the stream of a process, so that another process with its id or name can replace it.
     private func giveUp(_ link: FrameLink) {
         link.close()
         incoming[ObjectIdentifier(link)] = nil

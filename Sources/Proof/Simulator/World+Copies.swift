@@ -91,21 +91,31 @@ extension World {
     }
 
     /// Called when a stream is opened. Each end refuses the other if it already knows a live process with the same node
-    /// id. Returns whether a process was refused.
+    /// id, unless the other is its leader. Returns whether the new stream was refused.
     func refusesDouble(from: Int, to: Int) -> Bool {
         guard settings.copies > 0 else { return false }
-        for (newcomer, acceptor) in [(from, to), (to, from)] where hasRival(newcomer, at: acceptor) {
-            let why = CoterieError(.conflict, "node \(hosts[newcomer].name) already runs")
-            note(37, UInt64(newcomer), UInt64(acceptor), text: "\(acceptor) refuses \(newcomer) as a double")
-            feed(newcomer, .refusedAsDouble(why, by: hosts[acceptor].id))
-            return true
+        for (newcomer, acceptor) in [(from, to), (to, from)] {
+            guard let rival = rival(of: newcomer, at: acceptor) else { continue }
+            guard hosts[acceptor].core?.follows(hosts[newcomer].id, at: hosts[newcomer].address) == true else {
+                refuse(newcomer, by: acceptor)
+                return true
+            }
+            breakLink(from: rival, to: acceptor, confirm: false)
+            breakLink(from: acceptor, to: rival, confirm: false)
+            refuse(rival, by: acceptor)
         }
         return false
     }
 
-    private func hasRival(_ newcomer: Int, at acceptor: Int) -> Bool {
-        if hosts[acceptor].id == hosts[newcomer].id { return true }
-        return hosts.indices.contains { rival in
+    private func refuse(_ double: Int, by acceptor: Int) {
+        let why = CoterieError(.conflict, "node \(hosts[double].name) already runs")
+        note(37, UInt64(double), UInt64(acceptor), text: "\(acceptor) refuses \(double) as a double")
+        feed(double, .refusedAsDouble(why, by: hosts[acceptor].id))
+    }
+
+    private func rival(of newcomer: Int, at acceptor: Int) -> Int? {
+        if hosts[acceptor].id == hosts[newcomer].id { return acceptor }
+        return hosts.indices.first { rival in
             rival != newcomer && rival != acceptor && hosts[rival].id == hosts[newcomer].id && answers(rival, acceptor)
                 && (links[link(rival, acceptor)].isOpen || links[link(acceptor, rival)].isOpen)
         }

@@ -69,6 +69,12 @@ import Testing
         try World(seed: seed, settings: WorldSettings(seed: seed).withoutLaterFaults()).run()
     }
 
+    /// 2118: a jump of the leader's clock ended its wait for a leaf's lease, so a shard had two writers. 2904: both followers met
+    /// a copy of their leader first, and refused the leader for ever.
+    @Test(arguments: [2_118, 2_904]) func scatterSeedsThatOnceFailedPass(seed: UInt64) throws {
+        try World(seed: seed, settings: WorldSettings(seed: seed, theme: .scatter)).run()
+    }
+
     /// The founder's disk failed before it held the first entry, so another node founds the cluster.
     @Test func aFoundingThatNeverReachedTheDiskIsNone() throws {
         try World(seed: 201_364, settings: .short(seed: 201_364)).run()

@@ -39,6 +39,19 @@ import Wire
         }
     }
 
+    @Test func theLeaderDisplacesACopyThatCameFirst() throws {
+        try withListener { loop, testServer in
+            testServer.peers.isLeader = { id, address in id == DoubleTests.id && address == .loopback(port: 11) }
+            let copy = testServer.process(DoubleTests.id, run: 2, name: "n1", port: 12)
+            await copy.untilHeard(loop)
+            let leader = testServer.process(DoubleTests.id, run: 1, name: "n1", port: 11)
+            await leader.untilHeard(loop)
+            await until(loop, "the copy is not refused") { !copy.refusals.isEmpty }
+            #expect(copy.refusals.first?.message.contains("n1 already runs at 127.0.0.1:11") == true)
+            #expect(leader.refusals.isEmpty)
+        }
+    }
+
     @Test func anotherNodeOfTheSameNameIsRefused() throws {
         try withListener { loop, testServer in
             await testServer.process(DoubleTests.id, run: 1, name: "n1", port: 11).untilHeard(loop)
