@@ -28,6 +28,8 @@ struct RealClock: Sendable {
     /// The time of an earlier entry and when it was applied, to compare the pace of the log with this node's clock.
     private var mark: Reading?
     private var wall: Reading?
+    /// The real time of the replicated state when an entry was last applied.
+    private var lastStamp: UInt64 = 0
 
     init(_ queues: QueueMachine, now: MonotonicTime) {
         if queues.realTime > 0 { known = Reading(milliseconds: queues.realTime, at: now) }
@@ -66,7 +68,13 @@ struct RealClock: Sendable {
         guard queues.isAtLevel2 else { return known = Reading(milliseconds: time, at: now) }
         // Allow for clock drift, so that a follower adopts the time of a leader whose clock is slightly slower.
         let allowance = isLeader ? 0 : (known?.elapsed(now) ?? 0) / RealClock.drift
-        if known.map({ time + allowance > $0.value(now) }) ?? true { known = Reading(milliseconds: time, at: now) }
+        // After a restart of the whole cluster, the leader may have counted less downtime than this node. If this node
+        // kept its own count, real time would jump ahead when it leads, and delays would end early.
+        let followsLeader: Bool = !isExact && !isLeader && time != lastStamp
+        lastStamp = time
+        if followsLeader || known.map({ time + allowance > $0.value(now) }) ?? true {
+            known = Reading(milliseconds: time, at: now)
+        }
         guard !isExact, mark.map({ $0.elapsed(now) >= 1_000 }) ?? true else { return }
         // The reading is exact if entries arrive at the pace of this node's clock. Replayed entries arrive faster than
         // they were written.
