@@ -9,6 +9,7 @@ set -euo pipefail
 cd "$(dirname "$0")/../../.."
 root=$PWD
 seeds=200
+batch=20
 only='*'
 scratch=$root/.build/mutants
 build=1
@@ -135,7 +136,12 @@ for row in "${rows[@]}" "${mutants[@]}"; do
         continue
     fi
     code=0
-    timeout 600 "$scratch/bin/$mutant" --verbose --seeds "$seeds" ${theme:+--theme "$theme"} >"$output" 2>&1 || code=$?
+    : >"$output"
+    # The deadline is for a few seeds at a time. Otherwise a slow theme would look like a hang, and a surviving mutant as if it were found.
+    for ((first = 0; first < seeds && code == 0; first += batch)); do
+        timeout 600 "$scratch/bin/$mutant" --verbose --from "$first" --seeds "$((seeds - first < batch ? seeds - first : batch))" \
+            ${theme:+--theme "$theme"} >>"$output" 2>&1 || code=$?
+    done
     ran=$(grep -c '^seed [0-9]*$' "$output" || true)
     why=$(grep -m1 '^SEED=' "$output" | sed -e 's/^SEED=[0-9]*: //' -e 's/ (at [0-9].*//' -e 's/|/ /g' | cut -c1-110) || true
     if [ -z "$why" ] && [ "$code" -ne 0 ]; then why="stops: $([ "$code" -eq 124 ] && echo "does not end" || grep -m1 -o 'Fatal error: .*' "$output" | cut -c1-90 || echo "code $code")"; fi
