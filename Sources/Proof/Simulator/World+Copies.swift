@@ -74,13 +74,6 @@ extension World {
         throw Violation("a copy still runs beside its original after \(World.copyTimeout)")
     }
 
-    /// Whether the copy of this node has won an election, which it can if no leader met it. It may have committed
-    /// entries since, so it must stay and the original must exit. The simulation ends there, because its checks assume
-    /// that a node stays on its machine.
-    func isReplacedByCopy(_ original: SimulatedHost) -> Bool {
-        settings.copies > 0 && thief.id == original.id && thief.core?.raft?.isLeader == true
-    }
-
     // MARK: - Streams
 
     /// Whether process `i` would answer if `asker` checked on an open stream that it is still there.

@@ -175,7 +175,6 @@ extension World {
             }
         case .stopped: stopped(i)
         case .fenced where host.isCopy: crash(i, powered: true)
-        case .fenced where isReplacedByCopy(host): stage = .done
         case .fenced where settings.upgrade != nil: try refusedForLevel(host)
         case .fenced(let why): throw Violation("node \(i) has no place in its cluster: \(why)")
         // Simulated disks never lose synced data undetectably, so a node's history can never conflict with its

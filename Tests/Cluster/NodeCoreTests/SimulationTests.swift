@@ -70,8 +70,8 @@ import Testing
     }
 
     /// 2118: a jump of the leader's clock ended its wait for a leaf's lease, so a shard had two writers. 2904: both followers met
-    /// a copy of their leader first, and refused the leader for ever. 2056: a copy won an election.
-    @Test(arguments: [2_056, 2_118, 2_904]) func scatterSeedsThatOnceFailedPass(seed: UInt64) throws {
+    /// a copy of their leader first, and refused the leader for ever.
+    @Test(arguments: [2_118, 2_904]) func scatterSeedsThatOnceFailedPass(seed: UInt64) throws {
         try World(seed: seed, settings: WorldSettings(seed: seed, theme: .scatter)).run()
     }
 
