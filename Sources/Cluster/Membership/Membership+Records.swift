@@ -241,6 +241,17 @@ extension Membership {
         raiseIncarnation(above: incarnation, now: now)
     }
 
+    /// Sends a member its own record at the address from which it was heard. If the record comes from a copy of the member,
+    /// all gossip about it goes to the copy, and the member would refute it only after the next synchronisation. The
+    /// record is sent once, because a host with several addresses may always send from another than it advertises.
+    mutating func showRecord(to id: NodeID, at source: SocketAddress) {
+        guard isActive, let member = member(id), let index = index(of: id.short),
+            peers[index].shownIncarnation != member.incarnation
+        else { return }
+        peers[index].shownIncarnation = member.incarnation
+        send(.delta, to: id.short, at: source, records: [.alive(AliveRecord(member))], news: false)
+    }
+
     /// Publishes this node's record with a new incarnation above both the given one and its own.
     mutating func raiseIncarnation(above incarnation: UInt64, now: MonotonicTime) {
         digest ^= Membership.digestPart(me.id.short, me.incarnation)

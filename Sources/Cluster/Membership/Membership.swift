@@ -48,6 +48,8 @@ public struct Membership: Sendable {
         case refused(SocketAddress)
         /// The member's process has ended: its stream broke, and the address refused a new connection.
         case processDied(NodeID)
+        /// The member has sent a datagram of another protocol from an address that is not the one in its record.
+        case heardElsewhere(NodeID, SocketAddress)
         /// A message of ``Effect/streamed(_:to:address:)``, and the authenticated peer of its stream.
         case streamed([UInt8], from: NodeID)
         /// A payload of ``Effect/pushPull(_:to:address:)`` that arrived on a stream. `from` is the authenticated peer
@@ -213,6 +215,7 @@ public struct Membership: Sendable {
         case .streamed(let bytes, let from): receiveStreamed(bytes, from: from, now: now)
         case .refused(let address): addressRefused(address, now: now)
         case .processDied(let id): if isActive { processDied(id.short, now: now) }
+        case .heardElsewhere(let id, let source): showRecord(to: id, at: source)
         case .pushPull(let bytes, let from): receivePushPull(bytes, from: from, now: now)
         case .join(let addresses): join(addresses, now: now)
         case .leave: leave(now: now)

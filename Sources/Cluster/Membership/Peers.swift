@@ -14,6 +14,8 @@ extension Membership {
         var needsStream = false
         /// When this node last pinged the peer on behalf of another node without getting an answer.
         var relayFailed: MonotonicTime?
+        /// The last incarnation whose record was sent to the peer at another address than the record names.
+        var shownIncarnation: UInt64?
 
         var short: UInt64 { member.id.short }
     }

@@ -130,6 +130,10 @@ extension NodeCore {
             envelope.from == raft?.leader, envelope.group == lineage.rawValue
         {
             heartbeatSource = (address, heartbeat.term)
+            // Answers go to the address that gossip names. If that is a copy's, the leader would lose its quorum.
+            if membership.address(of: envelope.from) != address {
+                membership.handle(.heardElsewhere(envelope.from, address), now: now)
+            }
         }
     }
 

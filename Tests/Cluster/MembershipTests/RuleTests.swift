@@ -91,6 +91,15 @@ import Testing
             })
     }
 
+    @Test func aMemberHeardElsewhereGetsEachOfItsRecordsOnce() throws {
+        var bench = bench(knowing: 2)
+        for incarnation in [UInt64(2), 3] {
+            bench.receive(from: 2, [Bench.alive(1, incarnation)])
+            for _ in 0..<3 { bench.feed(.heardElsewhere(NodeID(high: 1, low: 1), Bench.address(9))) }
+            #expect(try bench.sent().filter { $0.to == 9 }.map(\.1.records) == [[Bench.alive(1, incarnation)]])
+        }
+    }
+
     @Test func aStaleAccusationIsNotAnswered() {
         var bench = bench(knowing: 2)
         bench.receive(from: 1, [.dead(subject: 100, incarnation: 5, accuser: 2, evidence: .silence)])
