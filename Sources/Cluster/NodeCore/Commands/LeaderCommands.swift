@@ -268,11 +268,12 @@ struct LeaderCommands: Sendable {
     /// Ends the parked commands whose wait time has run out, and returns their answers.
     mutating func endWaits(_ state: ReplicatedState, isBehindAnswers: Bool, now: MonotonicTime) -> [Answer] {
         guard now >= parked.nextDeadline else { return [] }
+        // A woken acquire goes through the log, so it need not wait until `state` has caught up.
+        for lease in leaseWaiters.expire(now: now) where state.leases.isFree(lease) { leaseFreed(lease, now: now) }
         guard !isBehindAnswers else {
             parked.postpone(until: now + .milliseconds(2))
             return []
         }
-        for lease in leaseWaiters.expire(now: now) where state.leases.isFree(lease) { leaseFreed(lease, now: now) }
         defer { parked.look(by: leaseWaiters.nextDeadline) }
         return parked.expired(now: now).compactMap { id in
             // The wait has run out while the lease is free, but kept for another waiter. Answering that the lease is
