@@ -149,7 +149,13 @@ struct ClusterOracle {
             }
             if leaders[now.term] == nil { world.statistics.leaders += 1 }
             leaders[now.term] = host.index
-            if !host.wasLeader { try checkCompleteness(of: host, term: now.term) }
+            if !host.wasLeader {
+                try checkCompleteness(of: host, term: now.term)
+                // Entries of earlier terms are committed only together with one of the leader's own.
+                guard host.core?.raft?.lastPosition.term == now.term else {
+                    throw Violation("node \(host.index) leads term \(now.term) without an entry of that term")
+                }
+            }
         }
         host.wasLeader = now.isLeader
         if !now.isLeader, now.commitIndex > committedIndex, let raft = host.core?.raft {

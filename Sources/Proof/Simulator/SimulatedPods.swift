@@ -132,8 +132,10 @@ final class SimulatedPods {
         onLeases?(next)
     }
 
-    func leasesAnswered(_ records: [PodRecord]?, now: MonotonicTime) {
+    func leasesAnswered(_ records: [PodRecord]?, now: MonotonicTime) throws {
         for (record, end) in leases.answered(records) where !record.shouldStop {
+            // The leader counts the last lease from the mark, and then gives the pod to another node.
+            guard !record.mayStillRun else { throw Violation("\(record.name) gets a lease after it was given up") }
             let key = Key(uid: record.uid, generation: record.generation)
             if let run = runs[key] {
                 if !run.isGone { leaseEnds[key] = end }

@@ -1,6 +1,7 @@
 // Fault injection, and the recovery of disks, network and clocks when the faults end.
 import Model
 import NodeCore
+import Scheduling
 import Wire
 
 extension World {
@@ -34,7 +35,22 @@ extension World {
         schedule(after: random(1_000_000..<7_000_000), .later { [weak self] in self?.heal() })
     }
 
+    /// The node returns as soon as the cluster has given up one of its pods, so that its next read sees that pod marked.
+    private func cutOffSingletonPod() {
+        let busy: [SimulatedHost] = hosts.filter { $0.pods?.liveSingles.isEmpty == false }
+        guard !sides.contains(1), let host = busy.randomElement(using: &generator) else { return }
+        isolate(host.index)
+        healOnceMarked(host.id, by: now + settings.podLease)
+    }
+
+    private func healOnceMarked(_ id: NodeID, by deadline: MonotonicTime) {
+        let isMarked: Bool = oracle.replica.pods.contains { $0.node == id && $0.mayStillRun }
+        guard now < deadline, !isMarked else { return heal() }
+        schedule(after: .milliseconds(50), .later { [weak self] in self?.healOnceMarked(id, by: deadline) })
+    }
+
     func inject() throws {
+        if settings.hasShortOutages { return cutOffSingletonPod() }
         if settings.hasLongOutages { return cutOffRunningShard() }
         if settings.wallClockSteps { stepWallClock(laterGenerator.chance(0.5) ? leader : nil) }
         if laterGenerator.chance(0.25), deceive() { return }

@@ -224,7 +224,7 @@ extension World {
 
     func podReadReady(_ error: CoterieError?, at i: Int) throws {
         let host = hosts[i]
-        host.pods?.leasesAnswered(error == nil ? host.core?.ownPods : nil, now: host.localTime(now))
+        try host.pods?.leasesAnswered(error == nil ? host.core?.ownPods : nil, now: host.localTime(now))
         try checkPods()
     }
 

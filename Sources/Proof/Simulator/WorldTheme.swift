@@ -19,6 +19,8 @@ public enum WorldTheme: String, Sendable, CaseIterable {
     case locks
     /// Disks whose writes take about as long as an election timeout, even after the last fault.
     case slowDisks = "slow-disks"
+    /// Damaged logs, often a leader's while it reaches only nodes that lag behind: see `World+Damage.swift`.
+    case damagedLogs = "damaged-logs"
     /// Wall clocks that step in both directions, while leaders change.
     case clockSteps = "clock-steps"
     /// Scatter jobs, whose roots and leaves are replaced and whose data is lost and repaired: see `Scatter/World+Scatter.swift`.
@@ -32,6 +34,7 @@ extension WorldSettings {
         guard theme != .workloads, theme != .singletonPods else {
             self = .short(seed: seed)
             keepWorkloads(areSingle: theme == .singletonPods)
+            if singletonPods, seed % 4 == 2 { (hasShortOutages, faultPause) = (true, .milliseconds(500)) }
             return
         }
         self.init(seed: seed)
@@ -53,6 +56,10 @@ extension WorldSettings {
             clients = 2
             (crashes, diskFaults, loss, snapshotEntries) = (true, false, min(loss, 0.02), 200)
             (chaos, faultPause, timeout) = (.seconds(15), .seconds(6), .seconds(150))
+        case .damagedLogs:
+            (nodes, expect, founders) = (3, 3, 3)
+            (damage, crashes, partitions, pauses, diskFaults) = (.withinBudget, true, true, false, false)
+            (loss, faultPause, snapshotEntries) = (0, .milliseconds(1_500), 50_000)
         case .clockSteps: (wallClockSteps, partitions, nodes) = (true, true, max(nodes, 3))
         case .scatter: submitScatterJobs(seed)
         case .chains: chainScatterJobs(seed)

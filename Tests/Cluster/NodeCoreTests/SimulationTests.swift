@@ -70,9 +70,15 @@ import Testing
     }
 
     /// 2118: a jump of the leader's clock ended its wait for a leaf's lease, so a shard had two writers. 2904: both followers met
-    /// a copy of their leader first, and refused the leader for ever.
-    @Test(arguments: [2_118, 2_904]) func scatterSeedsThatOnceFailedPass(seed: UInt64) throws {
+    /// a copy of their leader first, and refused the leader for ever. 2056: the followers sent their answers to the address of such
+    /// a copy after it had exited, so the leader lost its quorum.
+    @Test(arguments: [2_056, 2_118, 2_904]) func scatterSeedsThatOnceFailedPass(seed: UInt64) throws {
         try World(seed: seed, settings: WorldSettings(seed: seed, theme: .scatter)).run()
+    }
+
+    /// The leader kept a free lease for a waiter that never returned, for as long as its commits lagged.
+    @Test func aKeptLeaseIsHandedOnWhileCommitsLag() throws {
+        try World(seed: 31, settings: WorldSettings(seed: 31, theme: .strangers)).run()
     }
 
     /// After a restart of all nodes, a follower had counted more downtime than the leader, and ended a delay early when it led.
@@ -203,6 +209,11 @@ import Testing
     @Test func holdersOfALockNeverOverlap() {
         let total = statistics(of: .locks, 0..<12)
         #expect(total.grants > 50 && total.revocations > 30, "\(total)")
+    }
+
+    @Test func aDamagedLeaderElectsNoLaggard() {
+        let total = statistics(of: .damagedLogs, 0..<8)
+        #expect(total.recoveries > 0, "\(total)")
     }
 
     @Test func slowDisksStillElectLeaders() {
