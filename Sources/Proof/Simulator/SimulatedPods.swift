@@ -39,9 +39,11 @@ final class SimulatedPods {
     /// Pods that were ended because their leases ran out, and that the agent has not reported yet.
     private var untold: [Key] = []
 
-    init(id: NodeID, leaseLength: TimeSpan) {
+    /// - Parameter awaitsRead: start no pod before a linearizable read has confirmed the node's pods. An agent always waits
+    ///   for that, and it is what keeps a copied node from running its original's pods.
+    init(id: NodeID, leaseLength: TimeSpan, awaitsRead: Bool) {
         self.id = id
-        leases = PodLeases(length: leaseLength)
+        leases = PodLeases(length: leaseLength, showsPods: awaitsRead)
     }
 
     /// Runs with live processes, for the check that a generation of a pod runs on one node only.
@@ -70,7 +72,7 @@ final class SimulatedPods {
             if record.shouldStop {
                 stop(key, record)
             } else if runs[key] == nil, !record.status.phase.isTerminal || record.statusNode != id {
-                if !record.mustBeSingle { start(key, record) }
+                if !record.mustBeSingle, leases.haveShownPods { start(key, record) }
             } else if record.isDoubted {
                 report(key)
             }
@@ -133,6 +135,7 @@ final class SimulatedPods {
     }
 
     func leasesAnswered(_ records: [PodRecord]?, now: MonotonicTime) throws {
+        let isFirst: Bool = !leases.haveShownPods
         for (record, end) in leases.answered(records) where !record.shouldStop {
             // The leader counts the last lease from the mark, and then gives the pod to another node.
             guard !record.mayStillRun else { throw Violation("\(record.name) gets a lease after it was given up") }
@@ -144,7 +147,7 @@ final class SimulatedPods {
                 start(key, record)
             }
         }
-        checkLeases(now: now)
+        if isFirst, let records { assigned(records, now: now) } else { checkLeases(now: now) }
     }
 
     private func stop(_ key: Key, _ record: PodRecord) {

@@ -47,7 +47,7 @@ extension World {
         options.raft.snapshotRetry = .milliseconds(300)
         host.storage = storage
         options.podLease = settings.podLease
-        let pods = SimulatedPods(id: host.id, leaseLength: settings.podLease)
+        let pods = SimulatedPods(id: host.id, leaseLength: settings.podLease, awaitsRead: host.isCopy)
         pods.onRead = { [weak self] in self?.feed(i, .localRead(World.podRead)) }
         pods.onLeases = { [weak self] in self?.leasesDue(i, life, at: $0) }
         pods.onStep = { [weak self] key, step in self?.podScheduled(i, life, key, step) }

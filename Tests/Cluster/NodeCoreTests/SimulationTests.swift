@@ -71,8 +71,9 @@ import Testing
 
     /// 2118: a jump of the leader's clock ended its wait for a leaf's lease, so a shard had two writers. 2904: both followers met
     /// a copy of their leader first, and refused the leader for ever. 2056: the followers sent their answers to the address of such
-    /// a copy after it had exited, so the leader lost its quorum.
-    @Test(arguments: [2_056, 2_118, 2_904]) func scatterSeedsThatOnceFailedPass(seed: UInt64) throws {
+    /// a copy after it had exited, so the leader lost its quorum. 2024: a simulated copy started its original's leaf, which
+    /// an agent does not.
+    @Test(arguments: [2_024, 2_056, 2_118, 2_904]) func scatterSeedsThatOnceFailedPass(seed: UInt64) throws {
         try World(seed: seed, settings: WorldSettings(seed: seed, theme: .scatter)).run()
     }
 
