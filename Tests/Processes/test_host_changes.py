@@ -75,6 +75,26 @@ def noise(size):
     return random.Random(size).randbytes(size // 2).hex("\n", 40) + "\n"
 
 
+def test_a_node_starts_no_pod_before_the_cluster_confirms_it(new_cluster):
+    """Its own log may be outdated, or belong to a copy. The simulated copies rely on this rule."""
+    with new_cluster(3) as cluster:
+        board, mounted, volumes = shared_board(cluster)
+        container = mounted | {"command": ["sh", "-c", "echo start >>/var/board/starts; sleep 600"]}
+        spec = {"nodeName": "n2", "terminationGracePeriodSeconds": 1, "containers": [container], "volumes": volumes}
+        client, starts = cluster["n2"].client, board / "starts"
+        client.run("apply", "-f", "-", stdin=json.dumps({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "p"}, "spec": spec}))
+        until("the pod has started", lambda: starts.exists() and starts.read_text() == "start\n")
+        # The later entries record on n2's disk that the pod's binding is committed.
+        for _ in range(3):
+            client.run("queue", "put", "t", stdin="job")
+        cluster.kill(cluster.names, with_pods=True)
+        cluster.start(["n2"])
+        assert client.attempt("queue", "put", "t", "--timeout", "2s", stdin="job").returncode != 0
+        assert starts.read_text() == "start\n"
+        cluster.start(cluster.others("n2"))
+        until("the pod has started again", lambda: starts.read_text() == "start\n" * 2)
+
+
 def test_replacing_all_hosts_loses_nothing(new_cluster):
     """Three hosts on slow links are replaced, one alone and two at once. Results, logs and images need none of their disks."""
     cluster = new_cluster(6, hosts=True)
