@@ -43,9 +43,11 @@ extension RootMachine {
 
     private mutating func record(_ event: AttemptEvent) { effects.append(.record(event)) }
 
-    /// Nil if the attempt was cancelled meanwhile, or belongs to another connection.
-    private func index(of id: AttemptID, from leaf: LeafID) -> [AttemptID: Attempt].Index? {
-        attempts.index(forKey: id).flatMap { attempts.values[$0].leaf == leaf ? $0 : nil }
+    /// Nil if the attempt was cancelled meanwhile, or belongs to another connection. Mutating, because the compiler
+    /// otherwise copies the whole machine for each call.
+    private mutating func index(of id: AttemptID, from leaf: LeafID) -> [AttemptID: Attempt].Index? {
+        guard let index = attempts.index(forKey: id), attempts.values[index].leaf == leaf else { return nil }
+        return index
     }
 
     // MARK: - What leaves report

@@ -22,9 +22,11 @@ extension RootMachine {
         }
     }
 
-    /// Whether the leaf still needs the rest of this attempt's input.
-    public func isSending(_ attempt: AttemptID, to leaf: LeafID) -> Bool {
-        position(of: leaf).map { links[$0].unsent.contains(attempt) } ?? false
+    /// Whether the leaf still needs the rest of this attempt's input. Mutating, so that a driver that holds the machine
+    /// in a class does not copy it.
+    public mutating func isSending(_ attempt: AttemptID, to leaf: LeafID) -> Bool {
+        guard let at = position(of: leaf) else { return false }
+        return links[at].unsent.contains(attempt)
     }
 
     public mutating func inputFound(_ input: ShardInput, for leaf: LeafID, now: MonotonicTime) {
