@@ -20,6 +20,8 @@ public final class InputReader {
 
     public init(_ handle: JobHandle) { self.handle = handle }
 
+    public var hasHeader: Bool { header != nil || !handle.job.header.isEmpty }
+
     /// The input's header, which is sent before every shard.
     public func headerBytes() async throws(CoterieError) -> [UInt8] {
         if header == nil, let blob = handle.job.header.first { header = try await handle.fetch(blob) }
@@ -32,8 +34,9 @@ public final class InputReader {
         // consecutive, and only the first of them has the input.
         let shard: Int = shard - shard % shardsPerInput
         let number: Int = handle.job.input.partitioningIndex { $0.endShard > shard }
-        if let range = await largeRange(of: shard, in: number) { return range }
-        let blob = try await segment(number)
+        let known: InputBlob? = recentSegment(number)
+        if known == nil, let range = await largeRange(of: shard, in: number) { return range }
+        let blob: InputBlob = if let known { known } else { try await fetchSegment(number) }
         guard blob.shards.indices.contains(shard - blob.firstShard) else { throw damaged }
         return blob.shards[shard - blob.firstShard]
     }
@@ -76,9 +79,9 @@ public final class InputReader {
     }
 
     /// The byte range of a shard, found by fetching only the segment's list of shards and not its data. Nil if the
-    /// segment's shards are not large, if the whole segment is already in memory, or if the fetch fails.
+    /// segment's shards are not large, or if the fetch fails.
     private func largeRange(of shard: Int, in number: Int) async -> ShardRange? {
-        guard number < handle.job.input.count, !recent.contains(where: { $0.number == number }) else { return nil }
+        guard number < handle.job.input.count else { return nil }
         // Prefetch the next lists, because shards are mostly assigned in order and each list costs a round trip.
         for next in handle.job.input.indices[number...].prefix(4) where lists[next] == nil {
             lists[next] = list(of: next)
@@ -109,7 +112,8 @@ public final class InputReader {
 
     /// The first bytes of a range that is not empty, up to the end of their segment.
     public func bytes(in range: ShardRange) async throws(CoterieError) -> ArraySlice<UInt8> {
-        let blob = try await segment(handle.job.input.partitioningIndex { $0.endByte > range.start })
+        let number: Int = handle.job.input.partitioningIndex { $0.endByte > range.start }
+        let blob: InputBlob = if let known = recentSegment(number) { known } else { try await fetchSegment(number) }
         guard (0..<blob.bytes.count).contains(Int(range.start) - blob.firstByte) else { throw damaged }
         return blob.bytes.dropFirst(Int(range.start) - blob.firstByte).prefix(Int(range.count))
     }
@@ -127,13 +131,15 @@ public final class InputReader {
         CoterieError(.failed, "the stored input of gather \(handle.id) cannot be read")
     }
 
-    private func segment(_ number: Int) async throws(CoterieError) -> InputBlob {
-        if let known = recent.last(where: { $0.number == number }) { return known.blob }
+    private func recentSegment(_ number: Int) -> InputBlob? { recent.last { $0.number == number }?.blob }
+
+    private func fetchSegment(_ number: Int) async throws(CoterieError) -> InputBlob {
+        if let known = recentSegment(number) { return known }
         guard number < handle.job.input.count else { throw damaged }
         let wanted = handle.job.input[number].blob
         for next in handle.job.input[number...].prefix(3) { handle.prefetch(next.blob) }
         let bytes = try await handle.fetch(wanted)
-        if let known = recent.last(where: { $0.number == number }) { return known.blob }
+        if let known = recentSegment(number) { return known }
         guard let blob = try? InputBlob(decoding: bytes) else { throw damaged }
         // Check that the segment starts where the previous one ends. Otherwise input would be lost or repeated.
         let (before, body): (InputSegment, BlobPart) = layout(number)

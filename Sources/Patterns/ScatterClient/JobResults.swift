@@ -117,3 +117,10 @@ extension ScatterJob {
         return (nil, await loop.blocking { folder.otherFilesWarning() })
     }
 }
+
+// MARK: - Buffering
+
+extension ArraySlice<UInt8> {
+    /// Like `+=`, which is slow for many short results in the commands' targets, because those are not optimised.
+    package mutating func append(output: ArraySlice<UInt8>) { self += output }
+}

@@ -108,6 +108,7 @@ public struct ShardOrder: Hashable, Sendable {
     }
 }
 
+/// The large cases are indirect, because every effect of the root and the leaf has the size of the largest case.
 public enum GatherMessage: Hashable, Sendable {
     // Client to root.
     /// With `fetches`, the client only reads the result and sends no input. With `detaches`, the client disconnects
@@ -131,7 +132,7 @@ public enum GatherMessage: Hashable, Sendable {
     case result([UInt8])
     /// The result is complete, and has this length in bytes.
     case resultEnd(UInt64)
-    case progress(GatherProgress)
+    indirect case progress(GatherProgress)
     /// The progress of each node. Sent only to a client that asked for it when it created the job, because earlier
     /// releases do not know this message.
     case nodes([GatherNodeShare])
@@ -150,7 +151,7 @@ public enum GatherMessage: Hashable, Sendable {
     case queued(AttemptID)
     /// Ends an attempt of a replicated job. The preceding `output` messages carried the attempt's standard error,
     /// result and files, in this order.
-    case finished(AttemptID, AttemptOutcome, AttemptFacts)
+    indirect case finished(AttemptID, AttemptOutcome, AttemptFacts)
     /// Tells the root of an attempt that the leaf has from an earlier connection. The attempt is still running, or its
     /// result is not committed yet.
     case offer(AttemptID, shard: Int, number: Int)
@@ -172,7 +173,7 @@ public enum GatherMessage: Hashable, Sendable {
 
     // Root to leaf.
     case leafWelcome(job: String)
-    case shard(ShardOrder)
+    indirect case shard(ShardOrder)
     case shardInput(AttemptID, [UInt8])
     /// The next part of the shard's input, which the leaf fetches from the content store. It follows any bytes that
     /// were sent with `shardInput`.
@@ -198,10 +199,10 @@ public enum GatherMessage: Hashable, Sendable {
 
     /// Inspects or cancels running shards. Sent between client and root, and between root and leaf. A peer of an
     /// earlier release closes the connection when it receives this message.
-    case inspection(Inspection)
+    indirect case inspection(Inspection)
     /// Carries shards that a client sends straight to the root without storing them, and their results. Needs feature
     /// level 4.
-    case direct(DirectMessage)
+    indirect case direct(DirectMessage)
 
     private var kind: UInt8 {
         switch self {

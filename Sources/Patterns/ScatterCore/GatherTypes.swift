@@ -77,14 +77,14 @@ public struct GatherOptions: Hashable, Sendable {
 
 /// Identifies one connection of a leaf. The driver numbers connections in ascending order, so a leaf that reconnects
 /// gets a new id.
-public struct LeafID: Hashable, Comparable, Sendable {
+public struct LeafID: SerialNumber, Comparable, Sendable {
     public var number: UInt64
     public init(_ number: UInt64) { self.number = number }
     public static func < (a: Self, b: Self) -> Bool { a.number < b.number }
 }
 
 /// A single run of one shard. Ids are never reused within one machine.
-public struct AttemptID: Hashable, Comparable, Sendable {
+public struct AttemptID: SerialNumber, Comparable, Sendable {
     /// A reserved id that no attempt has. A leaf sends the standard output of a failed setup under this id, and older
     /// roots ignore that output.
     public static let setup: AttemptID = AttemptID(0)

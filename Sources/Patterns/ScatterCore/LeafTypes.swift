@@ -20,8 +20,8 @@ public struct LeafSettings: Sendable {
 }
 
 /// A shard at a leaf. Unlike the attempt's id, this one stays the same when another root adopts the shard.
-public struct LeafTaskID: Hashable, Sendable {
-    let number: UInt64
+public struct LeafTaskID: SerialNumber, Sendable {
+    public let number: UInt64
 }
 
 /// What the driver sees of the job's program and of the connection to the root.
@@ -62,7 +62,7 @@ public enum LeafEffect: Equatable, Sendable {
     /// Answered by ``LeafMachine/disconnected()``.
     case disconnect(why: String)
     /// Tell the root what the program is doing.
-    case answer(Inspection.Request)
+    indirect case answer(Inspection.Request)
 
     // Effects that read and set up the job.
     /// Answered by ``LeafMachine/jobRead(_:)`` or ``LeafMachine/preparationFailed(_:standardError:output:)``.
@@ -87,7 +87,7 @@ public enum LeafEffect: Equatable, Sendable {
     case slot(SlotRequest)
 
     // Effects on shards.
-    case create(LeafTaskID, ShardOrder, keepsFailure: Bool)
+    indirect case create(LeafTaskID, ShardOrder, keepsFailure: Bool)
     /// Answered by ``LeafMachine/inputNotKept(_:)`` if it fails.
     case appendInput(LeafTaskID, [UInt8])
     /// Answered by ``LeafMachine/inputFetched(_:isWhole:now:)``.
@@ -98,7 +98,7 @@ public enum LeafEffect: Equatable, Sendable {
     case interrupt(LeafTaskID)
     /// Answered by ``LeafMachine/resultStored(_:)``, also if it fails or the task is dropped meanwhile.
     case storeResult(LeafTaskID, epoch: Int)
-    /// Send the next piece of the result's body. If none is left, answer with ``LeafMachine/bodySent(_:_:_:)``.
+    /// Send the next piece of the result's body. After the last, answer with ``LeafMachine/bodySent(_:_:_:)``.
     case sendPiece(LeafTaskID, isReplicated: Bool)
     /// A root has adopted the task under a new attempt id, and has received none of its result yet.
     case adopt(LeafTaskID, as: AttemptID)

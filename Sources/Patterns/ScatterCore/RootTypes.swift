@@ -78,7 +78,7 @@ public struct LeafFailure: Equatable, Sendable {
 
 /// A step in the life of an attempt, for the record that people watch.
 public enum AttemptEvent: Equatable, Sendable {
-    case began(ShardGrant, node: String, pod: String)
+    indirect case began(ShardGrant, node: String, pod: String)
     case sized(AttemptID, inputBytes: UInt64)
     case reported(AttemptID, AttemptOutcome, bytes: UInt64, standardError: String)
     case cancelled(AttemptID, CancelReason)
@@ -132,9 +132,9 @@ public enum RootEffect: Equatable, Sendable {
     /// Send a direct shard's outcome to its client.
     indirect case answer(FinishedShard)
     /// Ask the leaves about their running shards, and answer the client.
-    case inspect(Inspection.Request, [InspectedShard], client: LeafID)
+    indirect case inspect(Inspection.Request, [InspectedShard], client: LeafID)
     /// Pass on a leaf's answer to such a request.
-    case inspected(Inspection.Answer, by: LeafID)
+    indirect case inspected(Inspection.Answer, by: LeafID)
 
     // Effects on the cluster.
     /// Commit the root's status without the usual delay, because the leader must act on it.

@@ -149,18 +149,17 @@ public enum ResultBlob {
     public static func index(_ blob: [UInt8]) throws(WireError) -> [Int: (result: ShardResult, offset: Int)] {
         var reader = ByteReader(blob)
         guard try reader.raw(prefixBytes).first == version else { throw .invalid(at: 0, what: "version of a result") }
-        var index: [Int: (ShardResult, Int)] = [:]
+        var entries: [(Int, (result: ShardResult, offset: Int))] = []
         var previous: Int = 0
         while !reader.isAtEnd {
             var result = try ShardResult(decoding: &reader)
             let isFailedAttempt: Bool = result.shard == ScatterGatherSpec.shardLimit
             if isFailedAttempt { result.shard = previous } else { previous = result.shard }
-            index[isFailedAttempt ? failedAttemptKey(previous) : previous] = (
-                result, blob.count - reader.remaining - prefixBytes
-            )
+            let key: Int = isFailedAttempt ? failedAttemptKey(previous) : previous
+            entries.append((key, (result, blob.count - reader.remaining - prefixBytes)))
             _ = try reader.raw(min(result.facts.bodyBytes, reader.remaining))
         }
-        return index
+        return Dictionary(entries) { _, later in later }
     }
 }
 

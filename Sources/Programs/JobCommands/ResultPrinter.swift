@@ -216,8 +216,9 @@ final class ResultPrinter {
 
     func write(_ bytes: ArraySlice<UInt8>) async throws(CoterieError) {
         if buffer.count + bytes.count > ResultPrinter.bufferBytes { try await flush() }
-        if buffer.isEmpty, bytes.count > ResultPrinter.bufferBytes { buffer = bytes } else { buffer += bytes }
-        if !isWidened, bytes.count > ResultPrinter.bufferBytes {
+        let isLarge: Bool = bytes.count > ResultPrinter.bufferBytes
+        if buffer.isEmpty, isLarge { buffer = bytes } else { buffer.append(output: bytes) }
+        if !isWidened, isLarge {
             isWidened = true
             coterie_widen_pipe(1)
         }

@@ -305,9 +305,12 @@ public final class GatherLeaf: SuppliedContainer {
             channel?.send(.storedOutput(task.attempt, blobs))
         }
         do throws(CoterieError) {
-            let bytes = task.storedOutput.isEmpty ? try result.read(at: task.sent, forOlderRoot: forOlderRoot) : []
-            task.sent += bytes.count
-            if !bytes.isEmpty { return channel?.send(.output(task.attempt, bytes)) ?? () }
+            if task.storedOutput.isEmpty {
+                let (bytes, isLast) = try result.read(at: task.sent, forOlderRoot: forOlderRoot)
+                task.sent += bytes.count
+                if !bytes.isEmpty { channel?.send(.output(task.attempt, bytes)) }
+                guard isLast else { return }
+            }
         } catch { result = ShardTask.Result(.notStarted(error.message)) }
         machine.bodySent(task.id, result.outcome, result.facts)
     }

@@ -24,19 +24,23 @@ final class ShardTask {
             facts.errorBytes = standardError.count
         }
 
-        /// The next piece of the result's body, which consists of standard error, output and files; empty at its end.
-        /// With `forOlderRoot`, the body is only the output, or for a failure the end of the standard error.
-        func read(at offset: Int, forOlderRoot: Bool) throws(CoterieError) -> [UInt8] {
+        /// The next piece of the result's body, which consists of standard error, output and files. With
+        /// `forOlderRoot`, the body is only the output, or for a failure the end of the standard error.
+        func read(at offset: Int, forOlderRoot: Bool) throws(CoterieError) -> (bytes: [UInt8], isLast: Bool) {
             let said: ArraySlice<UInt8> =
                 !forOlderRoot
                 ? standardError[...] : outcome.hasReason ? standardError.suffix(GatherFailure.standardErrorBytes) : []
-            if offset < said.count { return Array(said.dropFirst(offset).prefix(GatherLimits.chunkBytes)) }
-            var offset = UInt64(offset - said.count)
-            for case let part? in [output, forOlderRoot ? nil : files] {
-                if offset < part.count { return try part.read(at: offset, limit: GatherLimits.chunkBytes) }
-                offset -= part.count
+            let outputEnd: Int = said.count + Int(output?.count ?? 0)
+            let end: Int = outputEnd + (forOlderRoot ? 0 : Int(files?.count ?? 0))
+            var bytes: [UInt8] = []
+            if offset < said.count {
+                bytes = Array(said.dropFirst(offset).prefix(GatherLimits.chunkBytes))
+            } else if offset < outputEnd, let output {
+                bytes = try output.read(at: UInt64(offset - said.count), limit: GatherLimits.chunkBytes)
+            } else if offset < end, let files {
+                bytes = try files.read(at: UInt64(offset - outputEnd), limit: GatherLimits.chunkBytes)
             }
-            return []
+            return (bytes, bytes.isEmpty || offset + bytes.count == end)
         }
 
         /// Fills `target` from the body. Returns the number of bytes, which is less at the end and after an error.

@@ -189,7 +189,7 @@ final class Dispatcher {
 
     /// Finds a stored shard's input. Its first bytes are read only if the shard's label needs them.
     func find(_ shard: Int) async throws(CoterieError) -> (range: ShardRange, input: ShardInput) {
-        let header: [UInt8] = try await input.headerBytes()
+        let header: [UInt8] = input.hasHeader ? try await input.headerBytes() : []
         let range: ShardRange = try await input.range(of: shard)
         let isNamed: Bool = handle.job.spec.sharder == .arguments && range.count > 0
         let beginning: ArraySlice<UInt8> = isNamed ? try await input.beginning(of: range) : []

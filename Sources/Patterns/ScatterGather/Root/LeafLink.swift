@@ -57,7 +57,8 @@ final class LeafLink {
 
     // MARK: - Transfers
 
-    /// All steps run in one task, because a task for each would slow down a job of short shards.
+    /// All steps run in one task, because a task for each would slow down a job of short shards. So does each `await`,
+    /// even if it does not wait.
     func begin(_ step: RootEffect.Transfer) {
         nextStep = step
         guard !hasTask, let dispatcher else { return hasWork.signal() }
@@ -109,7 +110,9 @@ final class LeafLink {
     private func send(_ range: ShardRange, of attempt: AttemptID, byReference: Bool, _ dispatcher: Dispatcher)
         async throws(CoterieError)
     {
-        await send(try await dispatcher.input.headerBytes()[...], of: attempt, dispatcher)
+        if dispatcher.input.hasHeader {
+            await send(try await dispatcher.input.headerBytes()[...], of: attempt, dispatcher)
+        }
         if byReference {
             let parts: [BlobPart] = dispatcher.input.parts(of: range)
             for start in stride(from: 0, to: parts.count, by: GatherLimits.blobCount) {
@@ -129,7 +132,7 @@ final class LeafLink {
         while !rest.isEmpty, dispatcher.isSending(attempt, to: id) {
             send(.shardInput(attempt, Array(rest.prefix(GatherLimits.chunkBytes))))
             rest = rest.dropFirst(GatherLimits.chunkBytes)
-            await untilDrained()
+            if isCongested { await untilDrained() }
         }
     }
 }
