@@ -7,6 +7,7 @@ struct UnusedTests {
     /// Names that look unused, and why each stays.
     static let exceptions = [
         "hash": "Hashable calls it",
+        "_rawHashValue": "Set and Dictionary call it",
         "callAsFunction": "Swift calls it for a call of the value",
         "validate": "ArgumentParser calls it",
         "configuration": "ArgumentParser reads it",
