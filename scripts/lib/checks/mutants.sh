@@ -23,7 +23,7 @@ while [ $# -gt 0 ]; do
     --run) build= ;;
     --check) build=; run=; check=1 ;;
     -h | --help)
-        sed -n '2,8p' "$0" | cut -c3-
+        sed -n '2,7p' "$0" | cut -c3-
         exit 0
         ;;
     *)
