@@ -146,7 +146,8 @@ class Cluster:
             ip route add default via {NODE} || ip route add default dev node0
             sysctl -qw net.ipv4.ip_forward=1
             mount --bind {resolver} /etc/resolv.conf
-            mkdir -p /run/coterie-trial; mount -t tmpfs run /run/coterie-trial""")
+            mkdir -p /run/coterie-trial; mount -t tmpfs run /run/coterie-trial
+            mkdir -p /run/netns; mount -t tmpfs netns /run/netns""")
         self.mask_host_sysctls()
         self.control_plane()
         self.node()
