@@ -69,6 +69,12 @@ import Testing
         try World(seed: seed, settings: WorldSettings(seed: seed).withoutLaterFaults()).run()
     }
 
+    /// The seed loses the write of one copy of a node's term and vote, and then damages the other, which no reader can notice.
+    @Test func damageThatRestoresAnOlderHardStateIsUndone() throws {
+        let seed: UInt64 = 144_220_054
+        try World(seed: seed, settings: WorldSettings(seed: seed)).run()
+    }
+
     /// 2118: a jump of the leader's clock ended its wait for a leaf's lease, so a shard had two writers. 2904: both followers met
     /// a copy of their leader first, and refused the leader for ever. 2056: the followers sent their answers to the address of such
     /// a copy after it had exited, so the leader lost its quorum. 2024: a simulated copy started its original's leaf, which
