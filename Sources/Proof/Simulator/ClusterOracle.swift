@@ -130,8 +130,12 @@ struct ClusterOracle {
             default: break
             }
         }
-        host.core?.checkInvariants()
-        guard let now = host.core?.outline(), now.hasRaft else { return }
+        guard let now = host.core?.outline() else { return }
+        // A new leader whose committed entries still wait hands out no effects until it applies them. Its turn ends
+        // with that later flush, and the invariants are checked there.
+        let isWithinTurn = now.isLeader && now.hasBacklog && effects.isEmpty
+        if !isWithinTurn { host.core?.checkInvariants() }
+        guard now.hasRaft else { return }
         if now.term < host.lastTerm {
             throw Violation("node \(host.index): its term goes back from \(host.lastTerm) to \(now.term)")
         }

@@ -69,9 +69,9 @@ import Testing
         try World(seed: seed, settings: WorldSettings(seed: seed).withoutLaterFaults()).run()
     }
 
-    /// The seed loses the write of one copy of a node's term and vote, and then damages the other, which no reader can notice.
-    @Test func damageThatRestoresAnOlderHardStateIsUndone() throws {
-        let seed: UInt64 = 144_220_054
+    /// 144220054: one copy of a node's term and vote was not written and the other damaged, which no reader can notice.
+    /// 422941765: a node that became leader while committed entries waited was checked before its turn had ended.
+    @Test(arguments: [144_220_054, 422_941_765]) func seedsThatTheSimulatorOnceMisjudgedPass(seed: UInt64) throws {
         try World(seed: seed, settings: WorldSettings(seed: seed)).run()
     }
 
