@@ -72,7 +72,12 @@ final class SimulatedPods {
             if record.shouldStop {
                 stop(key, record)
             } else if runs[key] == nil, !record.status.phase.isTerminal || record.statusNode != id {
-                if !record.mustBeSingle, leases.haveShownPods { start(key, record) }
+                if !record.mustBeSingle, leases.haveShownPods {
+                    start(key, record)
+                } else if record.mayStillRun, leases.haveShownPods {
+                    // The cluster waits for a pod that never started here. As in `PodAgent`, a report ends that wait.
+                    report(key, name: record.name, status: PodStatus(), gone: false)
+                }
             } else if record.isDoubted {
                 report(key)
             }
@@ -184,10 +189,12 @@ final class SimulatedPods {
 
     private func report(_ key: Key) {
         guard let run = runs[key] else { return }
+        report(key, name: run.name, status: run.status, gone: run.isGone && run.wasAskedToStop)
+    }
+
+    private func report(_ key: Key, name: String, status: PodStatus, gone: Bool) {
         onReports?([
-            PodReport(
-                name: run.name, uid: key.uid, generation: key.generation, node: id, status: run.status,
-                gone: run.isGone && run.wasAskedToStop)
+            PodReport(name: name, uid: key.uid, generation: key.generation, node: id, status: status, gone: gone)
         ])
     }
 }

@@ -75,6 +75,12 @@ import Testing
         try World(seed: seed, settings: WorldSettings(seed: seed)).run()
     }
 
+    /// A node returned with a singleton pod that it had never started. Unlike an agent, the simulated one did not
+    /// report the pod, so the cluster waited for it for ever.
+    @Test func aSingletonPodThatNeverStartedRunsWhenItsNodeReturns() throws {
+        try World(seed: 195, settings: WorldSettings(seed: 195, theme: .singletonPods)).run()
+    }
+
     /// 2118: a jump of the leader's clock ended its wait for a leaf's lease, so a shard had two writers. 2904: both followers met
     /// a copy of their leader first, and refused the leader for ever. 2056: the followers sent their answers to the address of such
     /// a copy after it had exited, so the leader lost its quorum. 2024: a simulated copy started its original's leaf, which
