@@ -131,10 +131,15 @@ struct ClusterOracle {
             }
         }
         guard let now = host.core?.outline() else { return }
-        // A new leader whose committed entries still wait hands out no effects until it applies them. Its turn ends
-        // with that later flush, and the invariants are checked there.
-        let isWithinTurn = now.isLeader && now.hasBacklog && effects.isEmpty
-        if !isWithinTurn { host.core?.checkInvariants() }
+        if now.isLeader, now.hasBacklog, effects.isEmpty {
+            // A new leader keeps its effects until it has applied the committed entries that wait. The invariants
+            // describe the end of a turn, so finish the turn on a copy of the node, and check that.
+            var finished = host.core
+            _ = finished?.takeEffects()
+            finished?.checkInvariants()
+        } else {
+            host.core?.checkInvariants()
+        }
         guard now.hasRaft else { return }
         if now.term < host.lastTerm {
             throw Violation("node \(host.index): its term goes back from \(host.lastTerm) to \(now.term)")

@@ -101,8 +101,6 @@ final class SimulatedHost {
     private(set) var isTermSpoiled = false
     /// Damage has destroyed the term. Stays true until a start finds a term again.
     private(set) var mayLoseTerm = false
-    /// The damage to the hard state since the last start, which wrote both copies of term and vote again.
-    var hardStateHarms: [DiskDamage.Harm] = []
     /// The end of the log before it was damaged. The node must get back everything up to here.
     private(set) var owed = LogPosition.zero
     /// Snapshots were damaged at some time.
@@ -202,7 +200,6 @@ final class SimulatedHost {
     func opened(isTermLost: Bool) {
         isSpoiled = false
         isTermSpoiled = isTermLost
-        hardStateHarms = []
         if !isTermLost { mayLoseTerm = false }
         isRefused = false
     }
@@ -214,7 +211,6 @@ final class SimulatedHost {
         isSpoiled = false
         isFenced = false
         isTermSpoiled = false
-        hardStateHarms = []
         areSnapshotsSpoiled = false
         owed = .zero
         isRefused = false

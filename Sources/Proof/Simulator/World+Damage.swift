@@ -114,7 +114,7 @@ extension World {
         else { return }
         let was = try verify(host)
         let end = try endOfLog(host)
-        let harm = DiskDamage.spoil(target, using: &generator)
+        let unwritten = DiskDamage.spoil(target, using: &generator)
         let found = try verify(host)
         let isTermLost = found.recovery?.isTermLost ?? false
         let owed = max(was.recovery?.floor ?? .zero, end)
@@ -126,17 +126,11 @@ extension World {
             // of them. The fault model excludes that case, so undo the damage.
             return target.disk.place(target.name, before)
         }
-        let hardStateHarms = host.hardStateHarms + (target.name == "hardstate" ? [harm] : [])
         if !isTermLost, found.hardState != was.hardState {
-            if target.name == "hardstate", hardStateHarms.count > 1, hardStateHarms.contains(where: \.isLostWrite) {
-                // One copy of term and vote was never written, and the other is destroyed. The file equals an older one
-                // with one damaged copy, which must open. No reader can tell them apart, so undo the damage.
-                return target.disk.place(target.name, before)
-            }
             throw Violation(
                 "node \(i): damage to \(target.name) makes \(was.hardState as Any) of \(found.hardState as Any)")
         }
-        if !isCovered, !DiskDamage.isLastWriteLost(harm, of: target, found) {
+        if !isCovered, !DiskDamage.isLastWriteLost(unwritten, of: target, found) {
             throw Violation("node \(i): damage to \(target.name) hides that \(owed) was there: \(found)")
         }
         // Undo damage that is outside the fault model or the budget. In particular, if the very last write disappears
@@ -145,7 +139,6 @@ extension World {
         guard isCovered, !isTermLost || budget.mayLoseTerm else { return target.disk.place(target.name, before) }
         note(18, UInt64(i), found.recovery?.floor.index ?? 0, text: "damage \(i) \(target.name) \(found.outcome)")
         statistics.damages += 1
-        host.hardStateHarms = hardStateHarms
         host.spoil(isTermLost: isTermLost, ofSnapshots: target.name.hasSuffix(".snap"), owed: end)
     }
 

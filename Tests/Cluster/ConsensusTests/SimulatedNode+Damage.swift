@@ -17,7 +17,7 @@ extension SimulatedNode {
         // A snapshot that was stored, but never reported as stored, does not count here: nothing was acknowledged for
         // it.
         let end = try endOfLog()
-        let harm = DiskDamage.spoil(target, using: &generator)
+        let unwritten = DiskDamage.spoil(target, using: &generator)
         let found = try verify()
         let isTermLost = found.recovery?.isTermLost ?? false
         if isTermLost && !mayLoseTerm {
@@ -29,7 +29,7 @@ extension SimulatedNode {
             try endOfLog() == end && found.recovery == was.recovery
             || found.recovery.map { $0.floor >= owed || $0.isTermLost && !$0.isFloorKnown } ?? false
         if !isCovered {
-            guard DiskDamage.isLastWriteLost(harm, of: target, found) else {
+            guard DiskDamage.isLastWriteLost(unwritten, of: target, found) else {
                 throw OracleFailure("node \(index): damage to \(target.name) hides that \(owed) was there: \(found)")
             }
             target.disk.place(target.name, before)

@@ -69,9 +69,9 @@ import Testing
         try World(seed: seed, settings: WorldSettings(seed: seed).withoutLaterFaults()).run()
     }
 
-    /// 144220054: one copy of a node's term and vote was not written and the other damaged, which no reader can notice.
-    /// 422941765: a node that became leader while committed entries waited was checked before its turn had ended.
-    @Test(arguments: [144_220_054, 422_941_765]) func seedsThatTheSimulatorOnceMisjudgedPass(seed: UInt64) throws {
+    /// A node becomes leader while committed entries wait, so its turn takes two flushes.
+    @Test func aNewLeaderWithWaitingEntriesKeepsItsInvariants() throws {
+        let seed: UInt64 = 422_941_765
         try World(seed: seed, settings: WorldSettings(seed: seed)).run()
     }
 
