@@ -126,7 +126,7 @@ extension Integration {
                 try await cluster.ok(
                     ["queue", "put", "default", "--lines"], input: String(repeating: "x\n", count: 200))
                 let node = try await cluster.follower()
-                try await eventually("level 5") { try await cluster.status(node)["featureLevel"]?["cluster"] == 5 }
+                try await cluster.untilHighestLevel(node)
                 let before = try await cluster.status(node)["appliedIndex"]?.intValue ?? 0
                 let client = try RawConnection(port: node.queuePort)
                 client.send(String(repeating: "reserve\r\n", count: 200))

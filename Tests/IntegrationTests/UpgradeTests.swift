@@ -46,9 +46,7 @@ extension Integration {
                         try await fleet.untilMore(50)
                     }
                     for node in cluster.nodes {
-                        try await eventually("\(node.name) runs the next level") {
-                            try await level(cluster, node) == 5
-                        }
+                        #expect(try await cluster.untilHighestLevel(node) > 0)
                     }
                     try await fleet.untilMore(50)
                 }
@@ -61,6 +59,7 @@ extension Integration {
 
         private func theReleaseBeforeIsRefused(_ cluster: TestCluster, _ releases: Releases) async throws {
             let node = try await cluster.follower()
+            let highest = try await cluster.untilHighestLevel(node)
             try await cluster.terminate(node)
             releases.install(old: true, on: node)
             // It may end before anybody sees that it was ready.
@@ -68,7 +67,7 @@ extension Integration {
             #expect(try await node.process.ended(within: 20) == .exited(5))
             node.forget()
             let said = node.process.errors
-            #expect(said.contains("feature level 5"), "\(said)")
+            #expect(said.contains("feature level \(highest)"), "\(said)")
             #expect(said.contains("the release that the other nodes run"), "\(said)")
             releases.install(old: false, on: node)
             try await cluster.restart(node)
@@ -77,15 +76,12 @@ extension Integration {
 
         @Test func anOperatorHoldsTheLevel() async throws {
             try await withCluster(1) { cluster in
-                try await eventually("the level is the highest") {
-                    let level = try await cluster.status(cluster.nodes[0])["featureLevel"]
-                    return level?["cluster"] == level?["node"]
-                }
+                let highest = try await cluster.untilHighestLevel(cluster.nodes[0])
                 let held = try await cluster.ok(["upgrade", "hold"])
                 #expect(held.stdout.contains("until: coterie upgrade finish"), "\(held)")
-                #expect(try await cluster.ok(["status"]).stdout.contains("feature level 5: stays there until"))
+                #expect(try await cluster.ok(["status"]).stdout.contains("feature level \(highest): stays there until"))
                 let finished = try await cluster.ok(["upgrade", "finish"])
-                #expect(finished.stdout == "the cluster runs feature level 5\n", "\(finished)")
+                #expect(finished.stdout == "the cluster runs feature level \(highest)\n", "\(finished)")
             }
         }
     }

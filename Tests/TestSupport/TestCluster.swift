@@ -362,6 +362,16 @@ public final class TestCluster: TestBench, @unchecked Sendable {
         try await json(["status", "--timeout", "5s"], via: node)
     }
 
+    /// Waits until the node runs the highest feature level that it knows, and returns that level.
+    @discardableResult
+    public func untilHighestLevel(_ node: TestNode) async throws -> Int64 {
+        try await eventually("\(node.name) runs its highest feature level") { () async throws -> Int64? in
+            let level = try await status(node)["featureLevel"]
+            let highest: Int64? = level?["node"]?.intValue
+            return level?["cluster"]?.intValue == highest ? highest : nil
+        }
+    }
+
     /// State by member name, as one node sees it.
     public func members(_ node: TestNode) async throws -> [String: String] {
         let list = try await json(["members", "--timeout", "5s"], via: node)["members"]?.arrayValue ?? []
