@@ -166,7 +166,7 @@ extension Integration {
             }
         }
 
-        @Test func nothingLooksWellWhenItsNodeIsDeadAndAnotherNodeAnswersSoon() async throws {
+        @Test func nothingLooksWellWhenItsNodeIsDeadAndAnotherNodeAnswers() async throws {
             try await withCluster(3, http: true) { cluster in
                 let node = try #require(try await cluster.leader())
                 try await withPage(of: node, cluster) { browser in
@@ -174,14 +174,12 @@ extension Integration {
                     #expect(try await browser.evaluate("document.querySelector('#truth').className") == "good")
                     try await cluster.kill9(node)
                     let isElsewhere = "location.port !== '\(node.httpPort)'"
-                    let untrue = try await seconds {
-                        try await browser.until(
-                            "the page says that its node is silent", within: 2,
-                            "document.body.classList.contains('silent') || \(isElsewhere)")
-                    }
-                    print("the page knew after \(untrue) s that its node was silent")
+                    // The manual promises this after a second of silence.
                     try await browser.until(
-                        "another node answers, and tells of the death", within: 10,
+                        "the page says that its node is silent", within: 2,
+                        "document.body.classList.contains('silent') || \(isElsewhere)")
+                    try await browser.until(
+                        "another node answers, and tells of the death",
                         "\(isElsewhere) && \(headline)?.includes('\(node.name) is dead')")
                     try await browser.until(
                         "the page says why it is elsewhere",

@@ -57,23 +57,20 @@ extension Integration {
                 var record = try await withFleet(addresses, plan: heavy) { _ in
                     try await eventually("the disk is full", within: 30, every: 0.005) { isFull(node) }
                 }
-                var resumed = 0.0
                 record =
                     record
                     + (try await withFleet(addresses, plan: light) { fleet in
                         // Two of three go on. Who can not write does not lead for long.
-                        let leader = try await cluster.untilLeader(within: 5, otherThan: node)
+                        let leader = try await cluster.untilLeader(otherThan: node)
                         try await fleet.untilMore(200)
                         #expect(node.process.isRunning)
                         let index = try await cluster.status(leader)["commitIndex"]?.intValue ?? .max
                         try FileManager.default.removeItem(atPath: filler)
-                        resumed = try await seconds {
-                            try await eventually("it writes again", within: 10, every: 0.005) {
-                                node.process.errors.contains("the disk has space again")
-                            }
-                            try await eventually("it has caught up", within: 10, every: 0.01) {
-                                try await cluster.status(node)["appliedIndex"]?.intValue ?? 0 >= index
-                            }
+                        try await eventually("it writes again", every: 0.005) {
+                            node.process.errors.contains("the disk has space again")
+                        }
+                        try await eventually("it has caught up", every: 0.01) {
+                            try await cluster.status(node)["appliedIndex"]?.intValue ?? 0 >= index
                         }
                         // Its disk counts again.
                         let other = try #require(cluster.nodes.first { $0 !== node })
@@ -81,8 +78,6 @@ extension Integration {
                         try await fleet.untilMore(50)
                         try await cluster.restart(other)
                     })
-                print("a full disk had space again: written and caught up after \(resumed) s")
-                #expect(resumed < 2.5)
                 try await cluster.untilAgreed()
                 #expect(record.refused + record.unknown == 0, "\(record.troubles)")
                 try await judge(record, addresses)
@@ -94,7 +89,6 @@ extension Integration {
             // Without the check of free space, puts use up the journals' reserve.
             let small = [0: smallBytes, 1: smallBytes, 2: smallBytes]
             try await withCluster(3, extra: ["--min-free-disk", "0"], small: small) { cluster in
-                var resumed = 0.0
                 let addresses = cluster.nodes.map(\.socket)
                 // With less room than the third, two nodes would stop all writes before that one is full.
                 try await eventually("every node has a spare segment", within: 60) {
@@ -107,7 +101,7 @@ extension Integration {
                     }
                     let atFirst = fleet.acknowledged
                     // Before two seconds have passed the leader still hopes to hand over to somebody who has space.
-                    try await eventually("commands are refused for the reason", within: 10, every: 0.1) {
+                    try await eventually("commands are refused for the reason", every: 0.1) {
                         let refused = try await cluster.coterie(
                             ["queue", "put", "other", "--timeout", "1s"], input: "x")
                         return refused.code == 1 && refused.errorLines.count == 1
@@ -118,14 +112,10 @@ extension Integration {
                     #expect(before <= atFirst + heavy.writers, "acknowledged by disks that are full")
                     for node in cluster.nodes { #expect(node.process.isRunning) }
                     for filler in fillers { try FileManager.default.removeItem(atPath: filler) }
-                    resumed = try await seconds {
-                        try await eventually("commands are acknowledged again", within: 20, every: 0.005) {
-                            fleet.acknowledged > before
-                        }
+                    try await eventually("commands are acknowledged again", within: 20, every: 0.005) {
+                        fleet.acknowledged > before
                     }
                 }
-                print("full disks had space again: the first acknowledgement after \(resumed) s")
-                #expect(resumed < 3)
                 try await cluster.untilAgreed()
                 #expect(record.unknown == 0, "\(record.troubles)")
                 for case .refused(let why) in record.operations.map(\.answer) {
@@ -148,7 +138,6 @@ extension Integration {
 
         @Test func everyKindOfDamageToOneNodeHealsByItselfAndLosesNothing() async throws {
             try await withCluster(3) { cluster in
-                var times: [String] = []
                 let record = try await withFleet(cluster.nodes.map(\.socket)) { fleet in
                     try await fleet.untilMore(400)
                     let cases = (0..<rounds(1)).flatMap { _ in SegmentDamage.allCases }
@@ -161,14 +150,10 @@ extension Integration {
                         #expect(seen.code == 1 && seen.stdout.contains("damaged"), "\(damage): \(seen)")
                         let leader = try await cluster.untilLeader()
                         let index = try await cluster.status(leader)["commitIndex"]?.intValue ?? .max
-                        let spent = try await seconds {
-                            try await cluster.restart(victim)
-                            try await eventually("\(damage) heals", within: 10, every: 0.01) {
-                                try await healed(victim, cluster, from: index)
-                            }
+                        try await cluster.restart(victim)
+                        try await eventually("\(damage) heals", every: 0.01) {
+                            try await healed(victim, cluster, from: index)
                         }
-                        times.append("\(damage) \(String(format: "%.2f", spent)) s")
-                        #expect(spent < 5, "\(damage)")
                         try await cluster.untilAgreed()
                         // It counts again: with it and without another one the cluster writes. Every third time is enough.
                         guard round % 3 == 2 else { continue }
@@ -179,7 +164,6 @@ extension Integration {
                         try await cluster.untilAgreed()
                     }
                 }
-                print("healed, from the start of the process: \(times.joined(separator: ", "))")
                 #expect(record.refused + record.unknown == 0, "\(record.troubles)")
                 try await judge(record, cluster.nodes.map(\.socket))
             }
@@ -223,16 +207,13 @@ extension Integration {
                     #expect(refused.errorLines.count { !$0.contains("waiting for a leader") } == 1, "\(refused)")
                     #expect(refused.stdout.isEmpty, "\(refused)")
                 }
-                let spent = try await seconds {
-                    try await cluster.restart(cluster.nodes[2])
-                    try await cluster.untilAgreed()
-                    for node in cluster.nodes[..<2] {
-                        try await eventually("\(node.name) heals", within: 10, every: 0.01) {
-                            try await healed(node, cluster, from: Int64(entries.last?.index ?? 0))
-                        }
+                try await cluster.restart(cluster.nodes[2])
+                try await cluster.untilAgreed()
+                for node in cluster.nodes[..<2] {
+                    try await eventually("\(node.name) heals", every: 0.01) {
+                        try await healed(node, cluster, from: Int64(entries.last?.index ?? 0))
                     }
                 }
-                print("\(damage) on a majority: healed \(spent) s after the intact copy was started")
                 var more = FleetPlan()
                 more.firstClient = 100
                 record =

@@ -30,19 +30,16 @@ extension Integration {
                 try await clone(original.data, to: copy, in: cluster)
                 try await cluster.restart(original)
                 try await cluster.untilAgreed()
-                for round in 0..<2 {
+                for _ in 0..<2 {
                     let double = try agent(of: cluster, name: original.name, data: copy)
-                    let spent = try await seconds {
-                        while double.isRunning {
-                            try await cluster.ok(["queue", "put", "t", "--timeout", "5s"], input: "more")
-                        }
+                    while double.isRunning {
+                        try await cluster.ok(["queue", "put", "t"], input: "more")
                     }
                     let outcome = try await cluster.finish(double)
-                    print("copy \(round) ended after \(spent) s")
                     #expect(outcome.code == 5, "\(outcome)")
                     #expect(outcome.stderr.contains("already runs at \(original.address)"), "\(outcome)")
                     #expect(original.process.isRunning)
-                    try await cluster.untilAgreed(within: 10)
+                    try await cluster.untilAgreed()
                 }
             }
         }

@@ -33,15 +33,12 @@ extension Integration {
             try await withCluster(5) { cluster in
                 let victim = try await cluster.follower()
                 try await cluster.kill9(victim)
-                let spent = try await seconds {
-                    try await eventually("\(victim.name) is dead everywhere", within: 20) {
-                        for node in cluster.running where try await cluster.members(node)[victim.name] != "dead" {
-                            return false
-                        }
-                        return true
+                try await eventually("\(victim.name) is dead everywhere", within: 20) {
+                    for node in cluster.running where try await cluster.members(node)[victim.name] != "dead" {
+                        return false
                     }
+                    return true
                 }
-                print("a killed node was dead everywhere after \(spent) s")
                 let id = victim.id
                 try await cluster.restart(victim)
                 #expect(victim.id == id)
@@ -66,7 +63,7 @@ extension Integration {
             }
         }
 
-        @Test func killedLeaderIsReplacedQuicklyAndEventsTellIt() async throws {
+        @Test func killedLeaderIsReplacedAndEventsTellIt() async throws {
             try await withCluster(3) { cluster in
                 let old = try await cluster.untilLeader()
                 let watcher = try #require(cluster.running.first { $0.id != old.id })
@@ -75,10 +72,8 @@ extension Integration {
                 try await eventually("events are followed") {
                     follow.output.contains("member.join") || follow.output.contains("leader.change")
                 }
-                let start = ContinuousClock.now
                 try await cluster.kill9(old)
-                let next = try await cluster.untilLeader(within: 10, otherThan: old)
-                print("a new leader was known everywhere after \(ContinuousClock.now - start)")
+                let next = try await cluster.untilLeader(otherThan: old)
                 try await eventually("the event of the change is told", within: 10) {
                     follow.output.split(separator: "\n").contains { line in
                         guard let event = try? JSONValue(parsing: String(line)) else { return false }

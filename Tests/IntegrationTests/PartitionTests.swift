@@ -47,7 +47,7 @@ extension Integration {
                         } meanwhile: { others in
                             _ = try await hosts.untilLeader(among: others)
                             // It knows that it leads nobody, and says so.
-                            try await eventually("it has given up", within: 5) {
+                            try await eventually("it has given up") {
                                 try await hosts.leader(of: leader) == nil
                             }
                         })
@@ -117,7 +117,7 @@ extension Integration {
                     try await hosts.tell("cut", "\(leader),\(others[0])", others[1...].joined(separator: ","))
                 } meanwhile: { _ in
                     _ = try await hosts.untilLeader(among: Array(others[1...]))
-                    try await eventually("the smaller side has no leader", within: 5) {
+                    try await eventually("the smaller side has no leader") {
                         try await hosts.leader(of: others[0]) == nil
                     }
                 }

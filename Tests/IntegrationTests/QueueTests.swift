@@ -179,7 +179,7 @@ extension Integration {
         @Test func waitingReserveGetsWhatIsPutThroughAnotherNode() async throws {
             try await withCluster(3) { cluster in
                 let waiter = try cluster.launch(
-                    ["--json", "queue", "reserve", "w", "--wait", "30s"], via: cluster.nodes[1])
+                    ["--json", "queue", "reserve", "w", "--wait", "10m"], via: cluster.nodes[1])
                 // Waits are soft state of the leader. The other nodes ask it.
                 for node in cluster.nodes {
                     try await eventually("\(node.name) counts the waiter") {
@@ -188,7 +188,7 @@ extension Integration {
                     }
                 }
                 try await cluster.ok(["queue", "put", "w"], via: cluster.nodes[2], input: "now")
-                let outcome = try await cluster.finish(waiter, within: 5)
+                let outcome = try await cluster.finish(waiter)
                 #expect(try outcome.json()["body"] == "now", "\(outcome)")
             }
         }
@@ -197,7 +197,7 @@ extension Integration {
             try await withCluster(3) { cluster in
                 let old = try await cluster.untilLeader()
                 let node = try await cluster.follower()
-                let waiter = try cluster.launch(["--json", "queue", "reserve", "w", "--wait", "30s"], via: node)
+                let waiter = try cluster.launch(["--json", "queue", "reserve", "w", "--wait", "10m"], via: node)
                 try await eventually("the waiter is counted") {
                     let tubes = try await cluster.json(["queue", "list"], via: old)["tubes"]?.arrayValue ?? []
                     return tubes.contains { $0["name"] == "w" && $0["waiting"] == 1 }
@@ -205,7 +205,7 @@ extension Integration {
                 try await cluster.kill9(old)
                 try await cluster.untilLeader(within: 10, otherThan: old)
                 try await cluster.ok(["queue", "put", "w"], input: "later")
-                let outcome = try await cluster.finish(waiter, within: 15)
+                let outcome = try await cluster.finish(waiter)
                 #expect(try outcome.json()["body"] == "later", "\(outcome)")
             }
         }

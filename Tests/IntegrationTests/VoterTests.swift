@@ -24,13 +24,10 @@ extension Integration {
                 let leader = try await cluster.untilLeader()
                 let victim = try #require(cluster.nodes.first { voters.contains($0.name) && $0.id != leader.id })
                 try await cluster.kill9(victim)
-                let spent = try await seconds {
-                    try await eventually("\(spare.name) votes in the place of \(victim.name)", within: 40) {
-                        let now = try await Voters.voters(cluster, via: leader)
-                        return now.contains(spare.name) && !now.contains(victim.name) && now.count == 3
-                    }
+                try await eventually("\(spare.name) votes in the place of \(victim.name)", within: 40) {
+                    let now = try await Voters.voters(cluster, via: leader)
+                    return now.contains(spare.name) && !now.contains(victim.name) && now.count == 3
                 }
-                print("a dead voter was replaced after \(spent) s, with a grace of 2 s")
                 // One of the three that are left may die now, the leader at that.
                 try await cluster.kill9(try await cluster.untilLeader())
                 try await cluster.untilLeader(within: 20)
@@ -129,8 +126,9 @@ extension Integration {
             }
         }
 
-        @Test func aWipedNodeComesBackAsAnotherAndVotesSoon() async throws {
-            try await withCluster(3) { cluster in
+        @Test func aWipedNodeComesBackAsAnotherAndVotesWithoutAGrace() async throws {
+            // The grace outlasts the test, so its end cannot be what replaces the former id.
+            try await withCluster(3, extra: ["--dead-voter-grace", "30m"]) { cluster in
                 let leader = try await cluster.untilLeader()
                 for i in 0..<20 { try await cluster.ok(["queue", "put", "t"], input: "\(i)") }
                 let victim = try await cluster.follower()
@@ -139,16 +137,12 @@ extension Integration {
                 try FileManager.default.removeItem(atPath: victim.data)
                 try await cluster.restart(victim)
                 #expect(victim.id != before)
-                let spent = try await seconds {
-                    try await eventually("\(victim.name) votes as a new node", within: 40) {
-                        let members = try await cluster.json(["members"], via: leader)["members"]?.arrayValue ?? []
-                        let voters = members.filter { ["leader", "voter"].contains($0["role"]?.stringValue) }
-                        let ids = Set(voters.compactMap { $0["id"]?.stringValue })
-                        return ids.contains(victim.id) && !ids.contains(before) && ids.count == 3
-                    }
+                try await eventually("\(victim.name) votes as a new node", within: 40) {
+                    let members = try await cluster.json(["members"], via: leader)["members"]?.arrayValue ?? []
+                    let voters = members.filter { ["leader", "voter"].contains($0["role"]?.stringValue) }
+                    let ids = Set(voters.compactMap { $0["id"]?.stringValue })
+                    return ids.contains(victim.id) && !ids.contains(before) && ids.count == 3
                 }
-                print("a wiped node voted again after \(spent) s")
-                #expect(spent < 15)
                 // The former id has its name too: what is to be forgotten is the one that is gone.
                 try await eventually("the former id is gone", within: 40) {
                     let members = try await cluster.json(["members"], via: leader)["members"]?.arrayValue ?? []

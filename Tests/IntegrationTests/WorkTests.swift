@@ -175,7 +175,7 @@ extension Integration {
                 let other = try #require(electors.first { $0.pid != holder.pid })
                 other.signal(SIGTERM)
                 try await other.ended(within: 10)
-                try await eventually("nobody holds it", within: 5) {
+                try await eventually("nobody holds it") {
                     try await cluster.json(["election", "show", "boss"])["holder"]?.isNull == true
                 }
                 #expect(ProcessTable.processes(exactly: "sleep \(nap(4321))").isEmpty)

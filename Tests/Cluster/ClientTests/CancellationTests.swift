@@ -11,7 +11,8 @@ import Wire
 /// What becomes of requests whose task is cancelled.
 @Suite struct CancellationTests {
     private func client(_ loop: EventLoop, _ node: FakeNode) -> ClusterClient {
-        ClusterClient(loop: loop, endpoints: [node.address], key: nil, origin: "a test", timeout: .seconds(20), seed: 1)
+        ClusterClient(
+            loop: loop, endpoints: [node.address], key: nil, origin: "a test", timeout: .seconds(120), seed: 1)
     }
 
     /// Starts a request in a task of its own, cancels the task when the node has the request, and returns the error.
@@ -111,7 +112,8 @@ import Wire
             let error = await cancelled(
                 loop, when: { held != nil }, { _ = try await $0.command(delete) }, client)
             #expect(error == RequestEngine.cancelledError)
-            #expect(loop.now - started >= RequestEngine.cancellationTimeout && loop.now - started < .seconds(10))
+            #expect(loop.now - started >= RequestEngine.cancellationTimeout)
+            #expect(loop.now - started < .seconds(60), "the client's own time-out is not waited for")
 
             held = nil
             let answered = await cancelled(

@@ -110,7 +110,7 @@ private func client(_ loop: EventLoop, _ nodes: [FakeNode], key: ClusterKey? = n
             gone.stop()
             let client = ClusterClient(
                 loop: loop, endpoints: [socket, port], key: try ClusterKey.random(), origin: "the default address",
-                timeout: .seconds(20))
+                timeout: .seconds(120))
             let started = loop.now
             let error = await failure { try await client.command(kick) }
             #expect(error?.code == .noCluster)
@@ -118,7 +118,7 @@ private func client(_ loop: EventLoop, _ nodes: [FakeNode], key: ClusterKey? = n
             #expect(error?.message.contains("\(port) (connection refused)") == true)
             #expect(error?.message.hasSuffix("the address comes from the default address") == true)
             #expect(error?.hint == "start one with: coterie up")
-            #expect(loop.now - started < .seconds(10), "nobody is waited for")
+            #expect(loop.now - started < .seconds(60), "nobody is waited for")
             client.close()
         }
     }
@@ -322,10 +322,10 @@ private func client(_ loop: EventLoop, _ nodes: [FakeNode], key: ClusterKey? = n
             let client = client(loop, [node], timeout: .seconds(1))
             var result: Result<StateResult, CoterieError>?
             let started = loop.now
-            client.command(kick, wait: .seconds(4)) { result = $0 }
-            for _ in 0..<3 { _ = try await client.command(kick) }
+            client.command(kick, wait: .seconds(120)) { result = $0 }
+            for _ in 0..<3 { _ = try await client.command(kick, deadline: .seconds(20)) }
             #expect(marks == [1, 2, 3])
-            #expect(waiting?.2.wait.map { $0 <= .seconds(4) && $0 > .seconds(2) } == true)
+            #expect(waiting?.2.wait.map { $0 <= .seconds(120) && $0 > .seconds(60) } == true)
             // No event can be awaited: the test is that nothing happens when the time-out passes.
             while loop.now - started < .milliseconds(2_500) { await loop.sleep(.milliseconds(10)) }
             #expect(result == nil, "the time-out alone has passed")

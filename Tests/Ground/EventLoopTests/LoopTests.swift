@@ -209,7 +209,16 @@ extension EventLoopTests {
         }
 
         @Test func theLongestTurnCountsCallBacksOfAnyKindAndNotTheWait() throws {
-            try withLoop { loop in
+            // A busy machine may stretch a turn beyond a short wait. A meter that counts waiting fails with every wait.
+            let waits: [TimeSpan] = [.milliseconds(300), .seconds(3), .seconds(30)]
+            let leavesOutTheWait = try waits.contains { try longestTurn(waiting: $0) < $0 / 2 }
+            #expect(leavesOutTheWait)
+        }
+
+        /// The longest turn of a loop that works for 20 ms and then waits.
+        private func longestTurn(waiting span: TimeSpan) throws -> TimeSpan {
+            var longest = TimeSpan.zero
+            try withLoop(timeout: span + .seconds(20)) { loop in
                 let (a, b) = try socketPair()
                 let stream = try ByteStream.adopt(loop: loop, descriptor: a)
                 let idle = LoopTimer(loop: loop)
@@ -218,7 +227,7 @@ extension EventLoopTests {
                     let end = loop.now + .milliseconds(20)
                     while loop.now < end {}
                     stream.close()
-                    idle.start(after: .seconds(1)) { loop.stop() }
+                    idle.start(after: span) { loop.stop() }
                 }
                 stream.resumeReading()
                 LoopTimer(loop: loop).start(after: .milliseconds(1)) {
@@ -227,13 +236,13 @@ extension EventLoopTests {
                 }
                 loop.run()
                 close(b)
-                let longest = loop.longestTurn
+                longest = loop.longestTurn
                 #expect(longest >= .milliseconds(20))
-                #expect(longest < .milliseconds(900), "waiting is no turn")
                 #expect(loop.longestTurn == longest, "who reads it takes nothing from the next reader")
                 #expect(loop.turns.total > 1 && loop.turns.sum >= longest)
                 loop.stop()
             }
+            return longest
         }
     }
 

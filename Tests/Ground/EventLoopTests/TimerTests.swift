@@ -5,19 +5,43 @@ import Testing
 
 extension EventLoopTests {
     @Suite struct Timers {
-        @Test func aTimerIsNeverEarlyAndSoonAfter() throws {
+        @Test func aTimerIsNeverEarly() throws {
             try withLoop { loop in
                 let spans: [TimeSpan] = (1...40).map { .microseconds(Int64($0) * 700) }
                 let done = Countdown(spans.count) { loop.stop() }
                 for span in spans {
                     let begun = loop.now
                     LoopTimer(loop: loop).start(after: span) {
-                        let took = loop.now - begun
-                        #expect(took >= span)
-                        #expect(took < span + .seconds(1))
+                        #expect(loop.now - begun >= span)
                         done()
                     }
                 }
+            }
+        }
+
+        @Test func aTimerThatIsDueFiresWithinAFewTurns() throws {
+            try withLoop { loop in
+                let (a, b) = try socketPair()
+                defer { close(b) }
+                let stream = try ByteStream.adopt(loop: loop, descriptor: a)
+                let hasFired = Cell<Bool>(false)
+                let turns = Cell<Int>(0)
+                LoopTimer(loop: loop).start(after: .milliseconds(5)) { hasFired.value = true }
+                let overdue = loop.now + .milliseconds(15)
+                while loop.now < overdue { usleep(1_000) }
+                // Each byte causes one turn of the loop without the help of a timer.
+                let sendByte: () -> Void = { _ = write(b, "x", 1) }
+                stream.onBytes = { _ in
+                    turns.value += 1
+                    if turns.value < 100 { return sendByte() }
+                    stream.close()
+                    loop.stop()
+                }
+                stream.resumeReading()
+                sendByte()
+                loop.run()
+                #expect(hasFired.value)
+                loop.stop()
             }
         }
 

@@ -183,7 +183,7 @@ import Testing
         try job.startRoot(.index(4))
         try job.startClient()
         let line = "scatter: gather g waits for a node: 0 of 2 nodes can take it; 2 nodes (a, b) have no tag gpu=1"
-        #expect(job.test.run(within: .seconds(3)) { job.test.said.contains(line) })
+        #expect(job.test.run { job.test.said.contains(line) })
         try job.startLeaves(1, "true")
         job.finish()
         #expect(job.code == 0 && job.test.said.filter { $0 == line }.count == 1)

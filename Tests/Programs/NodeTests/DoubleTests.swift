@@ -79,9 +79,11 @@ import Wire
         try withListener { loop, testServer in
             for run in 1...UInt64(5) {
                 let process = testServer.process(DoubleTests.id, run: run, name: "n1", port: UInt16(run))
-                let start = loop.now
-                await process.untilHeard(loop)
-                #expect(loop.now - start < PresenceRequests.timeout)
+                let isHeard = await happens(on: loop, beforeSleeping: PresenceRequests.timeout / 2) {
+                    process.send()
+                    return testServer.heard.contains(UInt8(run))
+                }
+                #expect(isHeard, "run \(run) waits for the one before")
                 #expect(process.refusals.isEmpty)
                 process.peers.stop()
             }

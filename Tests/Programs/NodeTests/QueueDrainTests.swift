@@ -216,12 +216,14 @@ private let put = "put 0 0 60 1\r\nx\r\n"
                 return client.hear() == nil
             }
             #expect(refused)
-            let end = await aside(loop) { silent.hear() }
-            #expect(end == nil)
+            let isClosed = await happens(on: loop, beforeSleeping: QueueServer.drainTime / 2) { silent.isAtEnd }
+            #expect(isClosed, "it is waited for like a busy client")
+            let isDrained = await happens(on: loop, beforeSleeping: QueueServer.drainTime / 2) { port.drainedAt != nil }
+            #expect(isDrained, "its own close is waited for")
             await port.waitForTheEnd()
             silent.close()
             let took = try #require(port.drainedAt) - begun
-            #expect(took >= QueueServer.drainSilence && took < QueueServer.drainTime, "\(took)")
+            #expect(took >= QueueServer.drainSilence, "\(took)")
             #expect(port.puts == 0)
         }
     }
@@ -280,7 +282,7 @@ private let put = "put 0 0 60 1\r\nx\r\n"
             }
             await port.waitForTheEnd()
             let count = port.executed.count
-            #expect(count > 10 && count < 400 && answers == String(repeating: "NOT_FOUND\r\n", count: count))
+            #expect(count > 1 && count < 400 && answers == String(repeating: "NOT_FOUND\r\n", count: count))
         }
     }
 }

@@ -102,6 +102,16 @@ final class Speaker {
     }
 }
 
+/// Whether something is so before the loop has slept for `span`, in small steps. The steps are counted, not timed, so a
+/// busy machine cannot make this false, provided that all the awaited work runs on this loop.
+func happens(on loop: EventLoop, beforeSleeping span: TimeSpan, _ condition: () -> Bool) async -> Bool {
+    for _ in 0..<span.milliseconds / 5 {
+        if condition() { return true }
+        await loop.sleep(.milliseconds(5))
+    }
+    return condition()
+}
+
 /// Lets the loop turn until something is so; a failure of the test if it never is.
 func until(_ loop: EventLoop, _ what: Comment, _ condition: () -> Bool) async {
     let limit = loop.now + .seconds(20)
