@@ -1,6 +1,6 @@
 """What consensus costs, beside etcd: three nodes each on loopback, durable, with their defaults, in turn in one run. Progress and
 a table on stderr, one JSON object on stdout. Exit 1 if something broke, 3 with --gates if a gate is not met. The load generators of etcd
-and the physical bound are compiled from $COTERIE_PEERS (default Benchmarks).
+are compiled from $COTERIE_PEERS (default Benchmarks).
 
 Gaps are the longest time without an acknowledgement to any of nine writers, three on each node, each with 2 ms of pause
 between its commands, as etcd_failover.go has them. Its writers give up after 100 ms; ours wait by default, for a node keeps
@@ -13,16 +13,12 @@ up to 16, over 64 connections from 128 on for both, as a program with one client
 with N connections. Commands in flight on one connection are served in order with Coterie, and pipelined puts share a log
 entry; etcd serves them side by side. "any" spreads the connections over the three nodes (a single one: etcd's
 client takes them in turn, Coterie's stays with a follower), "leader" sends all to the leader.
-Each load of puts gets a fresh cluster, so that none carries the jobs or the history of another. The bound is
-Benchmarks/raft-bound: group commit on three processes without elections or a state machine. The row libraft has three nodes
-of canonical's C Raft and its libuv back-end, with a server of a few lines around it (Benchmarks/libraft.c): a connection for each
-client, all to the leader, for both.
+Each load of puts gets a fresh cluster, so that none carries the jobs or the history of another.
 """
 import json
 import os
 import platform
 import re
-import shutil
 import signal
 import statistics
 import subprocess
@@ -31,7 +27,7 @@ import time
 import traceback
 
 from bench.consensus_goals import judge
-from bench.peers import Coterie, Etcd, Workshop, disk, memory, processor_time
+from bench.peers import Coterie, Etcd, Workshop, disk, memory
 from cluster import REPOSITORY, default_binaries, install_packages, new_parser, note, program_directory
 
 CLIENTS = (1, 16, 128, 1024)
@@ -49,10 +45,8 @@ class Bench:
     def __init__(self, shop, options):
         self.shop, self.options = shop, options
         self.load = shop.compile_c(os.path.join(REPOSITORY, "Benchmarks/queueload.c"), "-Wall")
-        self.bound = shop.compile_c(os.path.join(shop.peers, "raft-bound/group_commit.c"), "-msse4.2", "-w")
         self.etcd_load = shop.compile_go(os.path.join(shop.peers, "etcd/etcd_load.go"))
         self.etcd_failover = shop.compile_go(os.path.join(shop.peers, "etcd/etcd_failover.go"))
-        self.libraft_program = None
         self.serial = 0
 
     # Loads: each gives {"rate", "p50", "p99", "p999"}, per second and in milliseconds.
@@ -76,35 +70,6 @@ class Bench:
             raise RuntimeError(f"etcd_load {op} {clients}: {text.strip()}")
         n, errors, rate, p50, p99, p999, longest = map(float, found.groups())
         return {"rate": rate, "p50": p50, "p99": p99, "p999": p999, "max": longest, "done": int(n), "failed": int(errors)}
-
-    def bound_run(self, connections, window):
-        done = subprocess.run([self.bound, "2", str(connections), str(window), str(min(self.options.seconds, 3))],
-                              cwd=self.shop.directory, capture_output=True, text=True, timeout=60, start_new_session=True)
-        rate, p50, p99 = re.search(r"rate=(\d+)/s p50=(\d+)us p99=(\d+)us", done.stdout).groups()
-        return {"rate": float(rate), "p50": float(p50) / 1000, "p99": float(p99) / 1000}
-
-    def libraft_run(self, *words, limit):
-        """Benchmarks/libraft.c starts and ends its own nodes."""
-        self.serial += 1
-        directory = self.shop.path(f"r{self.serial}")
-        os.mkdir(directory)
-        child = self.shop.start(self.libraft_program, words[0], "-d", directory, *words[1:], stdout=subprocess.PIPE, text=True)
-        text, _ = child.communicate(timeout=limit)
-        shutil.rmtree(directory)
-        if child.returncode:
-            raise RuntimeError(f"libraft {' '.join(words)}: exit {child.returncode}")
-        return json.loads(text)
-
-    def libraft_load(self, clients, words):
-        seconds = self.options.seconds
-        for attempt in range(3):
-            try:
-                return self.libraft_run("load", "-c", str(clients), "-t", str(seconds), *words, limit=seconds + 60)
-            except RuntimeError as error:
-                # Most likely its leader has changed, on a machine that others use too: what was refused is no measure of a load.
-                if attempt == 2:
-                    raise
-                note(f"  {error}; again")
 
     def coterie(self):
         self.serial += 1
@@ -139,11 +104,9 @@ class Bench:
                     theirs(clients, where, clients, shared)
                 if clients > shared:
                     ours(f"{clients}, {clients} connections", "any", clients, 1)
-                figures.take(f"bound {clients}", self.bound_run(clients, 1))
             for where in places:
                 ours("16x64", where, 16, 64)
                 theirs("16x64", where, 1024, 16)
-            figures.take("bound 16x64", self.bound_run(16, 64))
         return figures.document()
 
     def reads(self):
@@ -348,43 +311,6 @@ class Bench:
                 cluster.stop()
         return result
 
-    def libraft(self):
-        """canonical's C Raft, which forwards nothing: every client has a connection of its own to the leader, with both. "tuned" has
-        what the library leaves to its user: the commands of one turn handed over together, TCP_NODELAY between the nodes, snapshots as
-        rare as Coterie's; for the kill, Coterie's time-outs instead."""
-        if not os.path.exists("/usr/include/raft/uv.h"):
-            return {"not_measured": "libraft-dev is not installed: scripts/install-packages bench does, where Debian has it"}
-        self.libraft_program = self.shop.compile_c(os.path.join(REPOSITORY, "Benchmarks/libraft.c"), "-Wall", "-Wextra", libraries=("raft", "uv"))
-        kinds = {"libraft": (), "libraft-tuned": ("-b", "-N", "-S", "50000")}
-        figures = Figures()
-        for _ in range(self.options.rounds):
-            for clients in CLIENTS:
-                for kind, words in kinds.items():
-                    figures.take(f"{kind} leader {clients}", self.libraft_load(clients, words))
-                cluster = self.coterie()
-                addresses, pids = cluster.addresses(cluster.leader()), cluster.pids()
-                before = sum(map(processor_time, pids))
-                load = self.queue_load("put", addresses, clients)
-                load["cpu_us"] = round(1e6 * (sum(map(processor_time, pids)) - before) / load["done"], 1)
-                figures.take(f"coterie leader {clients}", load)
-                cluster.stop()
-        trials = 1 if self.options.quick else 6
-        gaps = {}
-        for kind, words in {"libraft": (), "libraft-tuned": ("-e", "250", "-h", "50")}.items():
-            gaps[kind] = spread(self.libraft_run("kill", "-n", str(trials), *words, limit=60 + 30 * trials)["gaps"])
-            note(f"  {kind}, kill: {gaps[kind]['all']}")
-        return {**figures.document(), "kill": gaps}
-
-    def core(self):
-        places = [os.path.join(place, "consensus-rate") for place in (self.shop.binaries, os.path.join(REPOSITORY, ".build/release"))]
-        program = next((p for p in places if os.access(p, os.X_OK)), None)
-        if not program:
-            return {"not_measured": f"{places[0]} is not there: scripts/bench consensus --build builds it"}
-        done = subprocess.run([program, str(1 if self.options.quick else 3)], capture_output=True, text=True, timeout=60, check=True)
-        result = json.loads(done.stdout)
-        note(f"  {result}")
-        return result
-
 
 class Watch:
     """queueload watch: nine writers, three on each node, that retry; and the gaps between their acknowledgements."""
@@ -443,7 +369,7 @@ def spread(gaps):
 
 
 def short(figures):
-    return {key: figures[key] for key in ("rate", "p50", "p99", "p999", "max", "cpu_us") if key in figures}
+    return {key: figures[key] for key in ("rate", "p50", "p99", "p999", "max") if key in figures}
 
 
 class Figures:
@@ -454,8 +380,7 @@ class Figures:
 
     def take(self, name, figures):
         self.runs.setdefault(name, []).append(short(figures))
-        cost = f", {figures['cpu_us']} us of processor time each" if "cpu_us" in figures else ""
-        note(f"  {name}: {figures['rate']:.0f}/s, p50 {figures['p50']:.2f}, p99 {figures['p99']:.2f} ms{cost}")
+        note(f"  {name}: {figures['rate']:.0f}/s, p50 {figures['p50']:.2f}, p99 {figures['p99']:.2f} ms")
 
     def document(self):
         medians = {name: {key: round(statistics.median(r[key] for r in runs), 3) for key in runs[0]} for name, runs in self.runs.items()}
@@ -464,8 +389,7 @@ class Figures:
             if not name.startswith("coterie "):
                 continue
             place, clients = re.match(r"coterie (\S+) ([^,]+)", name).groups()
-            for peer in (f"etcd {place} {clients}", f"etcd any {clients}", f"bound {clients}", f"libraft {place} {clients}",
-                         f"libraft-tuned {place} {clients}"):
+            for peer in (f"etcd {place} {clients}", f"etcd any {clients}"):
                 if peer in medians and not (peer.startswith("etcd any") and place == "any" and peer in ratios.get(name, {})):
                     ratios.setdefault(name, {})[peer] = {
                         "rate": round(figures["rate"] / medians[peer]["rate"], 3), "p50": round(figures["p50"] / medians[peer]["p50"], 3)}
@@ -473,8 +397,8 @@ class Figures:
 
 
 # Seconds that a row may take before it is given up: generous, for a machine that others use too.
-ROWS = {"puts": 900, "reads": 300, "core": 60, "kill": 600, "freeze": 240, "cut": 240, "handover": 360, "overload": 120,
-        "memory": 180, "restart": 900, "libraft": 600}
+ROWS = {"puts": 900, "reads": 300, "kill": 600, "freeze": 240, "cut": 240, "handover": 360, "overload": 120,
+        "memory": 180, "restart": 900}
 
 
 def main():
@@ -502,7 +426,6 @@ def main():
     install_packages("bench")
     if options.build:
         subprocess.run([REPOSITORY / "scripts/build-release"], stdout=sys.stderr, check=True)
-        subprocess.run([REPOSITORY / "scripts/build-release", "consensus-rate"], stdout=sys.stderr, check=True)
 
     def ended(number, _):
         raise RowTimeout() if number == signal.SIGALRM else SystemExit(128 + number)

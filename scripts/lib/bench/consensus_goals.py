@@ -21,8 +21,6 @@ def goals():
     yield "puts", False, "put, 16 connections x 64, any node: rate, times etcd", rate_ratio("coterie any 16x64", "etcd any 16x64"), ">=", 15
     yield "reads", False, "linearizable read, 1 client: rate, times etcd", rate_ratio("coterie any 1", "etcd any 1"), ">=", 4
     yield "reads", False, "linearizable read, 128 clients: rate, times etcd", rate_ratio("coterie any 128", "etcd any 128"), ">=", 6
-    yield "core", False, "core, batch 64: entries/s", lambda rows, row: rows[row]["batch64"]["rate"], ">=", 1_000_000
-    yield "core", False, "core, unbatched: entries/s", lambda rows, row: rows[row]["unbatched"]["rate"], ">=", 200_000
     yield "freeze", False, "leader stopped: median gap, ms", lambda rows, row: rows[row]["coterie"]["median"], "<=", 350
     yield "freeze", False, "leader stopped: longest gap, ms", lambda rows, row: rows[row]["coterie"]["max"], "<=", 900
     yield "cut", False, "leader cut off: median gap, ms", lambda rows, row: rows[row]["coterie"]["median"], "<=", 350
