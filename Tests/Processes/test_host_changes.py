@@ -12,7 +12,7 @@ import hosts
 import pytest
 import small_pods
 import stand_ins
-from cluster import TIMEOUT, Client, isolate_mounts, note, until
+from cluster import TIMEOUT, Client, isolate_mounts, until
 
 SQUARES = ["scatter", "--args", "--leaf", "echo $(($1 * $1))"]
 #: A job with one retry starts all its leaves at once. Otherwise one leaf could run all its quick shards.
@@ -187,6 +187,7 @@ def test_workers_come_and_go(new_cluster, rounds):
         until("the claim avoids workers", lambda: "worker nodes" in client.run("describe", "pod", "keeper"))
         client.run("delete", "pod", "keeper")
         client.run("uncordon", "n0")
+        term = client.json("status")["term"]
         for turn in range(rounds):
             client.run(*SQUARES[:3], "sleep 0.05; " + SQUARES[3], "--detach", "--name", f"j{turn}", stdin=NUMBERS)
             name = rng.choice(["n1", "n2"])
@@ -198,7 +199,10 @@ def test_workers_come_and_go(new_cluster, rounds):
                 cluster.send(name, signal.SIGSTOP)
             else:
                 cluster.kill([name], away[name])
-            client.run("--timeout", "3s", "queue", "put", "q", stdin="x")
+            # The only voter, still in its term, needs neither a worker nor an election for a write.
+            assert client.json("status")["voters"] == ["n0"]
+            client.run("--timeout", "1m", "queue", "put", "q", stdin="x")
+            assert client.json("status")["term"] == term
             assert client.run("gather", "result", f"j{turn}") == SQUARED
             assert (client.json("status")["voters"], [kind for kind, _ in problems(client) if kind != "noWorkers"]) == (["n0"], [])
         assert [path for node in laptops for path in node.data.glob("content/*/*") if path.is_file()] == []
@@ -425,7 +429,7 @@ def test_an_agent_starts_on_a_full_disk(new_cluster):
 
 @pytest.mark.long
 def test_an_idle_host_on_a_slow_link_delays_no_job(new_cluster):
-    """A host on a link of 4 Mbit/s that runs no shard gets no copy of the input. Also prints the job's times, with and without that host."""
+    """A host on a link of 4 Mbit/s that runs no shard gets no copy of the input."""
     cluster, data = new_cluster(3, hosts=True), noise(32 << 20)
     for node in cluster.nodes[:2]:
         node.flags += ["--tag", "fast=yes"]
@@ -433,18 +437,16 @@ def test_an_idle_host_on_a_slow_link_delays_no_job(new_cluster):
     def received():
         return json.loads(hosts.run(cluster.inside("h3", "ip", "-j", "-s", "link", "show", "eth0")))[0]["stats64"]["rx"]["bytes"]
 
-    def seconds(*flags):
-        began, before = time.monotonic(), received()
-        cluster.client(["h1"]).run("scatter", "--leaf", "gzip | wc -c", *flags, stdin=f"{time.time()}{data}", seconds=600)
-        assert received() - before < len(data) / 20
-        return round(time.monotonic() - began, 1)
+    def run_jobs(*flags):
+        for _ in range(3):
+            before = received()
+            cluster.client(["h1"]).run("scatter", "--leaf", "gzip | wc -c", *flags, stdin=f"{time.time()}{data}", seconds=600)
+            assert received() - before < len(data) / 20
 
     with cluster:
         client = cluster.client(["h1"])
         client.attempt("transfer", "h1")
         limit_link(cluster, "h3", "4mbit")
-        times = {"not selected": [seconds("--on", "fast=yes") for _ in range(3)]}
+        run_jobs("--on", "fast=yes")
         client.run("cordon", "h3")
-        times["cordoned"] = [seconds() for _ in range(3)]
-        cluster.kill(["h3"], signal.SIGTERM)
-        note(str(times | {"off": [seconds() for _ in range(3)]}))
+        run_jobs()
