@@ -7,7 +7,9 @@ import Wire
 extension Integration {
     @Suite(.enabled(if: Programs.canRunPods, "pods need root")) struct StoredState {
         /// The feature level of each release.
-        private static let levels = ["3777284": 0, "cf94399": 1, "f179d1b": 2, "998d45ee": 3, "7b2c6727": 4]
+        private static let levels = [
+            "3777284": 0, "cf94399": 1, "f179d1b": 2, "998d45ee": 3, "7b2c6727": 4, "ce0d12e9": 5,
+        ]
         private static let releases = levels.keys.sorted()
 
         /// What `now` lacks of `recorded`. Objects may have gained members.
@@ -62,7 +64,7 @@ extension Integration {
             }
         }
 
-        @Test(arguments: ["f179d1b", "998d45ee", "7b2c6727"], ["crashed", "stopped"])
+        @Test(arguments: ["f179d1b", "998d45ee", "7b2c6727", "ce0d12e9"], ["crashed", "stopped"])
         func jobContentAndStoredLogsAreThere(release: String, source: String) async throws {
             try await ReleaseFixture.open(release, source) { node in
                 #expect(try await node.run("logs --stored -l app=talker").stdout.contains("a stored line"))
@@ -80,7 +82,7 @@ extension Integration {
             }
         }
 
-        @Test(arguments: ["998d45ee", "7b2c6727"], ["crashed", "stopped"])
+        @Test(arguments: ["998d45ee", "7b2c6727", "ce0d12e9"], ["crashed", "stopped"])
         func cachedResultsAndRetriesAreThere(release: String, source: String) async throws {
             try await ReleaseFixture.open(release, source) { node in
                 try await node.finishUpgrade()
@@ -102,8 +104,9 @@ extension Integration {
             }
         }
 
-        @Test(arguments: ["crashed", "stopped"]) func finishedChainsAreThere(source: String) async throws {
-            try await ReleaseFixture.open("7b2c6727", source) { node in
+        @Test(arguments: ["7b2c6727", "ce0d12e9"], ["crashed", "stopped"])
+        func finishedChainsAreThere(release: String, source: String) async throws {
+            try await ReleaseFixture.open(release, source) { node in
                 try await node.finishUpgrade()
                 func file(_ path: String) throws -> String {
                     try String(contentsOfFile: node.bench.directory + "/" + path, encoding: .utf8)
@@ -118,10 +121,11 @@ extension Integration {
                 #expect(try await node.run("gather result reused --out upper").lines == stored)
                 #expect(try file("upper/b.txt.upper") == "PART B\n")
                 let leaf = #"tr a-z A-Z < "$1" > "$COTERIE_OUT/$1.upper"; echo "$1" $(od -An -N8 -tu8 /dev/urandom)"#
-                // A chained stage runs once more after the upgrade, because its keys now come from the files' digests.
+                // A stage of level 4 runs once more, because its keys now come from the files' digests.
                 let stage = "scatter --strict --cache --from pieces --files *.txt"
                 let renewed = try await node.run(stage, leaf: leaf).lines
                 #expect(renewed.map { $0.prefix(6) } == ["a.txt ", "b.txt "])
+                if release != "7b2c6727" { #expect(renewed == stored) }
                 #expect(try await node.run(stage, leaf: leaf).lines == renewed)
                 let added = try await node.run(
                     "scatter --from report --lines 3 --file-from pieces --file-from reused",
@@ -130,8 +134,9 @@ extension Integration {
             }
         }
 
-        @Test(arguments: ["crashed", "stopped"]) func failedChainsKeepTheirDeletedSource(source: String) async throws {
-            try await ReleaseFixture.open("7b2c6727", source) { node in
+        @Test(arguments: ["7b2c6727", "ce0d12e9"], ["crashed", "stopped"])
+        func failedChainsKeepTheirDeletedSource(release: String, source: String) async throws {
+            try await ReleaseFixture.open(release, source) { node in
                 try await node.finishUpgrade()
                 try await node.run("gather result gone", code: 4)
                 // `halfway` has read its sources, and `blocked` has yet to.
@@ -142,8 +147,9 @@ extension Integration {
             }
         }
 
-        @Test(arguments: ["crashed", "stopped"]) func refreshedResultsStaySuperseded(source: String) async throws {
-            try await ReleaseFixture.open("7b2c6727", source) { node in
+        @Test(arguments: ["7b2c6727", "ce0d12e9"], ["crashed", "stopped"])
+        func refreshedResultsStaySuperseded(release: String, source: String) async throws {
+            try await ReleaseFixture.open(release, source) { node in
                 try await node.finishUpgrade()
                 let old = try await node.run("gather result superseded").lines
                 try await node.run("gather delete refreshed")
@@ -153,15 +159,71 @@ extension Integration {
             }
         }
 
-        @Test func waitingJobsRunAndWorkersKeepTheirRole() async throws {
-            try await ReleaseFixture.open("7b2c6727", "unfinished") { node in
+        @Test(arguments: ["crashed", "stopped"]) func pipelinesKeepRowsAndReferences(source: String) async throws {
+            try await ReleaseFixture.open("ce0d12e9", source) { node in
+                try await node.finishUpgrade()
+                let traced = try await node.run("gather result traced", code: 1)
+                #expect(traced.stderr.contains("shard 1 (sample=b code=0)"), "\(traced)")
+                // Each run of this stage prints other numbers, so equal lines come from the cache.
+                let stored = try await node.run("gather result upper --out files").lines
+                #expect(stored.map { $0.prefix(2) } == ["a ", "b "])
+                let file = try String(contentsOfFile: node.bench.directory + "/files/b.upper", encoding: .utf8)
+                #expect(file == "READS B\n")
+                let again = try await node.run(
+                    "scatter --each samples --cache --min-success 0.6 --out again",
+                    leaf: #"tr a-z A-Z < reads > "$COTERIE_OUT/$sample.upper"; "#
+                        + #"echo "$sample" $(od -An -N8 -tu8 /dev/urandom)"#)
+                #expect(again.lines == stored, "\(again)")
+                // A new join needs the stored descent of its sources.
+                let joined = try await node.run(
+                    "scatter --each upper --each samples --min-success 0.6", leaf: "cat reads $sample.upper")
+                #expect(joined.lines == ["reads a", "READS A", "reads b", "READS B"], "\(joined)")
+                // What `joined` has borrowed and inherited must outlast its sources.
+                for job in ["samples", "upper"] { try await node.run("gather delete \(job)") }
+                let retried = try await node.run("gather retry joined", leaf: "cat - $sample.upper; grep -c b large")
+                let expected: [String] = ["reads a", "READS A", stored.last ?? "", "READS B", "70000"]
+                #expect(retried.lines == expected, "\(retried)")
+                #expect(retried.stderr.contains("gather samples: only a partial result"), "\(retried)")
+                #expect(try await node.run("gather retry traced").lines == ["afterwards"])
+            }
+        }
+
+        @Test func hostsAndTheRenewedLoginAreThere() async throws {
+            try await ReleaseFixture.open("ce0d12e9", "hosted") { node in
+                let listed = try await node.json("--address \(node.address) --key hosted/login.key credential list")
+                let login = try JSONValue(
+                    parsing: String(contentsOfFile: node.bench.directory + "/hosted/login.json", encoding: .utf8))
+                let expires: JSONValue = try #require(login["expires"])
+                #expect(listed["credentials"]?.arrayValue?.first?["expires"] == expires)
+                // No command prints the replicated list, but a snapshot has its text.
+                #expect(try await node.json("get configmaps")["items"] == [])
+                try await node.run("snapshot save hosted.snap")
+                let found = try await node.bench.run(
+                    program: "/bin/grep", ["-qFf", "hosted/hosts.json", "hosted.snap"])
+                #expect(found.code == 0, "\(found)")
+            }
+        }
+
+        @Test(arguments: ["7b2c6727", "ce0d12e9"])
+        func waitingJobsRunAndWorkersKeepTheirRole(release: String) async throws {
+            try await ReleaseFixture.open(release, "unfinished") { node in
                 #expect(try await node.json("gather show second")["waitingCauses"] == ["sourceRunning"])
                 let status = try await node.json("status")
                 #expect(status["workers"]?.arrayValue?.count == 1 && status["workers"] == status["learners"])
+                let hasLevel5: Bool = release != "7b2c6727"
+                if hasLevel5 { try await node.run("gather cancel refreshing") }
                 // The hold stays, because the worker is off and cannot be upgraded.
                 try await node.run("uncordon n0")
                 try await node.run("gather wait second")
                 #expect(try await node.run("gather result second").lines == ["kept", "late"])
+                guard hasLevel5 else { return }
+                try await node.run("gather wait third")
+                #expect(try await node.run("gather result third").lines == ["late"])
+                // `refreshing` has superseded this result, although it never ran.
+                let old = try await node.run("gather result outdated").lines
+                let new = try await node.run("scatter --cache --index 1", leaf: "echo $(od -An -N8 -tu8 /dev/urandom)")
+                #expect(old.count == 1 && new.lines.count == 1 && new.lines != old, "\(old) \(new)")
+                #expect(try await node.run("--json status").stdout.contains("unsentLogs"))
             }
         }
 

@@ -6,7 +6,7 @@ import Testing
 
 extension Integration {
     @Suite struct Surface {
-        private static let releases = ["cf94399", "f179d1b", "998d45ee", "7b2c6727"]
+        private static let releases = ["cf94399", "f179d1b", "998d45ee", "7b2c6727", "ce0d12e9"]
 
         private func expectNothingMissing(from part: String) async throws {
             try await withBench { bench in

@@ -7,6 +7,7 @@ DIRECTORY/state.tar.gz holds:
   saved.snap  the output of `snapshot save`
   restored/   the data directory that `snapshot restore` made of it, which has a snapshot instead of a log
   unfinished/ from feature level 4, the running agent of another cluster, with a worker node and jobs that wait
+  hosted/     from feature level 5, the stopped node of a third cluster, which `up --hosts` has started twice
   *.key       the keys of these throwaway clusters
 DIRECTORY/answers.json holds what the release itself said about that state.
 """
@@ -20,7 +21,7 @@ from pathlib import Path
 from typing import Any
 
 from cluster import TIMEOUT, Client, Node, isolate_mounts, new_parser, program_directory, run_script, stop, workspace
-from release_state import has_level, has_levels, populated_node, unfinished_node
+from release_state import has_level, has_levels, hosted_data, populated_node, unfinished_node
 
 QUESTIONS = ["queue list", "gather list", "get pods", *(f"queue peek {job}" for job in range(2, 8))]
 LEVEL_1_QUESTIONS = [
@@ -33,8 +34,9 @@ LEVEL_3_QUESTIONS = [f"gather show {job}" for job in ("cached", "sheet", "misali
 LEVEL_4_QUESTIONS = [f"gather show {job}" for job in (
     "pieces", "stage", "reused", "report", "halfway", "broken", "blocked", "tagged", "superseded", "refreshed", "unprepared",
 )]
+LEVEL_5_QUESTIONS = [f"gather show {job}" for job in ("samples", "upper", "joined", "traced")]
 # These change with time, with the directory, in a restore, or when the pods start again.
-VOLATILE = {"file", "status", "generation", "nodeName", "waiting", "nextAgeMilliseconds", "usage"}
+VOLATILE = {"file", "status", "generation", "nodeName", "waiting", "nextAgeMilliseconds", "usage", "downNodes"}
 
 
 def stable(value: Any) -> Any:
@@ -80,9 +82,11 @@ def record(programs: Path, target: Path) -> None:
                 questions += LEVEL_2_QUESTIONS
             if has_level(client, 3):
                 questions += LEVEL_3_QUESTIONS
-            has_level_4 = has_level(client, 4)
+            has_level_4, has_level_5 = has_level(client, 4), has_level(client, 5)
             if has_level_4:
                 questions += LEVEL_4_QUESTIONS
+            if has_level_5:
+                questions += LEVEL_5_QUESTIONS
             answers = {question: stable(client.json(*question.split())) for question in questions}
             client.run("snapshot", "save", "saved.snap")
             answers["snapshot inspect saved.snap"] = stable(client.json("snapshot", "inspect", "saved.snap"))
@@ -96,6 +100,11 @@ def record(programs: Path, target: Path) -> None:
             with unfinished_node(programs, directory / "unfinished") as other:
                 add_running(archive, other, "unfinished")
             other.cluster.key.rename(directory / "unfinished.key")
+        if has_level_5:
+            (directory / "laptop").mkdir()
+            hosted = hosted_data(programs, directory / "laptop")
+            archive.add(hosted, "hosted", filter=archived)
+            archive.add(hosted / "keys/cluster.key", "hosted.key", filter=archived)
         for path in [directory / "restored", directory / "saved.snap", *sorted(directory.glob("*.key"))]:
             archive.add(path, path.name, filter=archived)
     lines = [f"{json.dumps(question)}: {json.dumps(answer)}" for question, answer in answers.items()]

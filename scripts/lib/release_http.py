@@ -47,7 +47,7 @@ def stream_heads(stream: bytes) -> Iterator[Any]:
             yield head
 
 
-def answered(port: int, token: str, *, has_chains: bool) -> list[tuple[str, str, list[Any]]]:
+def answered(port: int, token: str, *, has_chains: bool, has_joins: bool) -> list[tuple[str, str, list[Any]]]:
     """Uses each route. Returns the request, its status and content type, and the JSON documents of its answer."""
     found: list[tuple[str, str, list[Any]]] = []
 
@@ -86,6 +86,9 @@ def answered(port: int, token: str, *, has_chains: bool) -> list[tuple[str, str,
         call("DELETE /v1/gathers/reused")
         call("POST /v1/gathers/source/cancel")
         call("GET /v1/gathers/consumer/wait")
+    if has_joins:
+        for part in ("wait", "timings"):
+            call(f"GET /v1/gathers/joined/{part}")
     call("POST /v1/queues/over-http/jobs", {"jobs": [{"body": "x"}]})
     job = call("POST /v1/queues/over-http/reserve")["jobs"][0]
     call("POST /v1/reservations", {"jobs": [{"id": job["id"], "lease": job["lease"]}]})

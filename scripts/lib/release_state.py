@@ -2,16 +2,19 @@
 
 import contextlib
 import signal
+import subprocess
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import image_archive
-from cluster import RELEASES, Client, Cluster, Node, is_ready, until
+from cluster import RELEASES, TIMEOUT, Client, Cluster, Node, is_ready, isolate, isolate_mounts, until
 
 write_image: Callable[..., None] = image_archive.write
 
 #: Shell text that gives another number in each run, so that equal results prove a reuse.
 RANDOM_NUMBER: str = "$(od -An -N8 -tu8 /dev/urandom)"
+#: Stands in for ssh: it has no configuration to print, and runs its last argument here.
+LOCAL_SSH = '#!/bin/bash\n[ "$1" = -G ] || exec sh -c "${!#}"\n'
 
 
 @contextlib.contextmanager
@@ -27,6 +30,8 @@ def populated_node(programs: Path, directory: Path, *, http: bool = False) -> It
             add_level_3(client)
         if has_level(client, 4):
             add_level_4(client)
+        if has_level(client, 5):
+            add_level_5(client)
         add_gathers(client)
         client.run("apply", "-f", str(RELEASES / "level-0.yaml"))
         if has_levels(client):
@@ -167,16 +172,47 @@ def add_failed_chains(client: Client) -> None:
     client.run("gather", "delete", "gone")
 
 
+def add_level_5(client: Client) -> None:
+    """A pipeline of three samples. `samples` loses c, `upper` is cached, `joined` takes both and also loses b, and `traced` fails for that.
+
+    At this level, the chains of `add_level_4` hold references too.
+    """
+    until("feature level 5", lambda: client.json("status")["featureLevel"]["cluster"] >= 5)
+    (client.directory / "samples.csv").write_text("sample,code\na,0\nb,0\nc,65\n")
+    # Only for a shard of 128 KiB or more does a job note the nodes that store its data.
+    run_job(client, "samples", "--rows", "samples.csv", "--min-success", "0.6",
+            "--leaf", 'cd "$COTERIE_OUT"; echo "reads $sample" > reads; yes "$sample" | head -c 140000 > large; exit "$code"')
+    run_job(client, "upper", "--each", "samples", "--cache", "--min-success", "0.6",
+            "--leaf", f'tr a-z A-Z < reads > "$COTERIE_OUT/$sample.upper"; echo "$sample" {RANDOM_NUMBER}')
+    run_job(client, "joined", "--each", "upper", "--each", "samples", "--after", "pieces", "--min-success", "0.6",
+            "--leaf", '[ "$sample" != b ] || exit 65; cat reads "$sample.upper"', code=7)
+    run_job(client, "traced", "--index", "1", "--after", "joined", "--leaf", "echo afterwards", code=1)
+
+
+def add_unsent_logs(client: Client) -> None:
+    client.run("apply", "--wait", "-f", str(RELEASES / "unsent-logs.yaml"))
+    until("the line is printed", lambda: client.run("logs", "unheard-0", "-c", "app"))
+    until("the sidecar has begun", lambda: client.json("describe", "pod", "unheard-0")["flows"])
+    client.run("scale", "deployment/unheard", "--replicas", "0")
+    until("the loss is listed", lambda: '"unsentLogs"' in client.run("--json", "status"))
+    until("the line is stored", lambda: "an unsent line" in client.run("logs", "--stored", "deployment/unheard"))
+
+
 @contextlib.contextmanager
 def unfinished_node(programs: Path, directory: Path) -> Iterator[Node]:
     """Another cluster, with the state of level 4 that would keep the first from settling.
 
     The worker node n1 is drained and off, and n0 is cordoned. So `first` finds no node, and `second` waits for it with the deleted source `gone`.
+    From level 5, `third` and `refreshing` wait for it too, the latter has superseded `outdated`, and the workload `unheard` has unsent logs.
     """
     with Cluster(programs, 1, directory=directory) as cluster:
         [node] = cluster.nodes
         client = node.client
         run_job(client, "gone", "--index", "1", "--leaf", "echo kept")
+        cached = ("--cache", "--index", "1", "--leaf", f"echo {RANDOM_NUMBER}")
+        if has_level(client, 5):
+            run_job(client, "outdated", *cached)
+            add_unsent_logs(client)
         worker = cluster.add("--worker")
         until("n1 is a learner", lambda: client.json("status")["learners"])
         client.run("drain", "--finish", worker.name)
@@ -184,10 +220,35 @@ def unfinished_node(programs: Path, directory: Path) -> Iterator[Node]:
         client.run("cordon", node.name)
         submit(client, "first", "--index", "1", "--leaf", 'echo late > "$COTERIE_OUT/note"')
         submit(client, "second", "--strict", "--from", "gone", "--file-from", "first", "--leaf", "cat - note")
+        if has_level(client, 5):
+            submit(client, "third", "--each", "first", "--after", "second", "--leaf", "cat note")
+            submit(client, "refreshing", "--refresh", "--after", "first", *cached)
         client.run("gather", "delete", "gone")
         until("the scheduler has given its reason", lambda: client.json("gather", "show", "first").get("waitingCauses"))
         client.run("upgrade", "hold")
         yield node
+
+
+def hosted_data(programs: Path, directory: Path) -> Path:
+    """The data directory of a stopped cluster of `up --hosts`. It has the list of hosts, and the owner's login after a renewal."""
+    isolate()
+    isolate_mounts()
+    # `up` writes to /var/tmp even with --data, and does not take an address of 127.0.0.0/8.
+    subprocess.run(["mount", "-t", "tmpfs", "tmpfs", "/var/tmp"], check=True, timeout=TIMEOUT)
+    subprocess.run(["ip", "address", "add", "192.0.2.10/32", "dev", "lo"], check=True, timeout=TIMEOUT)
+    (directory / "ssh").write_text(LOCAL_SSH)
+    (directory / "ssh").chmod(0o755)
+    client = Client(programs, directory)
+    client.environment["PATH"] = f"{directory}:{client.environment['PATH']}"
+    up = ("up", "--detach", "--no-autostart", "--hosts", "n0", "--data", str(directory))
+    client.run(*up)
+    try:
+        until("feature level 5", lambda: client.json("status")["featureLevel"]["cluster"] >= 5)
+        client.run(*up)
+        client.run("upgrade", "hold")
+    finally:
+        client.run("down", "coterie")
+    return Path("/var/tmp/coterie-0/coterie/data").resolve()
 
 
 def have_pods_settled(client: Client) -> bool:

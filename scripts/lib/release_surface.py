@@ -53,6 +53,8 @@ LEVEL_4_ROUTES = [
     "/v1/problems", "/v1/traffic", "/v1/usage", "/v1/usage/n0", "/v1/history/nodes", "/v1/history/queues", "/v1/history/queues/mail",
     "/v1/gathers/pieces", "/v1/gathers/blocked", "/v1/gathers/pieces/usage",
 ]
+LEVEL_5_COMMANDS = ["gather show joined", "gather show traced", "describe pod resize-0"]
+LEVEL_5_ROUTES = ["/metrics", "/v1/flows", "/v1/gathers/joined", "/v1/gathers/samples/timings"]
 OFFLINE_COMMANDS = [
     "snapshot inspect saved.snap", "snapshot restore saved.snap --data restored", "journal verify --data n0",
     "journal dump --data n0", "recover --force-new-cluster --data n0",
@@ -96,7 +98,7 @@ def commands(programs: Path, directory: Path) -> Iterator[str]:
 
 def key_paths(value: Any, path: str) -> Iterator[str]:
     """A null has no type, and neither has a measured figure."""
-    measured = MEASURED_USAGE if "usage" in path else MEASURED
+    measured = MEASURED_USAGE if "usage" in path or "/timings" in path else MEASURED
     if isinstance(value, list):
         for item in value:
             yield from key_paths(item, path + "[]")
@@ -152,6 +154,14 @@ def worker_node(node: Node) -> Iterator[str]:
         yield from documents(f"{command} WORKER", client.run("--json", *command.split(), worker.name))
 
 
+def pipelines_and_flows(node: Node) -> Iterator[str]:
+    until("the worker has a flow", lambda: node.client.json("describe", "pod", "resize-0")["flows"])
+    for path in LEVEL_5_ROUTES:
+        yield from route(f"console GET {path}", node.http_port, f"GET {path}")
+    for command in LEVEL_5_COMMANDS:
+        yield from documents(command, node.client.run("--json", *command.split()))
+
+
 def running_node(node: Node) -> Iterator[str]:
     client = node.client
     gather = client.json("gather", "list")["gathers"][-1]["id"]
@@ -164,12 +174,15 @@ def running_node(node: Node) -> Iterator[str]:
             yield from route(f"console GET {path}", node.http_port, f"GET {path}")
         for command in LEVEL_4_COMMANDS:
             yield from documents(command, client.run("--json", *command.split()))
+    if has_level(client, 5):
+        # A flow appears some seconds after its first input, so the other questions come in between.
+        client.run("queue", "put", "resize", stdin="x")
     if has_level(client, 2):
         for command in LEVEL_2_COMMANDS + (LEVEL_3_COMMANDS if has_level(client, 3) else []):
             yield from documents(command, client.run("--json", *command.split()))
         yield from release_http.declared(node.http_port)
         token = client.json("credential", "create", "--role", "operator")["key"]
-        for name, summary, answers in release_http.answered(node.http_port, token, has_chains=has_level(client, 4)):
+        for name, summary, answers in release_http.answered(node.http_port, token, has_chains=has_level(client, 4), has_joins=has_level(client, 5)):
             yield f"route console {name}: {summary}"
             yield from key_paths(answers, f"json console {name}: ")
     if has_level(client, 3):
@@ -179,6 +192,8 @@ def running_node(node: Node) -> Iterator[str]:
         if has_level(client, 4):
             yield from waiting_job(client, lasting)
         client.run("gather", "cancel", lasting)
+    if has_level(client, 5):
+        yield from pipelines_and_flows(node)
     values = {"GATHER": gather, "MANIFEST": str(RELEASES / "level-0.yaml")}
     # Otherwise the tube is gone if its pause ends before it is purged.
     client.run("queue", "put", "paused", stdin="x")
