@@ -1,4 +1,4 @@
-// What the load generators share: the clock, and latencies in 64 linear steps of each power of two, so that a figure is wrong by
+// For queueload.c: the clock, and latencies in 64 linear steps of each power of two, so that a figure is wrong by
 // less than 1.6 %.
 #ifndef LATENCY_H
 #define LATENCY_H

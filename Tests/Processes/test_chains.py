@@ -1,23 +1,22 @@
-"""What chains of jobs, reruns and kept jobs cost. A test prints its figures, and fails if one misses its goal."""
+"""The results of chains and reruns, and the bytes that they move and store. Their times are in scripts/bench chains."""
 
-import http.client
+import itertools
 import json
 import os
 import random
-import resource
 import subprocess
-import time
 from pathlib import Path
 
 import hosts
 import pytest
-from checks import upgrade
+import releases
+from bench.chains import sum_by_key
 from cluster import REPOSITORY, TIMEOUT, Client, note, program_directory, until
-from distance import Relay
 
+#: The feature level that --each needs.
+EACH_LEVEL = 5
 ALIGN = 'bwa mem ref/genome.fa "$reads" | samtools sort --write-index -o "$COTERIE_OUT/$sample.bam"'
 CALL = 'for bam in *.bam; do echo $bam chr$1 $(samtools view $bam chr$1 | cksum); done\n'
-PARTITION = """awk -F, 'NR > 1 {f = ENVIRON["COTERIE_OUT"] "/" $2; if (!seen[f]++) system("mkdir " f); print $3 > (f "/" ENVIRON["COTERIE_SHARD"])}'"""
 
 
 def gate(what, figure, goal):
@@ -30,22 +29,6 @@ def shell(client, script):
                           stdin=subprocess.DEVNULL, timeout=10 * TIMEOUT, check=False)
     assert done.returncode == 0, f"{script}: {done.stderr}"
     return done.stdout
-
-
-def cpu(cluster):
-    """The seconds of all threads of the agents."""
-    return sum(int(path.read_text().split()[0]) for node in cluster.nodes for path in Path(f"/proc/{node.process.pid}/task").glob("*/schedstat")) / 1e9
-
-
-def cpu_of(cluster, action, times=5):
-    """The median, each until the job's pods are gone."""
-    costs = []
-    for _ in range(times):
-        before = cpu(cluster)
-        action()
-        until("no pod is left", lambda: not any(list(hosts.pod_processes(node.data)) for node in cluster.nodes))
-        costs.append(cpu(cluster) - before)
-    return sorted(costs)[times // 2]
 
 
 def stored(node):
@@ -272,110 +255,9 @@ def test_a_source_survives_the_budget(new_cluster):
         assert refused.returncode == 1 and "sources take" in refused.stderr, refused
 
 
-@pytest.mark.long
-def test_a_new_row_costs_no_more_after_many_jobs(new_cluster):
-    with new_cluster() as cluster:
-        client, rows = cluster.client(), [f"{number}\n" for number in range(1_000)]
-
-        def run():
-            rows.append(f"{len(rows)}\n")
-            assert client.run("scatter", "--cache", "--rows", "-", "--leaf", "echo $n", stdin="n\n" + "".join(rows)) == "".join(rows)
-
-        run()
-        run()
-        early = cpu_of(cluster, run)
-        while len(rows) < 1_200:
-            run()
-        late = cpu_of(cluster, run)
-        gate(f"agents' CPU for one new row after 200 jobs ({late:.3f} s) by that after 2 ({early:.3f} s)", late / early, 1.5)
-
-
-@pytest.mark.long
-def test_a_job_costs_no_more_beside_many_kept_jobs(new_cluster):
-    with new_cluster(1, http=True) as cluster:
-        client, costs = cluster.client(), []
-        headers = {"Authorization": "Bearer " + client.json("credential", "create", "--role", "operator")["key"]}
-        (cluster.directory / "note").write_text("shipped\n")
-
-        def post(path, body):
-            connection.request("POST", "/v1/gathers" + path, json.dumps(body), headers)
-            response = connection.getresponse()
-            answer = response.read()
-            assert response.status < 300, answer
-
-        for numbers in (range(100), range(100, 4_000)):
-            # A job that waits for its source has no pods, which makes this quick.
-            client.run("scatter", "--detach", "--name", source := f"source{numbers[0]}", "--index", "1", "--on", "none=such", "--leaf", "true")
-            connection = http.client.HTTPConnection("127.0.0.1", cluster.nodes[0].http_port, timeout=TIMEOUT)
-            for number in numbers:
-                post("", {"name": f"j{number}", "leaf": "true", "index": 1, "open": True, "fileFrom": [source]})
-                post(f"/j{number}/cancel", {})
-            client.run("gather", "cancel", source)
-            costs.append(cpu_of(cluster, lambda: client.run("scatter", "--index", "1", "--file", "note", "--leaf", "cat note"), 9))
-            before = cpu(cluster)
-            time.sleep(5)
-            note(f"beside {numbers[-1] + 1} jobs: {costs[-1]:.3f} s for a job, and {(cpu(cluster) - before) / 5:.2%} of a core when idle")
-        gate("agent's CPU for a job beside 4,000 kept jobs by that beside 100", costs[1] / costs[0], 1.5)
-
-
-@pytest.mark.long
-def test_grouping_by_key_scales(new_cluster):
+def test_grouping_by_key_gives_the_sums_of_a_serial_run(new_cluster):
     with new_cluster(1) as cluster:
-        client, figures = cluster.client(), []
-        for scale in (1, 10):
-            rng = random.Random(scale)
-            rows = [(f"k{rng.randrange(20 * scale)}", rng.randrange(100)) for _ in range(50_000 * scale)]
-            (cluster.directory / "in.csv").write_text("id,key,value\n" + "".join(f"{n},{key},{value}\n" for n, (key, value) in enumerate(rows)))
-            began, largest = time.monotonic(), 0
-            parts = client.run("scatter", "--detach", "--strict", "--csv", "--shards", "16", "--input", "in.csv", "--leaf", PARTITION).strip()
-            sums = client.start("sums", "scatter", "--strict", "--from", parts, "--files", "*/", "--leaf", "echo $1 $(awk '{s += $1} END {print s}' $1/*)")
-            while sums.poll() is None:
-                for process in [sums.pid, cluster.nodes[0].process.pid, *(one["pid"] for one in hosts.pod_processes(cluster.nodes[0].data))]:
-                    largest = max(largest, peak_memory(process))
-                time.sleep(0.1)
-            figures.append((time.monotonic() - began, largest))
-            totals = {}
-            for key, value in rows:
-                totals[key] = totals.get(key, 0) + value
-            assert (cluster.directory / "sums.out").read_text() == "".join(f"{key} {total}\n" for key, total in sorted(totals.items()))
-        gate("time at 10 times the rows and keys", figures[1][0] / figures[0][0], 12)
-        gate("largest process at 10 times the rows and keys", figures[1][1] / figures[0][1], 2)
-
-
-def peak_memory(process):
-    """Of a process and its descendants."""
-    try:
-        status = Path(f"/proc/{process}/status").read_text()
-        children = [int(word) for path in Path(f"/proc/{process}/task").glob("*/children") for word in path.read_text().split()]
-    except OSError:
-        return 0
-    return max([int(line.split()[1]) for line in status.splitlines() if line.startswith("VmHWM")] + [peak_memory(child) for child in children] + [0])
-
-
-@pytest.mark.long
-def test_one_edit_of_a_large_project_costs_little(new_cluster, programs):
-    """The edits change the file's size, which moves all that follows it in the archive."""
-    rng = random.Random(1)
-    with new_cluster(1) as cluster:
-        relay, project, sent = Relay(7700), cluster.directory / "project", []
-        client = Client(programs, cluster.directory, relay.address)
-        paths = [project / f"d{number // 100}/f{number}" for number in range(20_000)]
-        for path in paths:
-            path.parent.mkdir(parents=True, exist_ok=True)
-            path.write_text(rng.randbytes(rng.randrange(100, 1_000)).hex())
-
-        def run(path=paths[0]):
-            before = relay.sent
-            assert client.run("scatter", "--index", "1", "--workdir", "project", "--leaf", f"cat {path.relative_to(project)}") == path.read_text()
-            sent.append(relay.sent - before)
-
-        def edit():
-            (path := rng.choice(paths)).write_text(rng.randbytes(3_000).hex())
-            run(path)
-
-        first, unchanged, edited = cpu_of(cluster, run, 1), cpu_of(cluster, run), cpu_of(cluster, edit)
-        note(f"kB sent at first: {sent[0] // 1_000}, unchanged: {max(sent[1:6]) // 1_000}, after an edit: {max(sent[6:]) // 1_000}")
-        gate(f"agent's CPU after an edit ({edited:.2f} s) by that of an unchanged run ({unchanged:.2f} s; the first took {first:.2f})", edited / unchanged, 1.5)
+        sum_by_key(cluster, 50_000, keys=20)
 
 
 def test_an_edited_project_arrives_as_it_is(new_cluster):
@@ -413,50 +295,19 @@ def test_an_edited_project_arrives_as_it_is(new_cluster):
 
 
 @pytest.mark.long
-def test_a_small_job_takes_few_round_trips(new_cluster, programs):
-    """How much longer a job takes if each round trip does. A client that waits 300 ms for a ping would look for another node."""
-    near, far = 0.1, 0.28
-    with new_cluster(1) as cluster:
-        relay = Relay(7700)
-        client, lines = Client(programs, cluster.directory, relay.address), "".join(f"{number}\n" for number in range(8))
-
-        def seconds(round_trip, flags):
-            relay.round_trip, began = round_trip, time.monotonic()
-            assert client.run("scatter", "--lines", "1", "--parallel", "2", "--leaf", "cat", "--env", f"NEW={began}", *flags, stdin=lines) == lines
-            return time.monotonic() - began
-
-        def count(*flags):
-            return (min(seconds(far, flags) for _ in range(5)) - min(seconds(near, flags) for _ in range(5))) / (far - near)
-
-        plain, missed = count(), count("--cache")
-        note(f"round trips of 8 shards: {plain:.1f}; if the cache has none of them: {missed:.1f}")
-        gate("round trips", round(max(plain, missed)), 8)
-
-
-@pytest.mark.long
-def test_many_returned_files_cost_the_client_little(new_cluster):
-    """What the files of 3,000 shards cost the client. One that is killed leaves only whole files."""
+def test_a_killed_client_leaves_only_whole_files(new_cluster):
     count, text = 3_000, "x" * 2_000
     with new_cluster(1) as cluster:
         client = cluster.client()
         job = client.run("scatter", "--detach", "--index", str(count), "--leaf", f"printf {text} > $COTERIE_OUT/$COTERIE_SHARD").strip()
         client.run("gather", "wait", job, seconds=5 * TIMEOUT)
-
-        def cost(*flags):
-            before = resource.getrusage(resource.RUSAGE_CHILDREN)
-            client.run("gather", "result", job, *flags)
-            after = resource.getrusage(resource.RUSAGE_CHILDREN)
-            return after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime, after.ru_nvcsw - before.ru_nvcsw
-
-        seconds, waits = min(cost("--out", f"out{number}") for number in range(3))
-        assert [path.read_text() for path in (cluster.directory / "out0").iterdir()] == [text] * count
+        client.run("gather", "result", job, "--out", "all")
+        assert [path.read_text() for path in (cluster.directory / "all").iterdir()] == [text] * count
         killed = client.start("killed", "gather", "result", job, "--out", "part")
         until("a file has arrived", lambda: (cluster.directory / "part/0").exists())
         killed.kill()
         killed.wait()
         assert {path.read_text() for path in (cluster.directory / "part").glob("[0-9]*")} == {text}
-        note(f"client's CPU for each file: {seconds / count * 1e6:.0f} µs")
-        gate("times that a thread of the client sleeps, for each file", waits / count, 0.5)
 
 
 def test_credentials_share_neither_cache_nor_sources(new_cluster, programs):
@@ -498,23 +349,23 @@ def earlier_releases():
     """The programs of each release since 0.3.0, oldest first. They are built once, unless $COTERIE_EARLIER lists their directories."""
     if directories := os.environ.get("COTERIE_EARLIER"):
         return [program_directory(directory) for directory in directories.split(":")]
-    return [upgrade.prepare(commit).programs for commit in upgrade.PATH[upgrade.PATH.index("998d45ee"):]]
+    return [releases.programs(commit) for commit in releases.PATH[releases.PATH.index("998d45ee"):]]
 
 
 @pytest.mark.long
-@pytest.mark.deadline(upgrade.BUILD_TIMEOUT)
+@pytest.mark.deadline(releases.BUILD_TIMEOUT)
 def test_the_cache_survives_upgrades(new_cluster, programs, earlier_releases):
     """The results of the oldest release are reused, and earlier clients read those that are referred to."""
-    releases = [*earlier_releases, programs]
-    with new_cluster(programs=releases[0]) as cluster:
+    builds = [*earlier_releases, programs]
+    with new_cluster(programs=builds[0]) as cluster:
         def run(by, node, *sizes):
             done = Client(by, cluster.directory, node.socket).attempt(
                 "scatter", "--cache", "--args", "--leaf", "head -c $1 /dev/urandom | base64 -w0; echo", stdin="".join(f"{size}\n" for size in sizes))
             assert done.returncode == 0, done.stderr
             return sorted(done.stdout.split())
 
-        expected = run(releases[0], cluster.nodes[0], 10, 5_000, 3_000_000)
-        for step, release in enumerate(releases[1:], 1):
+        expected = run(builds[0], cluster.nodes[0], 10, 5_000, 3_000_000)
+        for step, release in enumerate(builds[1:], 1):
             cluster.client().run("upgrade", "hold")
             for node in cluster.nodes:
                 cluster.kill([node.name], with_pods=True)
@@ -525,21 +376,23 @@ def test_the_cache_survives_upgrades(new_cluster, programs, earlier_releases):
             cluster.client().run("upgrade", "finish")
             # From this level on, a job refers to the results that it reuses instead of copying them.
             assert cluster.await_level() >= 4
-            for by in releases[:step + 1]:
+            for by in builds[:step + 1]:
                 before = sum(map(stored, cluster.nodes))
                 assert run(by, cluster.nodes[0], 5_000, 3_000_000, 10) == expected
                 gate("bytes newly stored", sum(map(stored, cluster.nodes)) - before, 10_000)
 
 
 @pytest.mark.long
-@pytest.mark.deadline(upgrade.BUILD_TIMEOUT)
-def test_chains_survive_an_upgrade(new_cluster, programs, earlier_releases):
-    """The sources were stored by the last release, so their results have no lists of files. Its client also follows the new jobs."""
-    with new_cluster(programs=earlier_releases[-1]) as cluster:
+@pytest.mark.deadline(releases.BUILD_TIMEOUT)
+@pytest.mark.parametrize("oldest", [1, -1], ids=["0.4.0", "previous"])
+def test_chains_survive_an_upgrade(new_cluster, programs, earlier_releases, oldest):
+    """An earlier release stores the sources, and its client also follows the new jobs. The results of 0.4.0 have no lists of files."""
+    builds = [*earlier_releases[oldest:], programs]
+    with new_cluster(programs=builds[0]) as cluster:
         def client(release):
             return Client(release, cluster.directory, cluster.nodes[0].socket)
 
-        old, new = client(earlier_releases[-1]), client(programs)
+        old, new = client(builds[0]), client(programs)
         first = ["scatter", "--cache", "--rows", "-", "--leaf", "head -c $n /dev/urandom | tee $COTERIE_OUT/$name | cksum"]
         sheet = "name,n\na,10\nb,70000\nc,2500000\n"
         expected = old.run(*first, "--name", "stored", stdin=sheet)
@@ -548,17 +401,21 @@ def test_chains_survive_an_upgrade(new_cluster, programs, earlier_releases):
             assert by.run("scatter", "--from", source, "--files", "*", "--leaf", "cksum") == expected
             assert by.run("scatter", "--file-from", source, "--index", "1", "--leaf", "for f in *; do cksum < $f; done") == expected
 
+        held_level = cluster.await_level()
         old.run("upgrade", "hold")
-        for node in cluster.nodes:
+        for release, node in itertools.product(builds[1:], cluster.nodes):
             cluster.kill([node.name], with_pods=True)
-            node.programs = programs
+            node.programs = release
             cluster.start([node.name])
             cluster.await_agreement()
-            check(new, "stored")
-        refused = new.attempt("scatter", "--each", "stored", "--leaf", "true")
-        assert refused.returncode != 0 and "feature level 5" in refused.stderr, refused
+            check(client(release), "stored")
+        joined = new.attempt("scatter", "--each", "stored", "--leaf", "cksum < $name")
+        if held_level < EACH_LEVEL:
+            assert joined.returncode != 0 and f"feature level {EACH_LEVEL}" in joined.stderr, joined
+        else:
+            assert joined.returncode == 0 and joined.stdout == expected, joined
         new.run("upgrade", "finish")
-        assert cluster.await_level() >= 5
+        assert cluster.await_level() >= EACH_LEVEL
         assert new.run(*first, "--name", "reused", stdin=sheet) == expected
         before = sum(map(stored, cluster.nodes))
         for by, source in ((old, "stored"), (new, "reused")):
@@ -572,7 +429,7 @@ def test_chains_survive_an_upgrade(new_cluster, programs, earlier_releases):
 
 
 @pytest.mark.long
-@pytest.mark.deadline(upgrade.BUILD_TIMEOUT)
+@pytest.mark.deadline(releases.BUILD_TIMEOUT)
 def test_generated_chains_survive_an_upgrade(programs, earlier_releases):
     """The differential test, with sources that the last release has stored."""
     words = ["differential", "--chains", "30", "--earlier", earlier_releases[-1], "--programs", programs]

@@ -5,7 +5,7 @@ import subprocess
 from pathlib import Path
 
 import dispatch
-from checks import release
+from checks import release, soak
 
 SCRIPTS = Path(__file__).resolve().parents[2] / "scripts"
 
@@ -19,6 +19,7 @@ def test_every_name_has_help():
         for name in names:
             done = run(script, name, "--help")
             assert done.returncode == 0 and name in done.stdout, done
+            assert script != "bench" or "--previous [DIR]" in done.stdout, done
 
 
 def test_an_unknown_name_lists_the_known_ones():
@@ -31,7 +32,8 @@ def test_options_without_a_name_go_to_the_basic_benchmark():
     assert "scripts/bench basic: error: argument --kills" in run("bench", "--kills", "many").stderr
 
 
-def test_every_check_is_run_by_ci_or_the_release_check():
+def test_every_check_is_run_by_ci_the_release_check_or_the_soak():
     in_ci = re.findall(r'"scripts/check", "([\w-]+)"', (SCRIPTS / "lib/run_tests.py").read_text())
-    in_release = [step.command.split()[1] for step in release.STEPS.values() if step.command.startswith("scripts/check ")]
-    assert {"release", *in_ci, *in_release} == set(dispatch.COMMANDS["check"])
+    commands = [step.command for check in (release, soak) for area in check.AREAS.values() for step in area.values()]
+    in_steps = [command.split()[1] for command in commands if command.startswith("scripts/check ")]
+    assert {"release", "soak", *in_ci, *in_steps} == set(dispatch.COMMANDS["check"])

@@ -1,4 +1,4 @@
-"""Measures the Redis ambassador with default flags and with --no-read-your-writes. Exits with 1 if the default misses a goal.
+"""Measures the Redis ambassador with default flags and with --no-read-your-writes. Fails if the default loses a job or reads a stale value.
 
 Replicas lag by up to 500 ms. It runs jobs of rq and Celery, counts the reads that reach replicas, and measures throughput.
 """
@@ -17,7 +17,10 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from cluster import install_packages, isolate, new_parser, until
+from bench.options import parse_with_previous
+from bench.report import Part, report
+from bench.rows import Limit, Row
+from cluster import Failure, install_packages, isolate, new_parser, note, until
 
 HERE = Path(__file__).resolve().parent
 MODES = {"default": [], "stale": ["--no-read-your-writes"]}
@@ -117,19 +120,17 @@ def site(coterie: Path, lags: list[int]) -> Iterator[Site]:
         yield Site(stack, coterie, lags)
 
 
-def jobs(coterie: Path, python: str, modes: list[str]) -> bool:
+def jobs(coterie: Path, python: str, modes: list[str]) -> Iterator[Row]:
     """The sender and the worker have an ambassador each, as two pods would."""
-    is_met = True
     for kind, lag, mode in [(kind, lag, mode) for kind in ("rq", "celery") for lag in (5, 50, 500) for mode in modes]:
         with site(coterie, [lag, lag]) as servers:
             urls = {name: f"redis://127.0.0.1:{servers.ambassador(MODES[mode])}" for name in ("REDIS_URL", "WORKER_REDIS_URL")}
             words = [python, "-B", str(HERE / "ambassador_jobs.py"), kind, str(JOBS)]
             run = subprocess.run(words, env=os.environ | urls, capture_output=True, text=True, timeout=600, check=False)
-        lost = JOBS - int(run.stdout) if run.returncode == 0 else None
-        outcome = f"the sender failed: {run.stderr.strip().splitlines()[-1:]}" if lost is None else f"{lost} of {JOBS} jobs lost"
-        print(f"{kind:7} {mode:8} replicas {lag:3} ms behind: {outcome}", flush=True)
-        is_met &= mode != "default" or lost == 0
-    return is_met
+        if run.returncode != 0:
+            note(f"  the sender failed, so all jobs count as lost: {run.stderr.strip().splitlines()[-1:]}")
+        lost = JOBS - int(run.stdout) if run.returncode == 0 else JOBS
+        yield Limit(f"{kind}, {mode}, replicas {lag} ms behind: jobs lost of {JOBS}", lost, most=0 if mode == "default" else None)
 
 
 def write_and_read(port: int, number: int, clients: int) -> tuple[int, int]:
@@ -145,9 +146,8 @@ def write_and_read(port: int, number: int, clients: int) -> tuple[int, int]:
     return reads, stale
 
 
-def share(coterie: Path, modes: list[str]) -> bool:
+def share(coterie: Path, modes: list[str]) -> Iterator[Row]:
     """The goal holds where a replica is current: it has one write before the next comes, with most of the time to spare."""
-    is_met = True
     cases = [([0, 0], 1), ([0, 0], 8), ([5, 5], 1), ([5, 5], 8), ([5, 500], 1), ([5, 500], 8), ([50, 50], 1), ([50, 50], 8), ([500, 500], 1)]
     for lags, clients, mode in [(lags, clients, mode) for lags, clients in cases for mode in modes]:
         with site(coterie, lags) as servers, ThreadPoolExecutor(clients) as pool:
@@ -156,15 +156,13 @@ def share(coterie: Path, modes: list[str]) -> bool:
             counts = list(pool.map(write_and_read, [port] * clients, range(clients), [clients] * clients))
             reads, stale = (sum(column) for column in zip(*counts, strict=True))
             on_replicas = 1 - (gets(servers.master) - before) / reads
-        print(f"share   {mode:8} replicas {lags} ms behind, {clients} clients: {on_replicas:.1%} of {reads} reads, {stale} stale", flush=True)
-        is_current = min(lags) * clients <= 100
-        is_met &= mode != "default" or stale == 0 and (on_replicas >= SHARE_GOAL or not is_current)
-    return is_met
+        title, is_current = f"{mode}, replicas {lags} ms behind, {clients} clients", min(lags) * clients <= 100
+        yield Row(f"{title}: share of reads on replicas", on_replicas, least=SHARE_GOAL if mode == "default" and is_current else None)
+        yield Limit(f"{title}: stale reads", stale, most=0 if mode == "default" else None)
 
 
-def throughput(coterie: Path, modes: list[str], requests: int) -> None:
+def throughput(coterie: Path, modes: list[str], requests: int) -> Iterator[Row]:
     for tests, depth in (["get"], 1), (["get"], 16), (["set"], 1), (["set"], 16), (["get", "set"], 1):
-        rates = []
         for mode in modes:
             with site(coterie, [0, 0]) as servers:
                 port = servers.ambassador(MODES[mode])
@@ -172,9 +170,9 @@ def throughput(coterie: Path, modes: list[str], requests: int) -> None:
                 began = time.monotonic()
                 runs = [subprocess.Popen([*words, test], stdout=subprocess.DEVNULL) for test in tests]
                 if any([run.wait(timeout=600) for run in runs]):
-                    sys.exit("redis-benchmark failed")
-                rates.append(f"{mode} {requests * depth * len(tests) / (time.monotonic() - began):,.0f}")
-        print(f"rate    {' and '.join(tests).upper()}, 25 clients each, pipelines of {depth}: {', '.join(rates)} a second", flush=True)
+                    raise Failure("redis-benchmark failed")
+                rate = requests * depth * len(tests) / (time.monotonic() - began)
+            yield Row(f"{' and '.join(tests).upper()}, 25 clients each, pipelines of {depth}, {mode}: requests/s", rate)
 
 
 def main() -> int:
@@ -183,21 +181,19 @@ def main() -> int:
     parser.add_argument("--only", choices=["jobs", "share", "throughput"], action="append", help="may be repeated")
     parser.add_argument("--mode", choices=list(MODES), action="append", help="stale is --no-read-your-writes (default: both)")
     parser.add_argument("--requests", type=int, default=200_000, help="round trips of each throughput run")
-    options = parser.parse_args()
-    coterie, modes, parts = options.binaries / "coterie", options.mode or list(MODES), options.only or ["jobs", "share", "throughput"]
+    options = parse_with_previous(parser)
+    modes = options.mode or list(MODES)
     install_packages("bench-ambassador")
-    is_met = True
-    if "jobs" in parts:
-        with tempfile.TemporaryDirectory() as environment:
-            python = options.python or f"{environment}/bin/python"
-            if not options.python:
-                subprocess.run([sys.executable, "-m", "venv", environment], timeout=300, check=True)
-                subprocess.run([python, "-m", "pip", "install", "--quiet", "rq", "celery[redis]"], timeout=600, check=True)
-            isolate()
-            is_met &= jobs(coterie, python, modes)
-    isolate()
-    if "share" in parts:
-        is_met &= share(coterie, modes)
-    if "throughput" in parts:
-        throughput(coterie, modes, options.requests)
-    return 0 if is_met else 1
+    with tempfile.TemporaryDirectory() as environment:
+        python = options.python or f"{environment}/bin/python"
+        parts: dict[str, Part] = {
+            "jobs": lambda programs: jobs(programs / "coterie", python, modes),
+            "share": lambda programs: share(programs / "coterie", modes),
+            "throughput": lambda programs: throughput(programs / "coterie", modes, options.requests),
+        }
+        parts = {name: parts[name] for name in options.only or parts}
+        if "jobs" in parts and not options.python:
+            subprocess.run([sys.executable, "-m", "venv", environment], timeout=300, check=True)
+            subprocess.run([python, "-m", "pip", "install", "--quiet", "rq", "celery[redis]"], timeout=600, check=True)
+        isolate()
+        return report(parts, options.binaries, options.previous)

@@ -8,27 +8,30 @@ import os
 import platform
 import signal
 import socket
-import statistics
 import subprocess
 import sys
+import tempfile
 import threading
 import time
 from pathlib import Path
 
-from bench.peers import Beanstalkd, Coterie, Etcd, Workshop, memory
+from bench.options import parse_with_previous
+from bench.peers import Beanstalkd, Coterie, Etcd, Workshop, etcd_figures, memory
+from bench.report import report
+from bench.rows import rows_of
 from cluster import REPOSITORY, Client, default_binaries, install_packages, new_parser, note, program_directory
 
 
 def bsload(program, address, connections, options):
     done = subprocess.run([program, "-a", address, "-m", "put", "-c", str(connections), "-t", str(options.seconds), "-s", "256"],
                           capture_output=True, text=True)
-    return json.loads(done.stdout)
+    return {key: value for key, value in json.loads(done.stdout).items() if key.startswith("put_") or key == "errors"}
 
 
 def etcd_put(program, endpoints, clients, options):
     done = subprocess.run([program, "-eps", endpoints, "-op", "put", "-clients", str(clients), "-conns", str(clients),
                            "-secs", str(options.seconds), "-val", "256"], capture_output=True, text=True)
-    return done.stdout.strip()
+    return etcd_figures(done.stdout)
 
 
 def failover(cluster, options):
@@ -69,9 +72,8 @@ def failover(cluster, options):
     return gaps
 
 
-def startup_milliseconds(shop, name):
-    os.mkdir(shop.path(name))
-    client = Client(shop.binaries, Path(shop.path(name)))
+def startup_milliseconds(shop):
+    client = Client(shop.binaries, Path(tempfile.mkdtemp(dir=shop.directory)))
     begun = time.monotonic()
     try:
         client.run("up", "--data", "nodes", "--detach")
@@ -80,11 +82,17 @@ def startup_milliseconds(shop, name):
         client.attempt("down", "--data", "nodes")
 
 
-def measure(shop, options):
+def measure(shop, programs, options):
+    # A run of the previous release that has failed may have left servers.
+    shop.stop_all()
+    shop.binaries = programs
     program = shop.compile_c(os.path.join(shop.peers, "queues/bsload.c"))
     etcd_program = shop.compile_go(os.path.join(shop.peers, "etcd/etcd_load.go"))
-    report = {"machine": f"{os.cpu_count()} cores, {platform.release()}", "load": os.getloadavg(),
-              **shop.versions(), "puts": []}
+    puts = {}
+
+    def take(system, connections, figures):
+        puts.setdefault(f"{system}, {connections} connections", []).append(figures)
+        note(f"  {system}, {connections} connections: {json.dumps(figures)}")
     for turn in range(options.rounds):
         for connections in (1, 16):
             cluster = Coterie(shop, f"c{turn}-{connections}")
@@ -92,31 +100,26 @@ def measure(shop, options):
             follower = cluster.others(leader)[0]
             for place, name in (("leader", leader), ("follower", follower)):
                 figures = bsload(program, cluster[name].queue, connections, options)
-                report["puts"].append({"system": f"coterie 3 nodes, through the {place}", "connections": connections, "figures": figures})
-                note(f"coterie via {place}, {connections} connections: {json.dumps(figures)[:200]}")
+                take(f"coterie through the {place}", connections, figures)
             cluster.stop()
             beanstalkd = Beanstalkd(shop, f"b{turn}-{connections}")
             figures = bsload(program, f"127.0.0.1:{beanstalkd.port}", connections, options)
-            report["puts"].append({"system": "beanstalkd -b -f 0, one node", "connections": connections, "figures": figures})
-            note(f"beanstalkd, {connections}: {json.dumps(figures)[:200]}")
+            take("one beanstalkd -b -f 0", connections, figures)
             beanstalkd.stop()
             etcd = Etcd(shop, f"e{turn}-{connections}")
-            text = etcd_put(etcd_program, etcd.endpoints, connections, options)
-            report["puts"].append({"system": "etcd 3 nodes", "connections": connections, "figures": text})
-            note(f"etcd, {connections}: {text}")
+            take("etcd", connections, etcd_put(etcd_program, etcd.endpoints, connections, options))
             etcd.stop()
-    starts = [startup_milliseconds(shop, f"s{i}") for i in range(5)]
+    yield from rows_of(puts)
+    starts = [startup_milliseconds(shop) for _ in range(5)]
     cluster = Coterie(shop, "idle")
-    report["startup_milliseconds_3_nodes"] = {"median": statistics.median(starts), "max": max(starts)}
+    yield from rows_of({"median": starts, "max": max(starts)}, "start-up of 3 nodes, ms")
     time.sleep(3)
-    report["idle_memory_MiB"] = {node.name: memory(node.process.pid) for node in cluster.nodes}
-    note(f"start-up {report['startup_milliseconds_3_nodes']}, idle memory {report['idle_memory_MiB']}")
+    yield from rows_of([memory(node.process.pid) for node in cluster.nodes], "idle memory, MiB")
     try:
         gaps = failover(cluster, options)
     finally:
         cluster.stop()
-    report["failover_gap_milliseconds"] = {"kills": len(gaps), "min": min(gaps), "median": statistics.median(gaps), "max": max(gaps), "all": [round(g, 1) for g in gaps]}
-    print(json.dumps(report, indent=1))
+    yield from rows_of({"min": min(gaps), "median": gaps, "max": max(gaps)}, "leader killed: gap, ms")
 
 
 def main():
@@ -125,12 +128,13 @@ def main():
     parser.add_argument("--seconds", type=float, default=5, metavar="S")
     parser.add_argument("--rounds", type=int, default=3, metavar="R")
     parser.add_argument("--no-build", action="store_true", help="take the programs in $COTERIE_BINARIES or .build/release as they are")
-    options = parser.parse_args()
+    options = parse_with_previous(parser)
     install_packages("bench")
     if not options.no_build:
         subprocess.run([REPOSITORY / "scripts/build-release"], stdout=sys.stderr, check=True)
     shop = Workshop(program_directory(default_binaries()))
     try:
-        measure(shop, options)
+        return report({"basic": lambda programs: measure(shop, programs, options)}, shop.binaries, options.previous,
+                      kernel=platform.release(), versions=shop.versions())
     finally:
         shop.close()

@@ -1,5 +1,5 @@
 """What consensus costs, beside etcd: three nodes each on loopback, durable, with their defaults, in turn in one run. Progress and
-a table on stderr, one JSON object on stdout. Exit 1 if something broke, 3 with --gates if a gate is not met. The load generators of etcd
+a table on stderr, one JSON object on stdout. Exit 1 if something broke. The load generators of etcd
 are compiled from $COTERIE_PEERS (default Benchmarks).
 
 Gaps are the longest time without an acknowledgement to any of nine writers, three on each node, each with 2 ms of pause
@@ -15,6 +15,7 @@ entry; etcd serves them side by side. "any" spreads the connections over the thr
 client takes them in turn, Coterie's stays with a follower), "leader" sends all to the leader.
 Each load of puts gets a fresh cluster, so that none carries the jobs or the history of another.
 """
+import functools
 import json
 import os
 import platform
@@ -27,8 +28,11 @@ import time
 import traceback
 
 from bench.consensus_goals import judge
-from bench.peers import Coterie, Etcd, Workshop, disk, memory
-from cluster import REPOSITORY, default_binaries, install_packages, new_parser, note, program_directory
+from bench.options import parse_with_previous
+from bench.peers import Coterie, Etcd, Workshop, disk, etcd_figures, memory
+from bench.report import report
+from bench.rows import rows_of
+from cluster import REPOSITORY, Failure, default_binaries, install_packages, new_parser, note, program_directory
 
 CLIENTS = (1, 16, 128, 1024)
 
@@ -45,9 +49,28 @@ class Bench:
     def __init__(self, shop, options):
         self.shop, self.options = shop, options
         self.load = shop.compile_c(os.path.join(REPOSITORY, "Benchmarks/queueload.c"), "-Wall")
-        self.etcd_load = shop.compile_go(os.path.join(shop.peers, "etcd/etcd_load.go"))
-        self.etcd_failover = shop.compile_go(os.path.join(shop.peers, "etcd/etcd_failover.go"))
         self.serial = 0
+
+    @functools.cached_property
+    def etcd_load(self):
+        return self.shop.compile_go(os.path.join(self.shop.peers, "etcd/etcd_load.go"))
+
+    @functools.cached_property
+    def etcd_failover(self):
+        return self.shop.compile_go(os.path.join(self.shop.peers, "etcd/etcd_failover.go"))
+
+    def measure(self, row, programs):
+        self.shop.binaries = programs
+        signal.alarm(int(ROWS[row] + (120 * self.options.minutes if row == "overload" else 0)))
+        try:
+            result = getattr(self, row)()
+        except Exception as error:
+            traceback.print_exc()
+            raise Failure(f"{type(error).__name__}: {error}") from error
+        finally:
+            signal.alarm(0)
+            self.shop.stop_all()
+        return [*rows_of(result), *judge({row: result})]
 
     # Loads: each gives {"rate", "p50", "p99", "p999"}, per second and in milliseconds.
 
@@ -65,11 +88,7 @@ class Bench:
         words = [self.etcd_load, "-eps", endpoints, "-op", op, "-clients", str(clients), "-conns",
                  str(connections or etcd_connections(clients)), "-secs", str(seconds), "-val", str(size), "-total", str(count)]
         text = subprocess.run(words, capture_output=True, text=True, timeout=660 if count else seconds + 40).stdout
-        found = re.search(r"n=(\d+) errs=(\d+) .*rate=(\d+)/s p50=([\d.]+)ms p90=[\d.]+ p99=([\d.]+) p999=([\d.]+) max=([\d.]+)", text)
-        if not found:
-            raise RuntimeError(f"etcd_load {op} {clients}: {text.strip()}")
-        n, errors, rate, p50, p99, p999, longest = map(float, found.groups())
-        return {"rate": rate, "p50": p50, "p99": p99, "p999": p999, "max": longest, "done": int(n), "failed": int(errors)}
+        return etcd_figures(text)
 
     def coterie(self):
         self.serial += 1
@@ -170,7 +189,8 @@ class Bench:
     def cut(self):
         """The leader's cable is pulled for 1.5 s, between namespaces: nothing arrives, and nothing says so."""
         if os.geteuid() != 0:
-            return {"not_measured": "network namespaces need root"}
+            note("  not measured: network namespaces need root")
+            return {}
         self.serial += 1
         cluster = Coterie(self.shop, f"h{self.serial}", hosts=True)
         gaps = []
@@ -191,8 +211,11 @@ class Bench:
 
     def etcd_gaps(self, what, trials):
         """etcd_failover.go: nine writers and 2 ms of pause, as ours; a deadline of 100 ms."""
+        if self.options.no_etcd:
+            return {}
         trials = 1 if self.options.quick else trials
-        directory = self.shop.path(f"etcd-{what}")
+        self.serial += 1
+        directory = self.shop.path(f"e{self.serial}")
         child = self.shop.start(self.etcd_failover, "-trials", str(trials), "-sig", what, "-dir", directory, text=True,
                                 stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, start_new_session=True)
         try:
@@ -305,7 +328,7 @@ class Bench:
                             cluster.start_again(n)
                         taken.append(round(1000 * (cluster.served_at(which[0]) - begun), 1))
                         time.sleep(1)
-                    times[what] = {"median": statistics.median(taken), "all": taken}
+                    times[what] = taken
                 note(f"  {system}, {count} writes: {times}")
                 result[f"{system} {count}"] = {"milliseconds": times, "after_MiB": memory(pid(one))}
                 cluster.stop()
@@ -364,8 +387,7 @@ def spread(gaps):
 
     def at(share):
         return ordered[min(len(ordered) - 1, int(share * len(ordered)))]
-    return {"trials": len(gaps), "min": ordered[0], "median": statistics.median(ordered), "p90": at(0.9), "p99": at(0.99),
-            "max": ordered[-1], "all": gaps}
+    return {"gap ms": gaps, "min": ordered[0], "p90": at(0.9), "p99": at(0.99), "max": ordered[-1]}
 
 
 def short(figures):
@@ -393,7 +415,7 @@ class Figures:
                 if peer in medians and not (peer.startswith("etcd any") and place == "any" and peer in ratios.get(name, {})):
                     ratios.setdefault(name, {})[peer] = {
                         "rate": round(figures["rate"] / medians[peer]["rate"], 3), "p50": round(figures["p50"] / medians[peer]["p50"], 3)}
-        return {"medians": medians, "ratios": ratios, "runs": self.runs}
+        return {**self.runs, "ratios": ratios}
 
 
 # Seconds that a row may take before it is given up: generous, for a machine that others use too.
@@ -406,7 +428,7 @@ def main():
     parser.add_argument("--binaries", default=default_binaries(), metavar="DIR", help="default: $COTERIE_BINARIES, or .build/release")
     parser.add_argument("--build", action="store_true", help="build the release programs first")
     parser.add_argument("--rows", default=",".join(ROWS), metavar="LIST", help="default: %(default)s")
-    parser.add_argument("--quick", action="store_true", help="one short round of each, in about 5 minutes; the whole takes about 21")
+    parser.add_argument("--quick", action="store_true", help="one short round of each")
     parser.add_argument("--seconds", type=float, help="of each load (default 3)")
     parser.add_argument("--rounds", type=int, help="of A B A B (default 2)")
     parser.add_argument("--trials", type=int, help="kills of the leader (default 50)")
@@ -414,8 +436,8 @@ def main():
     parser.add_argument("--deadline", type=float, default=2000, metavar="MS",
                         help="after which a writer of kill, freeze and cut gives a command up and goes to another node (default 2000)")
     parser.add_argument("--million", action="store_true", help="also restart after a million writes")
-    parser.add_argument("--gates", action="store_true")
-    options = parser.parse_args()
+    parser.add_argument("--no-etcd", action="store_true", help="leave etcd out of the rows kill and freeze")
+    options = parse_with_previous(parser)
     for name, usual, quick in (("seconds", 3, 1), ("rounds", 2, 1), ("trials", 50, 5), ("minutes", 0.5, 0.05)):
         if getattr(options, name) is None:
             setattr(options, name, quick if options.quick else usual)
@@ -431,41 +453,12 @@ def main():
         raise RowTimeout() if number == signal.SIGALRM else SystemExit(128 + number)
     for number in (signal.SIGTERM, signal.SIGHUP, signal.SIGALRM):
         signal.signal(number, ended)
-    report = {"machine": f"{os.cpu_count()} cores, {platform.machine()}", "kernel": platform.release(), "load_before": os.getloadavg(),
-              "settings": {name: getattr(options, name) for name in ("seconds", "rounds", "trials", "minutes", "deadline")}}
-    shop = Workshop(program_directory(options.binaries))
-    broken = []
+    programs = program_directory(options.binaries)
+    shop = Workshop(programs)
     try:
-        report["versions"] = shop.versions()
-        note(f"{report['machine']}, load {report['load_before']}, {report['versions']}")
         bench = Bench(shop, options)
-        report["rows"] = rows = {}
-        for row in wanted:
-            begun = time.monotonic()
-            note(f"== {row}")
-            signal.alarm(int(ROWS[row] + (120 * options.minutes if row == "overload" else 0)))
-            try:
-                rows[row] = getattr(bench, row)()
-            except (Exception, RowTimeout) as error:
-                signal.alarm(0)
-                traceback.print_exc()
-                rows[row] = {"broken": f"{type(error).__name__}: {error}"}
-                broken.append(row)
-            finally:
-                signal.alarm(0)
-                shop.stop_all()
-            rows[row]["took_seconds"] = round(time.monotonic() - begun, 1)
-            rows[row]["load_after"] = os.getloadavg()
-        report["goals"] = judge(rows)
-        report["gates"] = {g["what"]: "pass" if g["met"] else "fail" for g in report["goals"] if g["gate"]}
-        report["broken"] = broken
+        return report({row: functools.partial(bench.measure, row) for row in wanted}, programs, options.previous,
+                      machine=platform.machine(), kernel=platform.release(), versions=shop.versions(),
+                      settings={name: getattr(options, name) for name in ("seconds", "rounds", "trials", "minutes", "deadline")})
     finally:
-        signal.alarm(0)
         shop.close()
-    for goal in report["goals"]:
-        word = ("ok  " if goal["met"] else "MISS") + (" GATE " if goal["gate"] else "      ")
-        note(f"{word}{goal['what']}: {goal['value']:g} ({goal['goal']})")
-    print(json.dumps(report, indent=1))
-    if broken:
-        return 1
-    return 3 if options.gates and "fail" in report["gates"].values() else 0

@@ -1,13 +1,14 @@
 """What the way out of a pod costs, beside the two usual ways in the same run: a veth pair with address translation by nftables, and pasta.
-Clients on one host use servers on another; both hosts are network namespaces. Prints a JSON line for each case."""
+Clients on one host use servers on another; both hosts are network namespaces."""
 
-import json
 import os
 import re
-import statistics
 import subprocess
 
+from bench.options import parse_with_previous
 from bench.pod_cluster import PodCluster
+from bench.report import report
+from bench.rows import rows_of
 from bench.services import NGINX, PAGE
 from cluster import install_packages, new_parser, until
 
@@ -36,10 +37,8 @@ def measure(way, command, pattern):
     return round(float(found.group(1))) if found else 0
 
 
-def main():
-    options = new_parser(__doc__).parse_args()
-    install_packages("bench-egress")
-    with PodCluster(options.binaries, 2) as cluster:
+def run(programs):
+    with PodCluster(programs, 2) as cluster:
         place = cluster.records
         for name, text in (("index.html", PAGE), ("nginx.conf", NGINX.format(place=place, port=80, root=place).replace("127.0.0.1", SERVER))):
             with open(os.path.join(place, name), "w") as file:
@@ -56,4 +55,10 @@ def main():
                     with cluster.running("h2", "iperf3", "--server"):
                         until("iperf3 listens", lambda: b":5201" in subprocess.check_output(cluster.inside("h2", "ss", "-ltn")))
                         rates[name].append(measure(ways[name], command, pattern))
-                print(json.dumps({"case": case, **{name: statistics.median(all) for name, all in rates.items()}, "rounds": rates}), flush=True)
+                yield from rows_of(rates, case)
+
+
+def main():
+    options = parse_with_previous(new_parser(__doc__))
+    install_packages("bench-egress")
+    return report({"egress": run}, options.binaries, options.previous)

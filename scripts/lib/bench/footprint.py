@@ -4,18 +4,21 @@ Three nodes on loopback run 40 equal rounds of scatter jobs with three shards, a
 each round, once the pods are gone, every agent is sampled. Journals and caches grow and shrink in cycles, so the highest sample of the
 last quarter is compared with the highest of the two before it. It is flat if it is at most 5 % higher, plus 1 MiB or 2 descriptors.
 The log stays in memory until a snapshot, every 64 MiB, so a much shorter run shows growth.
-Prints progress and a table on stderr, and one JSON object on stdout. Exit code 3 means that something was not flat.
+Prints progress and a table on stderr, and one JSON object on stdout. It fails if something is not flat, since that is a leak.
 """
 
 import argparse
 import contextlib
-import json
 import os
 import socket
 import sys
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+from bench.options import parse_with_previous
+from bench.report import report
+from bench.rows import Limit, Row
 from cluster import TIMEOUT, Cluster, Failure, Node, new_parser, until
 
 ROUNDS = 40
@@ -71,8 +74,8 @@ def share(total: int, part: int, parts: int) -> int:
     return total * (part + 1) // parts - total * part // parts
 
 
-def measure(options: argparse.Namespace) -> dict[str, list[dict[str, float]]]:
-    with Cluster(options.binaries) as cluster, ThreadPoolExecutor(len(cluster.nodes)) as pool:
+def measure(programs: Path, options: argparse.Namespace) -> dict[str, list[dict[str, float]]]:
+    with Cluster(programs) as cluster, ThreadPoolExecutor(len(cluster.nodes)) as pool:
         nodes = cluster.nodes
         samples: dict[str, list[dict[str, float]]] = {node.name: [] for node in nodes}
         for turn in range(ROUNDS):
@@ -87,25 +90,20 @@ def measure(options: argparse.Namespace) -> dict[str, list[dict[str, float]]]:
         return samples
 
 
-def run(options: argparse.Namespace) -> None:
-    samples = measure(options)
-    print(f"{'highest in quarter':18}{1:8}{2:8}{3:8}{4:8}", file=sys.stderr)
-    growing = []
-    for name, series in samples.items():
+def run(programs: Path, options: argparse.Namespace) -> Iterator[Row]:
+    for name, series in measure(programs, options).items():
         for key, noise in NOISE.items():
             peaks = [max(one[key] for one in series[start:start + ROUNDS // 4]) for start in range(0, ROUNDS, ROUNDS // 4)]
-            is_flat = peaks[3] <= max(peaks[1:3]) * (1 + NOISE_SHARE) + noise
-            growing += [] if is_flat else [f"{name} {key}"]
-            print(f"{name} {key:15}{''.join(f'{peak:8}' for peak in peaks)}  {'flat' if is_flat else 'GROWS'}", file=sys.stderr)
-    print(json.dumps({"scatterJobs": options.scatter_jobs, "queueJobs": options.queue_jobs, "growing": growing, "samples": samples}))
-    sys.exit(3 if growing else 0)
+            yield from (Row(f"{name} {key}, highest in quarter {quarter}", peak) for quarter, peak in enumerate(peaks[:3], 1))
+            yield Limit(f"{name} {key}, highest in quarter 4", peaks[3], most=max(peaks[1:3]) * (1 + NOISE_SHARE) + noise)
 
 
-def main() -> None:
+def main() -> int:
     parser = new_parser(__doc__)
     parser.add_argument("--scatter-jobs", type=int, default=10_000, metavar="N", help="default 10,000")
     parser.add_argument("--queue-jobs", type=int, default=1_000_000, metavar="N", help="default 1,000,000")
-    options = parser.parse_args()
+    options = parse_with_previous(parser)
     if min(options.scatter_jobs, options.queue_jobs) < 0:
         parser.error("the numbers of jobs cannot be negative")
-    run(options)
+    return report({"footprint": lambda programs: run(programs, options)}, options.binaries, options.previous,
+                  scatterJobs=options.scatter_jobs, queueJobs=options.queue_jobs)

@@ -1,7 +1,6 @@
 """What images cost, beside other programs in the same run: the way of 200 MB from one node to four others beside four parallel scp, unpacking
-Debian beside umoci, and the start of a container whose image is there beside podman. Prints a JSON line for each."""
+Debian beside umoci, and the start of a container whose image is there beside podman."""
 
-import json
 import os
 import select
 import shutil
@@ -12,8 +11,11 @@ import time
 import debian_images
 import fresh_system
 import image_archive
+from bench.options import parse_with_previous
 from bench.pod_cluster import PodCluster
-from cluster import install_packages, new_parser, until
+from bench.report import report
+from bench.rows import rows_of
+from cluster import Failure, install_packages, new_parser, until
 
 
 def seconds(*commands, **options):
@@ -22,7 +24,7 @@ def seconds(*commands, **options):
     begun = time.monotonic()
     processes = [subprocess.Popen(command, stdout=subprocess.DEVNULL, **options) for command in commands]
     if any([process.wait(300) for process in processes]):
-        raise SystemExit(f"failed: {commands[0]}")
+        raise Failure(f"failed: {commands[0]}")
     return time.monotonic() - begun
 
 
@@ -31,8 +33,7 @@ def compare(case, peer, pairs):
         return {"p50": round(1000 * statistics.median(times), 1), "most": round(1000 * max(times), 1)}
 
     ours, theirs = zip(*pairs)
-    print(json.dumps({"case": case, "runs": len(ours), "milliseconds": {"coterie": figures(ours), peer: figures(theirs)},
-                      "ratio": round(statistics.median(a / b for a, b in zip(ours, theirs)), 2), "load": round(os.getloadavg()[0], 1)}), flush=True)
+    return rows_of({"coterie, ms": figures(ours), f"{peer}, ms": figures(theirs), f"coterie / {peer}": [a / b for a, b in zip(ours, theirs)]}, case)
 
 
 def pod(name, node, container, volumes=()):
@@ -99,7 +100,7 @@ def start(cluster, layout, rounds):
         begun = time.monotonic()
         with subprocess.Popen(command, stdout=subprocess.DEVNULL):
             if not select.select([reader], [], [], 60)[0]:
-                raise SystemExit(f"the container did not run: {command}")
+                raise Failure(f"the container did not run: {command}")
             os.read(reader, 100)
             return time.monotonic() - begun
 
@@ -116,16 +117,20 @@ def start(cluster, layout, rounds):
             yield ours, theirs
 
 
+def measure(programs, debian, options):
+    starts, rounds = (1, 1) if options.quick else (30, 3)
+    with PodCluster(programs, 5) as cluster:
+        layout = debian_images.Layout(os.path.join(cluster.directory, "images"))
+        layout.add("debian:12", debian, {}, {})
+        yield from compare("warm start, to the first instruction", "podman", start(cluster, layout, starts))
+        yield from compare("unpacking Debian", "umoci", unpack(cluster, layout, rounds))
+        yield from compare("200 MB to four nodes", "scp", spread(cluster, rounds))
+
+
 def main():
     parser = new_parser(__doc__)
     parser.add_argument("--quick", action="store_true", help="one round of each, to try the script")
-    options = parser.parse_args()
+    options = parse_with_previous(parser)
     install_packages("bench-images")
     debian = fresh_system.debian()
-    starts, rounds = (1, 1) if options.quick else (30, 3)
-    with PodCluster(options.binaries, 5) as cluster:
-        layout = debian_images.Layout(os.path.join(cluster.directory, "images"))
-        layout.add("debian:12", debian, {}, {})
-        compare("warm start, to the first instruction", "podman", start(cluster, layout, starts))
-        compare("unpacking Debian", "umoci", unpack(cluster, layout, rounds))
-        compare("200 MB to four nodes", "scp", spread(cluster, rounds))
+    return report({"images": lambda programs: measure(programs, debian, options)}, options.binaries, options.previous)

@@ -8,21 +8,23 @@ import argparse
 import contextlib
 import json
 import os
-import statistics
 import subprocess
 import sys
 import tempfile
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor, wait
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Self
 
 from bench import jobs_standing
+from bench.costs import cpu_seconds
+from bench.options import parse_with_previous
+from bench.report import report
+from bench.rows import Line, Row, rows_with_lines
 from cluster import REPOSITORY, Client, Cluster, Failure, install_packages, new_parser, until
-from engine_gates.common import cpu_seconds
 
 SLOTS = 4
 BLOCK = 8 << 20
@@ -256,40 +258,23 @@ ROWS: dict[str, Callable[[Bench], None]] = {
 }
 
 
-@dataclass(frozen=True)
-class Line:
-    """A line of the table. The goal applies to the ratio, or to our figure if there is no other."""
-
-    title: str
-    ours: str
-    other: str | None = None
-    least: float | None = None
-    most: float | None = None
-
-
-def table_lines(medians: dict[str, float], size: Size) -> list[Line]:
+def table_lines(size: Size) -> list[Line]:
     lines = [
         Line("sh -c true per second / xargs", "coterie shards/s", "xargs commands/s"),
         Line("the same, default scheduling / xargs", "coterie default shards/s", "xargs commands/s"),
         Line("64 shards, ms / xargs", "coterie one-shot ms", "xargs one-shot ms"),
         Line("sh -c true per second / HyperQueue", "coterie shards/s", "hyperqueue commands/s", least=2),
         Line("64 shards, ms / HyperQueue", "coterie one-shot ms", "hyperqueue one-shot ms"),
-        Line("one shard, ms", "coterie one shard ms"),
         Line("one shard, ms / HyperQueue", "coterie one shard ms", "hyperqueue one shard ms"),
-        Line("64 shards, CPU ms", "coterie one-shot CPU ms"),
-        Line("synced writes, MB/s", "disk MB/s"),
     ]
     for leaf in ("wc -l", "cat"):
         lines += [Line(f"{leaf}, --copies 1, MB/s / parallel", f"coterie 1 copy {leaf} MB/s", f"parallel {leaf} MB/s"),
                   Line(f"{leaf}, default copies, MB/s / parallel", f"coterie default {leaf} MB/s", f"parallel {leaf} MB/s"),
                   Line(f"{leaf}, default copies, MB/s / disk's limit", f"coterie default {leaf} MB/s", f"disk's limit {leaf} MB/s")]
     lines += [
-        Line("stream shards per second", "coterie stream shards/s"),
         Line("stream shards / Ray tasks", "coterie stream shards/s", "ray tasks/s", least=20),
         Line("stream shards / Ray actors", "coterie stream shards/s", "ray actors/s"),
         Line("stream shards / Ray batched", "coterie stream shards/s", "ray batched/s"),
-        Line("standing request, cat, µs", "coterie standing cat µs"),
-        Line("standing request, Python, µs", "coterie standing python µs"),
         Line("standing cat, µs / Ray sh tasks", "coterie standing cat µs", "ray standing sh tasks µs", most=0.1),
         *(Line(f"standing Python, µs / Ray {peer}", "coterie standing python µs", f"ray standing {peer} µs")
           for peer in ("no-op tasks", "actors", "batched")),
@@ -299,32 +284,13 @@ def table_lines(medians: dict[str, float], size: Size) -> list[Line]:
     for name, title in (("bytes", f"{size.megabytes * 5:,} MB"), ("files", f"{size.files:,} files")):
         lines += [Line(f"{title}, ms / a tenth", f"{name} all ms", f"{name} tenth ms", most=12),
                   Line(f"{title}, largest process, MiB / a tenth", f"{name} all MiB", f"{name} tenth MiB", most=1.5)]
-    return [line for line in lines if line.ours in medians and (line.other is None or line.other in medians)]
+    return lines
 
 
-def print_table(medians: dict[str, float], size: Size) -> None:
-    print(f"\n{'':42}{'ours':>10}{'other':>10}{'ratio':>8}  goal", file=sys.stderr)
-    for line in table_lines(medians, size):
-        value = medians[line.ours]
-        text = f"{line.title:42}{value:10,.0f}"
-        if line.other:
-            value /= medians[line.other]
-            text += f"{medians[line.other]:10,.0f}{value:8.2f}"
-        if line.least is not None:
-            text = f"{text:70}  at least {line.least:.2f}, {'met' if value >= line.least else 'missed'}"
-        if line.most is not None:
-            text = f"{text:70}  at most {line.most}, {'met' if value <= line.most else 'missed'}"
-        print(text, file=sys.stderr)
-    if any(name.startswith("hyperqueue") for name in medians):
-        print(f"\n{HYPERQUEUE_EXPLANATION}", file=sys.stderr)
-    if "coterie standing cat µs" in medians:
-        print(f"\n{jobs_standing.EXPLANATION}", file=sys.stderr)
-
-
-def run(options: argparse.Namespace) -> None:
-    size, load = QUICK if options.quick else FULL, os.getloadavg()[0]
+def measure(programs: Path, options: argparse.Namespace) -> Iterator[Row]:
+    size = QUICK if options.quick else FULL
     cpu_seconds()
-    with Cluster(options.binaries) as cluster:
+    with Cluster(programs) as cluster:
         bench = Bench(cluster.nodes[0].client, size, options.ray, options.hyperqueue)
         # The first pods of a node start slowly.
         bench.commands_seconds(4 * SLOTS)
@@ -333,22 +299,24 @@ def run(options: argparse.Namespace) -> None:
             for name in options.only or ROWS:
                 if name not in ("memory", "scaling") or number == size.rounds - 1:
                     ROWS[name](bench)
-    medians = {name: statistics.median(values) for name, values in bench.figures.items()}
-    print_table(medians, size)
-    print(json.dumps({"cores": os.cpu_count(), "loadBefore": load, "ray": RAY_VERSION if options.ray else None,
-                      "hyperqueue": HYPERQUEUE_VERSION if options.hyperqueue else None, "medians": medians, "rounds": bench.figures}))
+    if any(name.startswith("hyperqueue") for name in bench.figures):
+        print(HYPERQUEUE_EXPLANATION, file=sys.stderr)
+    if "coterie standing cat µs" in bench.figures:
+        print(jobs_standing.EXPLANATION, file=sys.stderr)
+    return rows_with_lines(bench.figures, table_lines(size))
 
 
-def main() -> None:
+def main() -> int:
     parser = new_parser(__doc__)
     parser.add_argument("--quick", action="store_true", help="one round with tiny sizes, to try the script")
     parser.add_argument("--only", action="append", choices=ROWS, metavar="ROW", help=f"{', '.join(ROWS)}; may be repeated")
     parser.add_argument("--ray", action="store_true", help="compare stream leaves with Ray, which is installed under .build")
     parser.add_argument("--hyperqueue", action="store_true", help="compare short commands with HyperQueue, which is installed under .build")
-    options = parser.parse_args()
+    options = parse_with_previous(parser)
     install_packages("bench-jobs")
     if options.ray:
         install("ray", RAY_VERSION, RAY_ENVIRONMENT)
     if options.hyperqueue:
         install("hyperqueue", HYPERQUEUE_VERSION, HYPERQUEUE_ENVIRONMENT)
-    run(options)
+    return report({"jobs": lambda programs: measure(programs, options)}, options.binaries, options.previous,
+                  ray=RAY_VERSION if options.ray else None, hyperqueue=HYPERQUEUE_VERSION if options.hyperqueue else None)

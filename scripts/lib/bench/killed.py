@@ -1,16 +1,16 @@
 """How long the locks and jobs of killed processes stay taken: `kill -9` of the holder of an election, of a worker, and of an agent whose
 client holds a job; milliseconds until the next one has it. All leases last an hour. Prints a table on stderr and one JSON object on stdout.
 """
-import json
-import os
 import signal
 import socket
-import statistics
 import subprocess
 import time
 
+from bench.options import parse_with_previous
 from bench.peers import Coterie, Workshop
-from cluster import new_parser, note
+from bench.report import report
+from bench.rows import rows_of
+from cluster import new_parser
 
 # What the holder runs: tells that it has begun, and then never ends by itself.
 COMMAND = "echo begun; exec sleep 100000"
@@ -77,12 +77,8 @@ def agents(cluster, trials):
     return times
 
 
-def main():
-    parser = new_parser(__doc__)
-    parser.add_argument("--trials", type=int, default=50, metavar="N")
-    options = parser.parse_args()
-    shop = Workshop(options.binaries)
-    report = {}
+def run(programs, options):
+    shop = Workshop(programs)
     try:
         cluster = Coterie(shop, "killed")
         cluster.client().run("queue", "put", "jobs", "--ttr", "1h", stdin="job")
@@ -92,8 +88,13 @@ def main():
             "agent": lambda: agents(cluster, max(1, options.trials // 5)),
         }.items():
             times = measure()
-            report[name] = {"trials": len(times), "p50": round(statistics.median(times), 1), "max": round(max(times), 1)}
-            note(f"{name:6} killed: free after {report[name]['p50']} ms (p50), {report[name]['max']} (max), {len(times)} trials")
-        print(json.dumps({"load": os.getloadavg(), "milliseconds": report}))
+            yield from rows_of({"median": times, "maximum": max(times)}, f"{name} killed: ms until free")
     finally:
         shop.close()
+
+
+def main():
+    parser = new_parser(__doc__)
+    parser.add_argument("--trials", type=int, default=50, metavar="N")
+    options = parse_with_previous(parser)
+    return report({"killed": lambda programs: run(programs, options)}, options.binaries, options.previous)

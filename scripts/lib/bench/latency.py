@@ -4,19 +4,22 @@ The hosts are network namespaces, and the client runs on a follower's. Jobs use 
 checked, and each figure is the median of its runs. Prints a table on stderr and one JSON object on stdout.
 """
 
+import argparse
 import contextlib
+import functools
 import json
 import signal
 import statistics
 import subprocess
-import sys
-import time
 from collections.abc import Iterator
 from pathlib import Path
 
 import hosts
+from bench.options import parse_with_previous, python_client
+from bench.report import report
+from bench.rows import Row, rows_of
 from cluster import REPOSITORY, TIMEOUT, Client, Cluster, Failure, Node, install_packages, new_parser, stop, workspace
-from engine_gates.common import await_no_pods, shell
+from engine_gates.common import await_no_pods, timed
 
 ROUND_TRIP_MICROSECONDS = 1_000
 SYNC_MICROSECONDS = 5_000
@@ -75,17 +78,13 @@ def delayed_link(cluster: Cluster, name: str, tools: Path) -> Iterator[None]:
 
 
 def job_milliseconds(client: Client, command: str, expected: str) -> float:
-    began = time.monotonic()
-    output = shell(client, command)
-    elapsed = time.monotonic() - began
-    if output != expected:
-        raise Failure(f"{command} printed {output[:100]!r}, expected {expected[:100]!r}")
+    elapsed = timed(client, command, expected)
     await_no_pods(client)
     return 1000 * elapsed
 
 
-def call_milliseconds(node: Node, calls: int) -> float:
-    environment = {"HOME": str(node.cluster.directory), "PYTHONPATH": str(CLIENT / "src"), "PATH": "/usr/bin:/bin",
+def call_milliseconds(node: Node, client: Path, calls: int) -> float:
+    environment = {"HOME": str(node.cluster.directory), "PYTHONPATH": str(client), "PATH": "/usr/bin:/bin",
                    "COTERIE_URL": f"http://127.0.0.1:{node.http_port}", "COTERIE_KEY_FILE": str(node.cluster.key)}
     command = node.inside(str(ENVIRONMENT / "bin/python"), "-c", CALLS, str(calls))
     with workspace() as project:
@@ -97,7 +96,7 @@ def cycle_milliseconds(node: Node, tools: Path) -> float:
     return 1000 / float(json.loads(subprocess.check_output(command, timeout=TIMEOUT))["deleted_per_s"])
 
 
-def measure(programs: Path, tools: Path, runs: int, *, is_delayed: bool) -> dict[str, float]:
+def measure(programs: Path, tools: Path, options: argparse.Namespace, *, is_delayed: bool) -> Iterator[Row]:
     cluster = Cluster(programs, hosts=True, http=True)
     for node in cluster.nodes if is_delayed else ():
         node.environment["LD_PRELOAD"] = str(tools / "slow_syncs.so")
@@ -110,24 +109,21 @@ def measure(programs: Path, tools: Path, runs: int, *, is_delayed: bool) -> dict
         client = Client(programs, cluster.directory, node.address, node.inside())
         # The first pods of a node start slowly.
         job_milliseconds(client, *JOBS[1][1:])
-        figures = {title: statistics.median(job_milliseconds(client, command, output) for _ in range(runs)) for title, command, output in JOBS}
+        figures = {title: statistics.median(job_milliseconds(client, command, output) for _ in range(options.runs)) for title, command, output in JOBS}
         figures["a queue cycle"] = cycle_milliseconds(node, tools)
-        figures["a Python call"] = call_milliseconds(node, 20 * runs)
-        return figures
+        figures["a Python call"] = call_milliseconds(node, python_client(programs, options), 20 * options.runs)
+        return rows_of({f"{title}, ms": value for title, value in figures.items()})
 
 
-def main() -> None:
+def main() -> int:
     parser = new_parser(__doc__)
     parser.add_argument("--runs", type=int, default=9, metavar="N", help="of each job (default 9)")
-    options = parser.parse_args()
+    options = parse_with_previous(parser)
     if options.runs < 1:
         parser.error("--runs must be at least 1")
     install_packages("bench-latency")
     subprocess.run([REPOSITORY / "scripts/lib/install-tools", ENVIRONMENT, *(CLIENT / "pinned.txt").read_text().split()], check=True, timeout=TIMEOUT)
     with workspace() as tools:
         compile_tools(tools)
-        plain, delayed = (measure(options.binaries, tools, options.runs, is_delayed=is_delayed) for is_delayed in (False, True))
-    print(f"\n{'ms':26}{'as it is':>10}{'delayed':>10}", file=sys.stderr)
-    for title, value in plain.items():
-        print(f"{title:26}{value:10,.1f}{delayed[title]:10,.1f}", file=sys.stderr)
-    print(json.dumps({"plain": plain, "delayed": delayed}))
+        parts = {name: functools.partial(measure, tools=tools, options=options, is_delayed=name == "delayed") for name in ("plain", "delayed")}
+        return report(parts, options.binaries, options.previous)

@@ -1,6 +1,7 @@
 """What the benchmarks beside etcd and beanstalkd share: a place to work in, load generators, the systems, and what a process costs."""
 import json
 import os
+import re
 import shutil
 import socket
 import subprocess
@@ -27,12 +28,15 @@ class Workshop:
         isolate()
         self.binaries = binaries
         self.peers = os.path.abspath(os.environ.get("COTERIE_PEERS", REPOSITORY / "Benchmarks"))
-        self.coterie = os.path.join(self.binaries, "coterie")
         # In memory a sync costs nothing, and the figures would mean nothing.
         place = os.environ.get("BENCH_DIRECTORY") or ("/var/tmp" if on_memory(tempfile.gettempdir()) else None)
         self.directory = tempfile.mkdtemp(prefix="coterie-bench-", dir=place)
         self.environment = dict(os.environ, HOME=self.directory)
         self.running = []
+
+    @property
+    def coterie(self):
+        return os.path.join(self.binaries, "coterie")
 
     def path(self, *parts):
         return os.path.join(self.directory, *parts)
@@ -80,6 +84,15 @@ class Child:
         if self.process.poll() is None:
             self.process.kill()
             self.process.wait()
+
+
+def etcd_figures(text):
+    """From the output of etcd_load.go: per second, and in milliseconds."""
+    found = re.search(r"n=(\d+) errs=(\d+) .*rate=(\d+)/s p50=([\d.]+)ms p90=[\d.]+ p99=([\d.]+) p999=([\d.]+) max=([\d.]+)", text)
+    if not found:
+        raise Failure(f"etcd_load: {text.strip()}")
+    n, errors, rate, p50, p99, p999, longest = map(float, found.groups())
+    return {"rate": rate, "p50": p50, "p99": p99, "p999": p999, "max": longest, "done": int(n), "failed": int(errors)}
 
 
 def on_memory(directory):
@@ -238,8 +251,7 @@ class Beanstalkd:
     def __init__(self, shop, name):
         self.shop = shop
         self.port = free_ports(1)[0]
-        directory = shop.path(name)
-        os.makedirs(directory)
+        directory = tempfile.mkdtemp(prefix=name, dir=shop.directory)
         shop.running.append(self)
         self.child = subprocess.Popen(["beanstalkd", "-l", "127.0.0.1", "-p", str(self.port), "-b", directory, "-f", "0"])
         end = time.monotonic() + 5

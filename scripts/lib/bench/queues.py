@@ -2,7 +2,8 @@
 
 Three Coterie nodes, which sync every write, meet three NATS JetStream servers with a stream of three replicas. These run with their
 default, which does not sync, and from NATS 2.10 on also with a sync for every write. Workers meet xargs, and `queue import` meets
-pipelined puts. Each figure is the median of the rounds. Prints a table on stderr and one JSON object on stdout.
+pipelined puts. Each figure is the median of the rounds, in jobs per second.
+Prints a table on stderr and one JSON object on stdout.
 """
 
 import contextlib
@@ -21,6 +22,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from bench.options import parse_with_previous
+from bench.report import report
+from bench.rows import Line, Row, rows_with_lines
 from cluster import REPOSITORY, TIMEOUT, Client, Cluster, Failure, install_packages, isolate, new_parser, stop, until, workspace
 
 PIPELINED = ("-c", "16", "-d", "64")
@@ -107,26 +111,26 @@ class Bench:
                               capture_output=True, text=True, timeout=2 * TIMEOUT, check=False)
         if done.returncode != 0:
             raise Failure(f"bsload {' '.join(flags)} exited with {done.returncode}: {done.stdout}{done.stderr}")
-        report = json.loads(done.stdout)
-        if any(report[kind] for kind in ("errors", "corrupt", "dup", "not_found", "reconnects")):
+        counts = json.loads(done.stdout)
+        if any(counts[kind] for kind in ("errors", "corrupt", "dup", "not_found", "reconnects")):
             raise Failure(f"bsload {' '.join(flags)} met errors: {done.stdout}")
-        return report
+        return counts
 
     def fill(self, ports: Sequence[int], tube: str, jobs: int, *flags: str) -> float:
         """Returns puts per second."""
-        report = self.load(ports, tube, *flags, "-m", "put", *PIPELINED, "-n", str(jobs), "-t", str(TIMEOUT))
-        if report["put"] != jobs:
-            raise Failure(f"only {report['put']} of {jobs} jobs were put within {TIMEOUT} s")
-        return float(report["put_per_s"])
+        counts = self.load(ports, tube, *flags, "-m", "put", *PIPELINED, "-n", str(jobs), "-t", str(TIMEOUT))
+        if counts["put"] != jobs:
+            raise Failure(f"only {counts['put']} of {jobs} jobs were put within {TIMEOUT} s")
+        return float(counts["put_per_s"])
 
     def throughput(self, system: str, ports: Sequence[int], tube: str, backlog: int, *flags: str) -> None:
         """Each step leaves the tube empty, except for the puts, whose jobs are then drained."""
         for connections in (1, 16, 256):
-            report = self.load(ports, tube, *flags, "-m", "cycle", "-c", str(connections), "-t", str(self.size.seconds))
-            self.note(f"{system} cycle {connections}", report["deleted_per_s"])
+            counts = self.load(ports, tube, *flags, "-m", "cycle", "-c", str(connections), "-t", str(self.size.seconds))
+            self.note(f"{system} cycle {connections}", counts["deleted_per_s"])
         self.note(f"{system} put", self.fill(ports, tube, backlog, *flags))
-        report = self.load(ports, tube, *flags, "-m", "drain", *PIPELINED, "-n", str(backlog), "-t", str(4 * self.size.seconds))
-        self.note(f"{system} drain", report["deleted_per_s"])
+        counts = self.load(ports, tube, *flags, "-m", "drain", *PIPELINED, "-n", str(backlog), "-t", str(4 * self.size.seconds))
+        self.note(f"{system} drain", counts["deleted_per_s"])
 
     def nats(self, *, syncs: bool) -> None:
         (self.directory / "nats.conf").write_text("jetstream { sync_interval: always }\n" if syncs else "jetstream {}\n")
@@ -197,29 +201,45 @@ class Bench:
         self.note("lateness", time.monotonic() - due)
 
 
-# Each row: its title, our figure, the figure that it is divided by, and the goal for that ratio.
-ROWS = (
-    ("pipelined puts / NATS", "coterie put", "nats put", None),
-    ("pipelined drain / NATS", "coterie drain", "nats drain", 1.0),
-    ("cycle, 1 connection / NATS", "coterie cycle 1", "nats cycle 1", None),
-    ("cycle, 16 connections / NATS", "coterie cycle 16", "nats cycle 16", None),
-    ("cycle, 256 connections / NATS", "coterie cycle 256", "nats cycle 256", None),
-    ("pipelined puts / synced NATS", "coterie put", "synced nats put", None),
-    ("pipelined drain / synced NATS", "coterie drain", "synced nats drain", None),
-    ("cycle, 1 connection / synced NATS", "coterie cycle 1", "synced nats cycle 1", None),
-    ("cycle, 16 / synced NATS", "coterie cycle 16", "synced nats cycle 16", None),
-    ("cycle, 256 / synced NATS", "coterie cycle 256", "synced nats cycle 256", None),
-    ("work --concurrency 16 / xargs -P16", "work", "xargs", 0.85),
-    ("queue import / pipelined puts", "import", "coterie put", 0.1),
+LINES = (
+    Line("pipelined puts / NATS", "coterie put", "nats put"),
+    Line("pipelined drain / NATS", "coterie drain", "nats drain", least=1.0),
+    Line("cycle, 1 connection / NATS", "coterie cycle 1", "nats cycle 1"),
+    Line("cycle, 16 connections / NATS", "coterie cycle 16", "nats cycle 16"),
+    Line("cycle, 256 connections / NATS", "coterie cycle 256", "nats cycle 256"),
+    Line("pipelined puts / synced NATS", "coterie put", "synced nats put"),
+    Line("pipelined drain / synced NATS", "coterie drain", "synced nats drain"),
+    Line("cycle, 1 connection / synced NATS", "coterie cycle 1", "synced nats cycle 1"),
+    Line("cycle, 16 / synced NATS", "coterie cycle 16", "synced nats cycle 16"),
+    Line("cycle, 256 / synced NATS", "coterie cycle 256", "synced nats cycle 256"),
+    Line("work --concurrency 16 / xargs -P16", "work", "xargs", least=0.85),
+    Line("queue import / pipelined puts", "import", "coterie put", least=0.1),
 )
 
 
-def main() -> None:
+def measure(programs: Path, nats: str, size: Size, can_sync: bool) -> Iterator[Row]:
+    isolate()
+    with workspace() as directory:
+        bench = Bench(programs, os.path.abspath(nats), directory, size)
+        for number in range(size.rounds):
+            print(f"round {number + 1} of {size.rounds}", file=sys.stderr)
+            bench.nats(syncs=False)
+            if can_sync:
+                bench.nats(syncs=True)
+            bench.coterie()
+    for name, rates in bench.figures.items():
+        if not statistics.median(rates):
+            raise Failure(f"{name}: no job was done")
+    yield from rows_with_lines(bench.figures, LINES)
+    yield Row("the most seconds that a delayed job was late across a leader's death", max(bench.figures["lateness"]), most=1)
+
+
+def main() -> int:
     parser = new_parser(__doc__)
     parser.add_argument("--nats", default="nats-server", metavar="PROGRAM", help="the NATS server to compare with")
     parser.add_argument("--quick", action="store_true", help="one short round instead of three long ones")
     parser.add_argument("--backlog", type=int, metavar="JOBS", help="the number of jobs to put, drain and import")
-    options = parser.parse_args()
+    options = parse_with_previous(parser)
     install_packages("bench-queues")
     nats = shutil.which(options.nats) or shutil.which(options.nats, path="/usr/sbin")
     if not nats:
@@ -228,28 +248,5 @@ def main() -> None:
     can_sync = tuple(map(int, re.findall(r"\d+", version)[:2])) >= FIRST_NATS_THAT_SYNCS
     if not can_sync:
         print(f"{version} cannot sync every write; name 2.10 or later with --nats for those rows", file=sys.stderr)
-    isolate()
     size = Size(1, 3, options.backlog or 100_000, 3_000) if options.quick else Size(3, 8, options.backlog or 300_000, 10_000)
-    load = os.getloadavg()[0]
-    with workspace() as directory:
-        bench = Bench(options.binaries, os.path.abspath(nats), directory, size)
-        for number in range(size.rounds):
-            print(f"round {number + 1} of {size.rounds}", file=sys.stderr)
-            bench.nats(syncs=False)
-            if can_sync:
-                bench.nats(syncs=True)
-            bench.coterie()
-    medians = {name: statistics.median(values) for name, values in bench.figures.items()}
-    ratios = {}
-    print(f"\n{'jobs per second':36}{'ours':>10}{'other':>10}{'ratio':>8}  goal", file=sys.stderr)
-    for title, ours, other, goal in ROWS:
-        if other not in medians:
-            continue
-        if not medians[other]:
-            raise Failure(f"{other}: no job was done")
-        ratio = ratios[title] = round(medians[ours] / medians[other], 3)
-        verdict = "" if goal is None else f"  {goal}, {'met' if ratio >= goal else 'missed'}"
-        print(f"{title:36}{medians[ours]:10,.0f}{medians[other]:10,.0f}{ratio:8.2f}{verdict}", file=sys.stderr)
-    late = max(bench.figures["lateness"])
-    print(f"a delayed job across a leader's death was {late:.2f} s late; goal 1, {'met' if late <= 1 else 'missed'}", file=sys.stderr)
-    print(json.dumps({"nats": version, "loadBefore": load, "ratios": ratios, "medians": medians, "rounds": bench.figures}))
+    return report({"queues": lambda programs: measure(programs, nats, size, can_sync)}, options.binaries, options.previous, nats=version)

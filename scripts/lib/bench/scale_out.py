@@ -5,10 +5,15 @@ the time of the whole command. The machine's real cores limit the rows with many
 Prints a table on stderr and one JSON object on stdout.
 """
 
-import json
+import functools
 import time
+from collections.abc import Iterator
+from pathlib import Path
 
-from cluster import Cluster, new_parser, note
+from bench.options import parse_with_previous
+from bench.report import report
+from bench.rows import Row
+from cluster import Cluster, new_parser
 from engine_gates.common import await_no_pods, shell
 
 SLOTS_PER_HOST = 8
@@ -16,6 +21,8 @@ SLOTS_PER_HOST = 8
 WAVES = {1.0: 12, 0.1: 30}
 #: A case that would start more shards in a second measures the machine's own cores, and is left out.
 RATE_LIMIT = 500
+#: The least efficiency, by hosts and the seconds of a shard.
+GOALS = {(12, 1.0): 0.9}
 SCATTER = "coterie scatter --index {shards} --leaf 'sleep {seconds} && echo'"
 XARGS = "seq {shards} | xargs -P{slots} -n1 sh -c 'sleep {seconds} && echo'"
 
@@ -27,20 +34,17 @@ def efficiency(cluster: Cluster, command: str, seconds: float) -> float:
     return waves * seconds / (time.monotonic() - began)
 
 
-def main() -> None:
+def measure(programs: Path, count: int) -> Iterator[Row]:
+    with Cluster(programs, count, "--cores", str(SLOTS_PER_HOST), hosts=True) as cluster:
+        for seconds in WAVES:
+            if count * SLOTS_PER_HOST / seconds <= RATE_LIMIT:
+                yield Row(f"shards of {seconds:g} s, coterie", efficiency(cluster, SCATTER, seconds), least=GOALS.get((count, seconds)))
+                await_no_pods(cluster.client())
+                yield Row(f"shards of {seconds:g} s, xargs", efficiency(cluster, XARGS, seconds))
+
+
+def main() -> int:
     parser = new_parser(__doc__)
     parser.add_argument("--hosts", type=int, nargs="+", default=[1, 3, 6, 12], metavar="N", help="default: 1 3 6 12")
-    options = parser.parse_args()
-    rows = []
-    note("hosts  shard, s  Coterie  xargs")
-    for count in options.hosts:
-        with Cluster(options.binaries, count, "--cores", str(SLOTS_PER_HOST), hosts=True) as cluster:
-            for seconds in WAVES:
-                if count * SLOTS_PER_HOST / seconds > RATE_LIMIT:
-                    continue
-                ours = efficiency(cluster, SCATTER, seconds)
-                await_no_pods(cluster.client())
-                xargs = efficiency(cluster, XARGS, seconds)
-                note(f"{count:5}{seconds:10}{ours:9.2f}{xargs:7.2f}")
-                rows.append({"hosts": count, "seconds": seconds, "coterie": ours, "xargs": xargs})
-    print(json.dumps({"rows": rows}))
+    options = parse_with_previous(parser)
+    return report({f"{count} hosts": functools.partial(measure, count=count) for count in options.hosts}, options.binaries, options.previous)

@@ -1,15 +1,17 @@
 """What a Service costs beside HAProxy, in the same run: requests to nginx on the same node, and on another one, where both encrypt. Each with
-connections that stay, with a new connection for each request, and with large answers. Needs root. Prints a JSON line for each case."""
+connections that stay, with a new connection for each request, and with large answers. Needs root."""
 
 import contextlib
 import json
 import os
 import re
-import statistics
 import subprocess
 
+from bench.options import parse_with_previous
 from bench.pod_cluster import PodCluster
-from cluster import install_packages, new_parser, until
+from bench.report import report
+from bench.rows import rows_of
+from cluster import install_packages, new_parser, note, until
 
 PAGE, FILE_MB = "x" * 600, 64
 
@@ -108,30 +110,28 @@ class Bench:
             number, unit = re.search(pattern + r"\s+([\d.]+)(\w+)", text).groups()
             return float(number) * units[unit]
 
-        errors = re.search(r"Socket errors: (.*)", text)
+        if errors := re.search(r"Socket errors: .*", text):
+            note(f"  port {port}, {case}: {errors[0]}")
         return {"rate": find(r"Transfer/sec:") if case == "large" else float(re.search(r"Requests/sec:\s+([\d.]+)", text).group(1)),
-                "p50": find("50%"), "p99": find("99%"), "errors": errors.group(1) if errors else None}
+                "p50 ms": find("50%"), "p99 ms": find("99%")}
 
 
-def main():
-    parser = new_parser(__doc__)
-    parser.add_argument("--seconds", type=int, default=4)
-    parser.add_argument("--rounds", type=int, default=3)
-    options = parser.parse_args()
-    install_packages("services")
-    with PodCluster(options.binaries, 2) as cluster, contextlib.ExitStack() as servers:
+def measure(programs, options):
+    with PodCluster(programs, 2) as cluster, contextlib.ExitStack() as servers:
         bench = Bench(cluster, servers)
         bench.begin()
         for place, ours, theirs in (("same node", 30081, 9081), ("other node, encrypted", 30082, 9082)):
             for case, name in (("kept", "requests/s, 64 connections that stay"), ("new", "requests/s, each on a new connection"),
                                ("large", f"MB/s, answers of {FILE_MB} MB")):
                 rounds = [(bench.measure(ours, case, options.seconds), bench.measure(theirs, case, options.seconds)) for _ in range(options.rounds)]
+                ratios = [a["rate"] / b["rate"] for a, b in rounds if b["rate"]]
+                yield from rows_of({"coterie": [a for a, _ in rounds], "haproxy": [b for _, b in rounds], "coterie / haproxy": ratios}, f"{place}, {name}")
 
-                def middle(key, which):
-                    return round(statistics.median(round[which][key] for round in rounds), 2)
 
-                print(json.dumps({
-                    "place": place, "case": name, "coterie": middle("rate", 0), "haproxy": middle("rate", 1),
-                    "ratio": round(statistics.median(a["rate"] / b["rate"] for a, b in rounds), 2),
-                    "milliseconds": {"coterie p50, p99": [middle("p50", 0), middle("p99", 0)], "haproxy p50, p99": [middle("p50", 1), middle("p99", 1)]},
-                    "errors": [a["errors"] for a, _ in rounds if a["errors"]]}), flush=True)
+def main():
+    parser = new_parser(__doc__)
+    parser.add_argument("--seconds", type=int, default=4)
+    parser.add_argument("--rounds", type=int, default=3)
+    options = parse_with_previous(parser)
+    install_packages("services")
+    return report({"services": lambda programs: measure(programs, options)}, options.binaries, options.previous)

@@ -2,25 +2,25 @@
 
 Each trial starts three nodes with their defaults on loopback. strace then delays every sync of the two followers, and the leader gets
 SIGKILL. The figure is the time until a survivor has acknowledged a write; one is sent to each survivor every 100 ms. The systems take turns.
-Prints a table on stderr and one JSON object on stdout. Exit code 3 means that Coterie's median was higher than etcd's.
+Prints a table on stderr and one JSON object on stdout.
 """
 
-import argparse
 import contextlib
 import functools
 import json
 import os
 import signal
 import socket
-import statistics
 import subprocess
-import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
+from bench.options import parse_with_previous
+from bench.report import report
+from bench.rows import Line, Row, rows_with_lines
 from cluster import TIMEOUT, Cluster, install_packages, isolate, new_parser, stop, until, workspace
 from host_faults import slow_syncs
 
@@ -104,32 +104,26 @@ def failover(group: Group, milliseconds: int) -> float:
         return min(time.monotonic() - began, LIMIT_SECONDS)
 
 
-def run(options: argparse.Namespace) -> None:
+def measure(programs: Path, milliseconds: int, trials: int) -> Iterator[Row]:
     systems: dict[str, Callable[[Path], contextlib.AbstractContextManager[Group]]] = {
-        "coterie": functools.partial(coterie, options.binaries), "etcd": etcd}
-    results = {}
-    is_slower = False
-    for milliseconds in options.sync:
-        times: dict[str, list[float]] = {name: [] for name in systems}
-        for _ in range(options.trials):
-            for name, start in systems.items():
-                with workspace() as directory, start(directory) as group:
-                    times[name].append(round(failover(group, milliseconds), 2))
-        for name, seconds in times.items():
-            print(f"{milliseconds} ms  {name:8} median {statistics.median(seconds):5.2f} s  maximum {max(seconds):5.2f} s", file=sys.stderr)
-        results[f"{milliseconds}ms"] = times
-        is_slower |= statistics.median(times["coterie"]) > statistics.median(times["etcd"])
-    print(json.dumps({"limitSeconds": LIMIT_SECONDS, "seconds": results}))
-    sys.exit(3 if is_slower else 0)
+        "coterie": functools.partial(coterie, programs), "etcd": etcd}
+    times: dict[str, list[float]] = {}
+    for _ in range(trials):
+        for name, start in systems.items():
+            with workspace() as directory, start(directory) as group:
+                times.setdefault(f"{name}, s", []).append(failover(group, milliseconds))
+    yield from rows_with_lines(times, [Line("coterie / etcd", "coterie, s", "etcd, s", most=1)])
+    yield from (Row(f"{title}, maximum", max(seconds)) for title, seconds in times.items())
 
 
-def main() -> None:
+def main() -> int:
     parser = new_parser(__doc__)
     parser.add_argument("--trials", type=int, default=9, metavar="N", help="for each system and delay (default 9)")
     parser.add_argument("--sync", type=int, nargs="+", default=[200, 400], metavar="MS", help="the delays (default 200 400)")
-    options = parser.parse_args()
+    options = parse_with_previous(parser)
     if min(options.trials, *options.sync) < 1:
         parser.error("--trials and --sync must be at least 1")
     install_packages("bench-slow-disks")
     isolate()
-    run(options)
+    parts = {f"syncs of {delay} ms": functools.partial(measure, milliseconds=delay, trials=options.trials) for delay in options.sync}
+    return report(parts, options.binaries, options.previous, limitSeconds=LIMIT_SECONDS)

@@ -5,12 +5,9 @@ or by the machine's processes, never by the cluster's word."""
 
 import argparse
 import collections
-import contextlib
-import json
 import math
 import os
 import random
-import select
 import shutil
 import signal
 import subprocess
@@ -21,9 +18,13 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from bench import beats
+from bench.costs import agent_seconds
+from bench.options import parse_with_previous
 from bench.pod_cluster import PodCluster
+from bench.report import report
+from bench.rows import Limit, Row, rows_of
 from checks import chaos
-from cluster import REPOSITORY, Failure, new_parser, note, program_directory, until
+from cluster import REPOSITORY, Failure, new_parser, note, until
 
 PUTS = [str(REPOSITORY / "scripts/bench"), "workloads", "--puts"]
 EPILOG = """\
@@ -34,11 +35,9 @@ scenes:
             Whether any pod ever ran twice at the same time
   many      a large Deployment on 5 hosts: start, change, delete. How long each took, how long a put into a queue took meanwhile,
             and what is left in the end
-  start     how long after the begin of `coterie apply` a pod's program runs
-  chatty    how long puts take on a host with a pod that prints as fast as it can; beside it, a pod that computes and prints nothing
-  idle      the CPU time of an idle agent with 50 pods that have limits. With --baseline, beside an agent of another release
+  idle      the CPU time of an idle agent with 50 pods that have limits
 
-Standard output has a JSON line for each result, standard error the progress and a table.
+Standard output has one JSON object, standard error the progress and a table.
 Exit codes: 0 all held · 1 something did not, or the cluster failed · 2 bad usage.
 """
 
@@ -79,18 +78,16 @@ def rolling(cluster, options):
         for name in cluster.names:
             change(name)
             cluster.await_rollout("web")
-        steps.append((step, begun, time.monotonic(), before == cluster.pod_programs()))
+        steps.append((step, begun, time.monotonic(), len(before ^ cluster.pod_programs())))
     # Until the last signs of life are later than the last step.
     time.sleep(beats.SILENCE)
     copies = cluster.copies()
-    for step, begun, ended, same in steps:
-        least = beats.fewest(copies, begun, ended)
-        row = {"step": step, "seconds": round(ended - begun, 1), "promised": promised, "fewest": least}
+    for step, begun, ended, changed in steps:
+        yield Row(f"{step}: seconds", ended - begun)
+        yield Limit(f"{step}: fewest pods", beats.fewest(copies, begun, ended), least=promised)
         if step != "drain":
-            row["sameProcesses"] = same
-        yield row | {"held": least >= promised and row.get("sameProcesses", True)}
-    there = sorted(beats.living(copies))
-    yield {"step": "in the end", "fewest": len(there), "held": there == [f"web-{number}" for number in range(replicas)]}
+            yield Limit(f"{step}: processes that ended or began", changed, most=0)
+    yield Limit("in the end: missing or surplus pods", len(set(beats.living(copies)) ^ {f"web-{number}" for number in range(replicas)}), most=0)
 
 
 # --- Pods of which there may be one only
@@ -135,16 +132,8 @@ def single(cluster, options):
         f" {2 * rounds} hosts failed in {rounds} rounds: pods of one host share its failure. {kept} more pods stayed, because their hosts"
         " were back in time."
     )
-    yield {
-        "trials": replaced,
-        "backInTime": kept,
-        "rounds": rounds,
-        "seed": seed,
-        "ranTwice": len(twice),
-        "shortestPause": round(min(pauses), 3),
-        "medianPause": round(percentile(pauses, 0.5), 3),
-        "held": not twice,
-    }
+    yield from rows_of({"trials": replaced, "back in time": kept, "rounds": rounds, "shortest pause, s": min(pauses), "median pause, s": pauses})
+    yield Limit("pods that ran twice", len(twice), most=0)
 
 
 def disturb(cluster, dice, running):
@@ -207,13 +196,13 @@ def many(cluster, options):
         puts = [tuple(map(int, line.split())) for line in file if line.endswith("\n")]
     for name, begun, ended in phases:
         times = [(answered - asked) / 1e6 for asked, answered in puts if begun <= asked / 1e9 < ended]
-        row = {"step": name, "pods": options.pods, "seconds": round(ended - begun, 1), "puts": len(times)}
-        yield row | {f"put{name}Milliseconds": round(percentile(times, share), 2) for name, share in (("P50", 0.5), ("P99", 0.99), ("Max", 1))}
+        latency = {key: percentile(times, share) for key, share in (("p50", 0.5), ("p99", 0.99), ("max", 1))}
+        yield from rows_of({"seconds": ended - begun, "puts": len(times), "put, ms": latency}, f"{options.pods} pods, {name}")
     try:
         until("nothing is left", lambda: cluster.remains() == before, 60)
     except Failure:
         note(f"before: {before}")
-    yield {"step": "left", **{name: count - before[name] for name, count in cluster.remains().items()}, "held": cluster.remains() == before}
+    yield from (Limit(f"{name} left", abs(count - before[name]), most=0) for name, count in cluster.remains().items())
 
 
 def put(path):
@@ -239,126 +228,40 @@ def put(path):
             time.sleep(0.02)
 
 
-# --- Start
-
-
-def start(cluster, options):
-    door = os.path.join(cluster.records, "door")
-    os.mkfifo(door)
-    os.chmod(door, 0o666)
-    # Open for writing too, so that it does not end with a pod.
-    reader = os.open(door, os.O_RDWR)
-    times, answers = [], []
-    for number in range(options.runs):
-        template = beats.pod_template(cluster.records, ["/bin/sh", "-c", f"echo > {beats.PLACE}/door; exec sleep 1000000"])
-        template["metadata"]["name"] = f"one{number}"
-        path = cluster.manifest("one", {"apiVersion": "v1", "kind": "Pod", **template})
-        begun = time.monotonic()
-        command = subprocess.Popen(cluster.command("apply", "-f", path), stdout=subprocess.DEVNULL)
-        if not select.select([reader], [], [], 60)[0]:
-            raise Failure(f"pod one{number} did not run within 60 s")
-        times.append(1000 * (time.monotonic() - begun))
-        os.read(reader, 100)
-        if command.wait(timeout=60) != 0:
-            raise Failure(f"apply ended with {command.returncode}")
-        cluster.coterie("delete", "pod", f"one{number}")
-        until("the pod has ended", lambda: not cluster.pod_programs())
-    os.close(reader)
-    yield {"runs": len(times), **{name: round(percentile(times, share), 1) for name, share in (("p50Milliseconds", 0.5), ("p99Milliseconds", 0.99))}}
-
-
-# --- Printing
-
-
-def chatty(cluster, options):
-    """Rounds in turn, so that other work on the machine meets all of them."""
-    programs = {"nothing": None, "computes": "while :; do :; done", "prints": "exec yes 'a line of a log, as long as many are'"}
-    times = {name: [] for name in programs}
-    for number in range(4):
-        for name, program in programs.items():
-            if program:
-                template = beats.pod_template(cluster.records, ["/bin/sh", "-c", program])
-                template["metadata"]["name"] = name
-                template["spec"]["nodeName"] = "h1"
-                cluster.coterie("apply", "--wait", "-f", cluster.manifest(name, {"apiVersion": "v1", "kind": "Pod", **template}))
-            record = os.path.join(cluster.directory, f"puts-{name}-{number}")
-            client = subprocess.Popen(cluster.inside("h1", *PUTS, record))
-            time.sleep(6)
-            client.kill()
-            client.wait()
-            with open(record) as file:
-                times[name] += [(b - a) / 1e6 for a, b in (map(int, line.split()) for line in file if line.endswith("\n"))][10:]
-            if program:
-                cluster.coterie("delete", "pod", name)
-                until("the pod has ended", lambda: not cluster.pod_programs())
-    quiet = percentile(times["nothing"], 0.5)
-    for name, found in times.items():
-        row = {"beside": name, "puts": len(found)}
-        row |= {f"put{key}Milliseconds": round(percentile(found, share), 2) for key, share in (("P50", 0.5), ("P99", 0.99), ("Max", 1))}
-        yield row | {"timesQuiet": round(row["putP50Milliseconds"] / quiet, 2)}
-
-
 # --- An idle agent
 
 IDLE_PODS = 50
 IDLE_GOAL = 1.3
 
 
-def cpu_seconds(process: int) -> float:
-    """The time of all threads, in the scheduler's nanoseconds: clock ticks are too coarse for an idle process."""
-    return sum(int(path.read_text().split()[0]) for path in Path(f"/proc/{process}/task").glob("*/schedstat")) / 1e9
-
-
-def idle(cluster: PodCluster, options: argparse.Namespace) -> Iterator[dict[str, object]]:
-    with contextlib.ExitStack() as stack:
-        # Both agents run at the same time, so that the machine's load affects them alike.
-        clusters = [cluster] + ([stack.enter_context(PodCluster(options.baseline, 1))] if options.baseline else [])
-        for one in clusters:
-            template = beats.pod_template(one.records, ["/bin/sleep", "1000000"])
-            template["spec"]["containers"][0]["resources"] = {"limits": {"cpu": "100m", "memory": "32Mi"}, "requests": {"cpu": "1m"}}
-            one.coterie("apply", "-f", one.manifest("idle", one.deployment("idle", IDLE_PODS, template, {"maxSurge": 1})))
-            one.await_rollout("idle", 300)
-        # The work of the last starts is over by then.
-        time.sleep(15)
-        agents = [one.nodes[0].process.pid for one in clusters]
-        before = [cpu_seconds(agent) for agent in agents]
-        time.sleep(options.seconds)
-        used = [(cpu_seconds(agent) - first) / options.seconds * 1000 for agent, first in zip(agents, before)]
-    row: dict[str, object] = {"pods": IDLE_PODS, "seconds": options.seconds, "millicores": round(used[0], 2)}
-    if options.baseline:
-        row |= {"baselineMillicores": round(used[1], 2), "ratio": round(used[0] / used[1], 2), "held": used[0] <= IDLE_GOAL * used[1]}
-    yield row
+def idle(cluster: PodCluster, options: argparse.Namespace) -> Iterator[Row]:
+    template = beats.pod_template(cluster.records, ["/bin/sleep", "1000000"])
+    template["spec"]["containers"][0]["resources"] = {"limits": {"cpu": "100m", "memory": "32Mi"}, "requests": {"cpu": "1m"}}
+    cluster.coterie("apply", "-f", cluster.manifest("idle", cluster.deployment("idle", IDLE_PODS, template, {"maxSurge": 1})))
+    cluster.await_rollout("idle", 300)
+    # The work of the last starts is over by then.
+    time.sleep(15)
+    before = agent_seconds(cluster)
+    time.sleep(options.seconds)
+    yield Row(f"an idle agent with {IDLE_PODS} pods, millicores", (agent_seconds(cluster) - before) / options.seconds * 1000, most_ratio=IDLE_GOAL)
 
 
 # --- Command line
 
 
-SCENES = {"rolling": (rolling, 3), "single": (single, 5), "many": (many, 5), "start": (start, 3), "chatty": (chatty, 3), "idle": (idle, 1)}
+SCENES = {"rolling": (rolling, 3), "single": (single, 5), "many": (many, 5), "idle": (idle, 1)}
 
 
-def table(rows):
-    columns = list(dict.fromkeys(column for row in rows for column in row))
-    cells = [columns] + [[str(row.get(column, "")) for column in columns] for row in rows]
-    widths = [max(len(line[place]) for line in cells) for place in range(len(columns))]
-    return "\n".join("  ".join(text.ljust(width) for text, width in zip(line, widths)).rstrip() for line in cells)
-
-
-def run(options):
+def run(programs, options):
     scene, count = SCENES[options.scene]
     directory = Path(tempfile.mkdtemp(prefix="coterie-workloads-", dir="/var/tmp"))
     directory.chmod(0o755)
     kept = True
     try:
-        with PodCluster(options.binaries, count, directory) as cluster:
-            version = cluster.coterie("version").splitlines()[0]
-            rows = []
-            for row in scene(cluster, options):
-                rows.append(row)
-                print(json.dumps({"scene": options.scene, **row, "load": os.getloadavg()[0], "version": version}), flush=True)
-        note(table(rows))
-        failed = not all(row.get("held", True) for row in rows)
-        kept = options.keep or failed
-        return 1 if failed else 0
+        with PodCluster(programs, count, directory) as cluster:
+            rows = list(scene(cluster, options))
+        kept = options.keep or not all(row.is_met for row in rows if row.is_required)
+        return rows
     finally:
         if kept:
             note(f"records and logs: {directory}")
@@ -375,11 +278,9 @@ def main():
     parser.add_argument("--elections", type=int, default=40, help="single: this many pods at the same time (default 40)")
     parser.add_argument("--seed", type=int, help="single: draws hosts and times again as an earlier run did")
     parser.add_argument("--pods", type=int, default=1000, help="many: default 1000")
-    parser.add_argument("--runs", type=int, default=100, help="start: default 100")
     parser.add_argument("--seconds", type=int, default=120, help="idle: measures for this long (default 120)")
-    parser.add_argument("--baseline", type=program_directory, help="idle: the programs of another release, whose time may be exceeded by 30%%")
     parser.add_argument("--keep", action="store_true", help="leaves records and logs where the last line says")
-    options = parser.parse_args()
-    if min(options.trials, options.runs, options.seconds) < 1 or not 5 <= options.elections <= 500 or not 1 <= options.pods <= 1000:
+    options = parse_with_previous(parser)
+    if min(options.trials, options.seconds) < 1 or not 5 <= options.elections <= 500 or not 1 <= options.pods <= 1000:
         parser.error("a number is out of range: 1 to 1000 pods, 5 to 500 elections")
-    return run(options)
+    return report({options.scene: lambda programs: run(programs, options)}, options.binaries, options.previous)

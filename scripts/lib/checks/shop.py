@@ -3,6 +3,8 @@
 Each part gets a new cluster, and prints its figures as lines of JSON. The programs of 0.3.0 can run it too.
 """
 
+import argparse
+import contextlib
 import json
 import os
 import subprocess
@@ -18,11 +20,26 @@ PARTS = """parts:
             request. No pod reads an older state than it has written, and no order, job, log record or accounting row is lost or wrong
   power     each host loses its power and returns, then the master again after a switchover, and then a master loses its volume. No
             acknowledged order is lost, and each is packed
-  leader    in a rollout of an application that starts in 10 s, the leader's Service is back within 1 s after the old leader has stopped
+  leader    in a rollout of an application that starts in 10 s, the leader's Service does not wait for such a start
   tcp-logs  a tcp and a syslog+tcp server stall and restart. No line is lost, or the pod's status reports the loss
   healthy   under traffic, `coterie status` lists no problem and no notice
 """
 IMAGE_SECONDS = 1800
+
+
+def add_images_option(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--images", type=os.path.abspath, help="a directory for the images, which are made only if it does not exist")
+
+
+@contextlib.contextmanager
+def shop_images(kept: str | None) -> Iterator[str]:
+    require_root()
+    install_packages("images")
+    with workspace() as directory:
+        images = kept or str(directory / "images")
+        if not os.path.exists(images):
+            subprocess.run([sys.executable, EXAMPLE / "make-images", images], stdout=sys.stderr, check=True, timeout=IMAGE_SECONDS)
+        yield images
 
 
 def main() -> int:
@@ -37,17 +54,12 @@ def main() -> int:
     parser.add_argument("--only", nargs="+", choices=parts, default=list(parts), metavar="PART")
     parser.add_argument("--minutes", type=float, default=10, help="how long the healthy shop runs (default: 10)")
     parser.add_argument("--restarts", type=int, default=50, help="how often each log server restarts (default: 50)")
-    parser.add_argument("--images", type=os.path.abspath, help="a directory for the images, which are made only if it does not exist")
+    add_images_option(parser)
     options = parser.parse_args()
     if options.minutes <= 0 or options.restarts <= 0:
         parser.error("--minutes and --restarts must be positive")
-    require_root()
-    install_packages("images")
     holds = True
-    with workspace() as directory:
-        images = options.images or str(directory / "images")
-        if not os.path.exists(images):
-            subprocess.run([sys.executable, EXAMPLE / "make-images", images], stdout=sys.stderr, check=True, timeout=IMAGE_SECONDS)
+    with shop_images(options.images) as images:
         for part in options.only:
             with Shop(options.binaries, images) as shop:
                 for figures in parts[part](shop):

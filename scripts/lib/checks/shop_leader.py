@@ -11,7 +11,9 @@ from dataclasses import dataclass
 from checks.shop_cluster import DISPATCHER_PORT, Figures, Shop, in_background, request
 from cluster import BRIDGE_IP, until
 
-START_SECONDS, LIMIT_SECONDS, PROBE_SECONDS = 10, 1, 0.1
+START_SECONDS, PROBE_SECONDS = 10, 0.1
+#: Tells a handover to a ready pod from one that waits for a start. The goal for its speed is in scripts/bench shop.
+LIMIT_SECONDS = START_SECONDS / 2
 WITNESS_PORT = 7000
 #: The dispatcher inherits a connection to the check, which closes when its process ends.
 SLOW_START = ("[python3, dispatcher.py]", f"[bash, -c, 'sleep {START_SECONDS}; exec 3<>/dev/tcp/{BRIDGE_IP}/{WITNESS_PORT}; "

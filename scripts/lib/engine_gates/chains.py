@@ -3,9 +3,10 @@
 import os
 from pathlib import Path
 
+from bench.rows import Limit, Row
 from cluster import Cluster, Failure
 
-from engine_gates.common import Row, await_no_pods, shell, traffic
+from engine_gates.common import await_no_pods, shell, traffic
 
 HOSTS, FILES, FILE_BYTES, PARTS = 6, 24, 2_400_000, 12
 #: Each first stage returns FILES × FILE_BYTES.
@@ -46,6 +47,6 @@ def gate_chain(binaries: Path) -> list[Row]:
         both = f"coterie scatter --cache --from $(coterie scatter --detach {COPY_INPUT}) {MEASURE_FILES}"
         links(cluster, both)
         _, cached = links(cluster, both)
-    return [Row("a second stage over files: busiest link / data", files, most=0.4),
-            Row("a second stage that groups by key: busiest link / data", keys, most=0.5),
-            Row("two stages again, from the cache: all links / data", cached, most=0.05)]
+    return [Limit("a second stage over files: busiest link / data", files, most=0.4),
+            Limit("a second stage that groups by key: busiest link / data", keys, most=0.5),
+            Limit("two stages again, from the cache: all links / data", cached, most=0.05)]

@@ -1,11 +1,11 @@
-"""Gates for the bytes that cross a client's link, and for the sharing of disks."""
+"""Gates for the bytes that cross a client's link."""
 
 import os
-import time
 from pathlib import Path
 
+from bench.rows import Limit, Row
 from cluster import Client, Cluster
-from engine_gates.common import LAPTOP, Row, laptop, shell, traffic, write_random_lines
+from engine_gates.common import LAPTOP, laptop, shell, traffic, write_random_lines
 
 MEGABYTE = 1_000_000
 
@@ -32,11 +32,11 @@ def gate_uploads(binaries: Path) -> list[Row]:
             ("--files", 6, "coterie scatter --files 'project/?.bin' --leaf 'md5sum $1' | md5sum --check --quiet"),
         ):
             shell(client, command + " && touch input project/*")
-            rows.append(Row(f"the same {title} again: % uploaded", _moved(cluster, client, command)[1] / size / MEGABYTE * 100, most=5))
+            rows.append(Limit(f"the same {title} again: % uploaded", _moved(cluster, client, command)[1] / size / MEGABYTE * 100, most=5))
         shell(client, "seq 2000000 > text")
         received, sent = _moved(cluster, client, "coterie scatter --input text --leaf cat | cmp - text")
         share = (received + sent) / 2 / (home / "text").stat().st_size
-        return [*rows, Row("text through cat: bytes on the link ÷ its size, both ways", share, most=0.5)]
+        return [*rows, Limit("text through cat: bytes on the link ÷ its size, both ways", share, most=0.5)]
 
 
 def gate_ordered_output(binaries: Path) -> list[Row]:
@@ -49,19 +49,6 @@ def gate_ordered_output(binaries: Path) -> list[Row]:
             "gather result": "coterie gather result j | cmp - input",
         }
         return [
-            Row(f"ordered output of {name}: bytes downloaded ÷ its size", _moved(cluster, client, command)[0] / 60 / MEGABYTE, most=1.15)
+            Limit(f"ordered output of {name}: bytes downloaded ÷ its size", _moved(cluster, client, command)[0] / 60 / MEGABYTE, most=1.15)
             for name, command in commands.items()
         ]
-
-
-def gate_disk_shares(binaries: Path) -> list[Row]:
-    """Another user's small job beside uncollected results."""
-    with Cluster(binaries, 1, "--job-storage", "200MiB") as cluster:
-        client = cluster.nodes[0].client
-        for name in ("ann", "bob"):
-            shell(client, f"coterie credential create --role runner --file {name}.key")
-        ann, bob = (f"COTERIE_KEY_FILE={name}.key coterie --address {cluster.nodes[0].address}" for name in ("ann", "bob"))
-        shell(client, f"{ann} scatter --name big --index 31 --leaf 'head -c 4M /dev/urandom' --detach && {ann} gather wait big")
-        began = time.time()
-        started = float(shell(client, f"echo a | {bob} scatter --leaf 'date +%s.%N'")) - began
-        return [Row("another user's small job beside uncollected results: seconds to start", started, most=1)]

@@ -4,9 +4,10 @@ import os
 from pathlib import Path
 
 import hosts
+from bench.rows import Limit, Row
 from cluster import Cluster, until
 
-from engine_gates.common import Row, await_no_pods, laptop, shell, traffic
+from engine_gates.common import await_no_pods, laptop, shell, traffic
 
 SIZE = 20_000_000
 LEAVES = 8
@@ -39,9 +40,9 @@ def gate_shipped_file(binaries: Path) -> list[Row]:
         empty = {name: stored(name) for name in cluster.names}
         (received, kept), (again, kept_again) = run("first"), run("second")
     return [
-        Row("a shipped file: copies that a node receives", received, most=1.3),
-        Row("a shipped file: copies on a node's disk", max(kept, kept_again), most=2.5),
-        Row("a shipped file in a second job: copies that a node receives", again, most=0.1),
+        Limit("a shipped file: copies that a node receives", received, most=1.3),
+        Limit("a shipped file: copies on a node's disk", max(kept, kept_again), most=2.5),
+        Limit("a shipped file in a second job: copies that a node receives", again, most=0.1),
     ]
 
 
@@ -55,6 +56,6 @@ def gate_remote_client(binaries: Path) -> list[Row]:
         until("all hosts have read the file", lambda: all(list(node.data.glob("pods/*/containers/leaf/tmp/read")) for node in cluster.nodes))
         own, *others = ((traffic(cluster, name)[0] - before[name]) / SIZE for name in cluster.names)
     return [
-        Row("a shipped file from another host: copies that the client's node receives", own, most=1.3, required=False),
-        Row("a shipped file from another host: copies that another node receives", max(others), most=1.3),
+        Row("a shipped file from another host: copies that the client's node receives", own, most=1.3),
+        Limit("a shipped file from another host: copies that another node receives", max(others), most=1.3),
     ]

@@ -1,12 +1,13 @@
-"""Gates for how shards reach the leaves, and for the fixed costs of a job."""
+"""The parts of scripts/bench engine for how shards reach the leaves, and for the fixed costs of a job."""
 
 import statistics
-import time
 from pathlib import Path
 
-from cluster import Client, Cluster, Failure
-
-from engine_gates.common import LAPTOP, Row, await_no_pods, commits, cpu_seconds, laptop, shape, shell, syncs, traffic, write_random_lines
+from bench.costs import commits, cpu_seconds, syncs
+from bench.rows import Row
+from cluster import Cluster
+from engine_gates.common import await_no_pods, shell, timed
+from engine_gates.locality import count_lines
 
 #: Reads ahead, as most programs do, so what is in its pipe cannot be taken back.
 STREAM_LEAF = """
@@ -18,14 +19,7 @@ for line in sys.stdin:
 """
 
 
-def timed(client: Client, command: str, expected: str) -> float:
-    began = time.monotonic()
-    if (output := shell(client, command)) != expected:
-        raise Failure(f"{command} printed {output[:100]!r}, not {expected[:100]!r}")
-    return time.monotonic() - began
-
-
-def gate_slow_lines(binaries: Path) -> list[Row]:
+def slow_lines(binaries: Path) -> list[Row]:
     """slow lines among quick ones spread over the stream leaves"""
     lines = "".join(f"{'slow' if 20_000 <= number < 20_032 else 'quick'} {number}\n" for number in range(40_032))
     with Cluster(binaries) as cluster:
@@ -36,23 +30,10 @@ def gate_slow_lines(binaries: Path) -> list[Row]:
     return [Row("32 one-second lines among 40,000 quick ones, 16 stream leaves, s", seconds, most=5)]
 
 
-def gate_locality(binaries: Path) -> list[Row]:
+def locality(binaries: Path) -> list[Row]:
     """wc -l on four hosts with slow links, twice"""
-    size, megabits = 100 * 10**6, 100
-    with Cluster(binaries, 4, hosts=True) as cluster, laptop(cluster) as client:
-        count = write_random_lines(cluster.directory / "input", size)
-        shape(cluster, megabits, [*cluster.names, LAPTOP])
-        command = "coterie scatter --input input --leaf 'wc -l' | awk '{n += $1} END {print n}'"
-
-        def run() -> tuple[float, float]:
-            """The rate as a share of one link's, and the bytes that the client's node sends for each byte of input."""
-            before = traffic(cluster, cluster.names[0])[1]
-            seconds = timed(client, command, f"{count}\n")
-            return size * 8 / seconds / (megabits * 10**6), (traffic(cluster, cluster.names[0])[1] - before) / size
-
-        (first, forwarded), (second, _) = run(), run()
-    return [Row("wc -l on 4 hosts: bytes that the client's node sends / input, first run", forwarded, most=1.3),
-            Row("wc -l on 4 hosts / one link's rate, first run", first),
+    (first, _), (second, _) = count_lines(binaries, runs=2)
+    return [Row("wc -l on 4 hosts / one link's rate, first run", first),
             Row("wc -l on 4 hosts / one link's rate, second run", second, least=2.5)]
 
 
@@ -70,7 +51,7 @@ def commands(count: int) -> tuple[str, str]:
     return f"seq {count} | coterie scatter --parallel 4 --args --leaf true", f"seq {count} | xargs -P4 -n1 sh -c true sh"
 
 
-def gate_small_job(binaries: Path) -> list[Row]:
+def small_job(binaries: Path) -> list[Row]:
     """the fixed costs of a job of 64 trivial shards"""
     cpu_seconds()
     with Cluster(binaries) as cluster:
@@ -81,21 +62,37 @@ def gate_small_job(binaries: Path) -> list[Row]:
         with syncs(cluster) as calls:
             costs(cluster, ours)
     return [Row("64 trivial shards: CPU ms", 1000 * cpu),
-            Row("64 trivial shards: commits", entries, most=12, required=False),
+            Row("64 trivial shards: commits", entries, most=12),
             Row("64 trivial shards: syncs on three nodes, slowed by strace", len(calls)),
             Row("64 trivial shards: time / xargs", seconds / peer)]
 
 
-def gate_short_commands(binaries: Path) -> list[Row]:
+def one_line(binaries: Path) -> list[Row]:
+    """the CPU time of a job of one line on 64 cores"""
+    cpu_seconds()
+    with Cluster(binaries, 1, "--cores", "64") as cluster:
+        client = cluster.client()
+        jobs = ["echo a | coterie scatter --args --leaf true", "coterie scatter --index 1 --leaf true"]
+        seconds = [0.0, 0.0]
+        for turn in range(22):
+            before = cpu_seconds()
+            shell(client, jobs[turn % 2])
+            await_no_pods(client)
+            # The first run of each warms the node up.
+            seconds[turn % 2] += cpu_seconds() - before if turn >= 2 else 0
+    return [Row("a one-line job on 64 cores: CPU time / that of --index 1", seconds[0] / seconds[1], most=1.5)]
+
+
+def short_commands(binaries: Path) -> list[Row]:
     """the CPU time of one more short command"""
     few, many = 200, 4_200
     cpu_seconds()
     with Cluster(binaries) as cluster:
         ours, xargs = (costs(cluster, long)[1] - costs(cluster, short)[1] for short, long in zip(commands(few), commands(many), strict=True))
-    return [Row("CPU ms for a short command, beyond xargs'", 1000 * (ours - xargs) / (many - few), most=0.5, required=False)]
+    return [Row("CPU ms for a short command, beyond xargs'", 1000 * (ours - xargs) / (many - few), most=0.5)]
 
 
-def gate_strict(binaries: Path) -> list[Row]:
+def strict(binaries: Path) -> list[Row]:
     """the CPU time that --strict adds to a short command in bash"""
     count = 2_000
     cpu_seconds()
@@ -104,4 +101,4 @@ def gate_strict(binaries: Path) -> list[Row]:
             return costs(cluster, f"{commands(count)[0]} {flags}")[1]
 
         added = statistics.median(cpu("--strict") - cpu("--shell bash") for _ in range(3))
-    return [Row("CPU ms that --strict adds to a short command in bash", 1000 * added / count, most=1.5, required=False)]
+    return [Row("CPU ms that --strict adds to a short command in bash", 1000 * added / count, most=1.5)]
