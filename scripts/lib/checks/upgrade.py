@@ -10,17 +10,14 @@ import contextlib
 import itertools
 import signal
 import subprocess
-import tempfile
 from dataclasses import dataclass
 from pathlib import Path
 
 from checks import upgrade_load as load
-from cluster import RELEASES, REPOSITORY, TIMEOUT, Client, Cluster, Failure, install_packages, new_parser, program_directory, require_root, until
+from cluster import RELEASES, REPOSITORY, Client, Cluster, Failure, install_packages, new_parser, program_directory, require_root, until
 from release_state import has_levels, have_pods_settled
+from releases import BUILD_TIMEOUT, PATH, export, programs
 
-#: The releases of the documented upgrade path: 0.1.0, 0.2.0, 0.3.0 and 0.4.0.
-PATH = ["cf94399", "f179d1b", "998d45ee", "7b2c6727"]
-BUILD_TIMEOUT = 2 * 3600
 REPLICATED_JOBS_LEVEL = 2
 
 
@@ -34,31 +31,16 @@ class Release:
         return Client(self.programs, cluster.directory, ",".join(node.address for node in cluster.nodes))
 
 
-def export(commit: str) -> Path:
-    """The sources of a commit. They stay in .build with their build, for the next run."""
-    git = ["git", "-C", str(REPOSITORY)]
-    name = subprocess.check_output([*git, "rev-parse", "--verify", commit + "^{commit}"], text=True, timeout=TIMEOUT)
-    sources = REPOSITORY / ".build/upgrade-check" / name.strip()
-    if not sources.exists():
-        sources.parent.mkdir(parents=True, exist_ok=True)
-        archive = subprocess.check_output([*git, "archive", "--prefix=tree/", sources.name], timeout=TIMEOUT)
-        with tempfile.TemporaryDirectory(dir=sources.parent) as partial:
-            subprocess.run(["tar", "-xC", partial], input=archive, check=True, timeout=TIMEOUT)
-            Path(partial, "tree").rename(sources)
-    return sources
-
-
-def build(sources: Path) -> Path:
-    subprocess.run(["swift", "build"], cwd=sources, check=True, timeout=BUILD_TIMEOUT)
-    return program_directory(str(sources / ".build/debug"))
-
-
 def prepare(text: str) -> Release:
     """`text` is COMMIT or COMMIT=DIR."""
     commit, _, directory = text.partition("=")
-    sources = export(commit)
-    python_client = sources / "clients/python/src"
-    return Release(commit, program_directory(directory) if directory else build(sources), python_client if python_client.exists() else None)
+    python_client = export(commit) / "clients/python/src"
+    return Release(commit, program_directory(directory) if directory else programs(commit), python_client if python_client.exists() else None)
+
+
+def build_working_tree() -> Path:
+    subprocess.run([REPOSITORY / "scripts/build-release"], check=True, timeout=BUILD_TIMEOUT)
+    return program_directory(str(REPOSITORY / ".build/release"))
 
 
 def roll(cluster: Cluster, servers: load.Servers, containers: set[str], step: int, before: Release, after: Release) -> None:
@@ -133,11 +115,11 @@ def main() -> None:
     parser = new_parser(__doc__, binaries=False)
     parser.add_argument("releases", nargs="*", default=PATH, metavar="COMMIT[=DIR]",
                         help=f"oldest first (default: {' '.join(PATH)}); each is built, unless DIR has its programs")
-    parser.add_argument("--binaries", type=program_directory, metavar="DIR", help="the new programs (default: a debug build of the working tree)")
+    parser.add_argument("--binaries", type=program_directory, metavar="DIR", help="the new programs (default: a release build of the working tree)")
     options = parser.parse_args()
     require_root()
     install_packages("run")
-    releases = [*map(prepare, options.releases), Release("new", options.binaries or build(REPOSITORY))]
+    releases = [*map(prepare, options.releases), Release("new", options.binaries or build_working_tree())]
     if any(release.python_client for release in releases):
         subprocess.run([REPOSITORY / "scripts/test-python", "--install-only"], check=True, timeout=BUILD_TIMEOUT)
     run(releases)

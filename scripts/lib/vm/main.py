@@ -11,13 +11,14 @@ import tempfile
 import time
 from pathlib import Path
 
+from releases import PREVIOUS
+
 from vm import systems
 from vm.cases import CASES
 from vm.commands import REPOSITORY, Failure, run
 from vm.lab import Lab
 from vm.network import Network
 
-OLD_RELEASE = "7b2c6727"
 ISOLATED = "COTERIE_VM_DIRECTORY"
 
 
@@ -28,7 +29,7 @@ def parse() -> argparse.Namespace:
     parser.add_argument("cases", nargs="*", metavar="CASE", help="default: all")
     parser.add_argument("--debian", type=int, choices=list(systems.SUITES), action="append", help="default: all")
     parser.add_argument("--package", type=Path, metavar="DEB", help="default: the one in .build/package, which is built if it is missing")
-    parser.add_argument("--old-package", type=Path, metavar="DEB", help=f"the package to upgrade from; default: built from {OLD_RELEASE}")
+    parser.add_argument("--old-package", type=Path, metavar="DEB", help=f"the package to upgrade from; default: built from {PREVIOUS}")
     parser.add_argument("--keep", action="store_true", help="after a failure or the last case, leave the hosts running until Ctrl-C")
     options = parser.parse_args()
     if unknown := set(options.cases) - set(CASES):
@@ -46,11 +47,11 @@ def package_of(sources: Path) -> Path:
 
 
 def old_package() -> Path:
-    sources = REPOSITORY / ".build/vm" / OLD_RELEASE
+    sources = REPOSITORY / ".build/vm" / PREVIOUS
     if not (sources / "Package.swift").exists():
         shutil.rmtree(sources, ignore_errors=True)
         run("git", "clone", "--quiet", "--no-checkout", REPOSITORY, sources)
-        run("git", "-C", sources, "checkout", "--quiet", OLD_RELEASE)
+        run("git", "-C", sources, "checkout", "--quiet", PREVIOUS)
     return package_of(sources)
 
 
