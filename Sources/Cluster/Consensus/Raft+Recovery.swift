@@ -59,9 +59,9 @@ extension Raft {
             electionDeadline = now
         } else if let recovery, recovery.isFloorKnown, recovery.floor.term > term {
             // A sound journal stores the term before the entries, so this should not happen. Adopt the term anyway: a
-            // node must never return to an older term than one it has seen.
+            // node must never return to an older term than one it has seen, nor vote in that one again.
             term = recovery.floor.term
-            vote = nil
+            vote = id
             hardStateChanged = true
         }
         settleRecovery()

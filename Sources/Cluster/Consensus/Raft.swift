@@ -234,11 +234,11 @@ public struct Raft: Sendable {
                 configurations.append(ConfigurationPoint(index: entry.index, configuration: configuration))
             }
         }
-        // Take the term of the last entry if it is higher than the term in the hard state. The node cannot have voted
-        // in that higher term, because a vote would have updated the hard state.
+        // Take the term of the last entry if it is higher than the term in the hard state. The disk may have lost a
+        // vote in that term, so the vote counts as used. No election needs it: the term has had its leader.
         let lastTerm = log.last.term
         term = max(recovered.hardState.term, lastTerm)
-        vote = recovered.hardState.term >= lastTerm ? recovered.hardState.vote : nil
+        vote = recovered.hardState.term >= lastTerm ? recovered.hardState.vote : id
         hardStateChanged = term != recovered.hardState.term
         commitIndex = max(recovered.snapshot.index, min(recovered.hardState.commit, log.lastIndex))
         deliveredIndex = recovered.snapshot.index

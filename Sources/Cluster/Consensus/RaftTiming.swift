@@ -31,9 +31,9 @@ struct RaftTiming: Sendable {
     var electionMin: TimeSpan { options.electionTimeoutMin + distance * 2 }
     var electionMax: TimeSpan { options.electionTimeoutMax + distance * 4 }
 
-    /// The timeout of a leadership transfer. It allows for three syncs in a row: the target writes the last entries,
-    /// then its vote, and then this node writes its own vote.
-    var transferLimit: TimeSpan { electionMax + usualSync * 3 }
+    /// The timeout of a leadership transfer. It allows for five syncs in a row: the target writes the last entries,
+    /// then its vote, and then this node writes its own vote. A vote takes two syncs.
+    var transferLimit: TimeSpan { electionMax + usualSync * 5 }
 
     /// How long a sync may take before the disk counts as hung. The limit grows with the usual sync time, so that a
     /// disk that is always slow is not mistaken for a hung one.

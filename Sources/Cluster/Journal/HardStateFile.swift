@@ -1,10 +1,14 @@
-// The file with Raft's term and vote, which a restarted node must remember. The file has two slots of 4 KiB, written
-// alternately. Each slot holds the same record twice, in two sectors. A crash during a write leaves each sector either
-// old or new, so that every slot keeps a valid copy. A flipped bit or a lost sector does no harm either. If a slot has
-// no valid copy, a vote may be forgotten, and the file counts as damaged.
+// The file with Raft's term and vote, which a restarted node must remember, and with the serial of the log's last
+// segment. The file has two slots of 4 KiB, and the record with the highest sequence number counts. Each term and vote
+// goes to both slots, with a sync after each, so that a write which the disk loses cannot bring an earlier one back.
+//
+// Each slot holds its record twice, in two sectors. A crash during a write leaves each sector either old or new, so
+// that every slot keeps a valid copy. A flipped bit or a lost sector does no harm either. If a slot has no valid copy,
+// the file counts as damaged: releases up to 0.5.0 store a vote in only one slot.
 //
 //     0 magic u64 | 8 version u32 | 12 CRC u32 of the rest | 16 sequence u64 | 24 term u64 |
-//     32 has vote u64 | 40 vote 16 | 56 commit u64 | 64 cluster u64 | 72 node 16 | zeros to 512; again at 2048
+//     32 has vote u64 | 40 vote 16 | 56 commit u64 | 64 cluster u64 | 72 node 16 | 88 last segment u64 |
+//     zeros to 512; again at 2048
 import Consensus
 import Model
 import Wire
@@ -18,14 +22,14 @@ struct HardStateFile: Sendable {
     private static let copyOffset = 2_048
 
     let file: DiskFile
-    private(set) var state: HardState
-    private var sequence: UInt64
-    private let identity: JournalIdentity
+    private(set) var newest: Copy
 
     struct Copy: Hashable {
         var sequence: UInt64
         var state: HardState
         var identity: JournalIdentity
+        /// The log has a segment with this serial or a higher one. 0 if none is known, as in files of earlier releases.
+        var lastSegment: UInt64 = 0
     }
 
     enum Contents {
@@ -78,6 +82,7 @@ struct HardStateFile: Sendable {
         writer.u64(copy.state.commit)
         writer.u64(copy.identity.cluster)
         writer.nodeID(copy.identity.node)
+        writer.u64(copy.lastSegment)
         writer.raw(repeatElement(0, count: RecordFormat.sector - writer.count))
         writer.patch(
             u32: CRC32C.checksum(writer.bytes[16...], continuing: CRC32C.checksum(writer.bytes[..<12])), at: 12)
@@ -102,7 +107,7 @@ struct HardStateFile: Sendable {
             let identity = JournalIdentity(cluster: cluster, node: try reader.nodeID())
             if otherVersion == nil {
                 let state = HardState(term: term, vote: hasVote ? vote : nil, commit: commit)
-                return Copy(sequence: sequence, state: state, identity: identity)
+                return Copy(sequence: sequence, state: state, identity: identity, lastSegment: try reader.u64())
             }
         } catch {
             return nil
@@ -132,48 +137,42 @@ struct HardStateFile: Sendable {
             disk.close(file)
             throw error
         }
-        return HardStateFile(file: file, state: state, sequence: 2, identity: identity)
+        return HardStateFile(file: file, newest: Copy(sequence: 2, state: state, identity: identity))
     }
 
-    /// Opens an existing file and writes both copies of the newest record again. A crash may have left only one valid
-    /// copy, so that the next damage would lose the record. The caller must sync before it sends a vote or an
-    /// acknowledgement.
-    static func open(_ disk: any Disk, found: Copy) throws(DiskError) -> HardStateFile {
-        let hardState = HardStateFile(
-            file: try disk.open(name, .readWrite), state: found.state, sequence: found.sequence,
-            identity: found.identity)
-        try hardState.writeCopies(of: found, to: disk)
-        return hardState
+    /// Stores a state in both slots. After an error, the disk holds either this state or the previous one.
+    mutating func write(_ state: HardState, to disk: any Disk) throws(DiskError) {
+        var copy: Copy = newest
+        copy.state = state
+        // With one sync for both slots, the kernel would merge their pages into one write.
+        try writeOlderSlot(copy, to: disk)
+        try writeOlderSlot(copy, to: disk)
     }
 
-    private func writeCopies(of copy: Copy, to disk: any Disk) throws(DiskError) {
+    /// Stores the serial of a segment whose name is durable. One slot is enough: if the disk loses this write, the
+    /// segment is still found.
+    mutating func write(lastSegment: UInt64, to disk: any Disk) throws(DiskError) {
+        var copy: Copy = newest
+        copy.lastSegment = lastSegment
+        try writeOlderSlot(copy, to: disk)
+    }
+
+    /// Writes a record with the next sequence number, and syncs. After an error, the next call writes the same slot.
+    private mutating func writeOlderSlot(_ record: Copy, to disk: any Disk) throws(DiskError) {
+        var copy: Copy = record
+        copy.sequence = newest.sequence + 1
         let bytes = HardStateFile.encode(copy)
         let start = UInt64(copy.sequence % 2 == 1 ? 0 : HardStateFile.slotBytes)
         try disk.write(file, at: start, bytes)
         try disk.write(file, at: start + UInt64(HardStateFile.copyOffset), bytes)
-    }
-
-    fileprivate init(file: DiskFile, state: HardState, sequence: UInt64, identity: JournalIdentity) {
-        self.file = file
-        self.state = state
-        self.sequence = sequence
-        self.identity = identity
-    }
-
-    /// Stores a new state in the slot that does not hold the current one, and syncs. After an error the current state
-    /// is still valid on disk, and the next call writes the same slot again.
-    mutating func write(_ new: HardState, to disk: any Disk) throws(DiskError) {
-        let next = sequence + 1
-        try writeCopies(of: Copy(sequence: next, state: new, identity: identity), to: disk)
         try disk.sync(file)
-        sequence = next
-        state = new
+        newest = copy
     }
 }
 
 extension HardStateFile {
     /// A placeholder for a file that cannot be used, in a journal that refuses to write.
     static func unusable(_ identity: JournalIdentity) -> HardStateFile {
-        HardStateFile(file: DiskFile(descriptor: -1), state: HardState(), sequence: 0, identity: identity)
+        HardStateFile(file: DiskFile(descriptor: -1), newest: Copy(sequence: 0, state: HardState(), identity: identity))
     }
 }

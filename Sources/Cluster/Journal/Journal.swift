@@ -16,7 +16,7 @@ import Wire
 ///     if journal.needsMaintenance { _ = try journal.maintain() }    // when there is nothing to write
 ///
 /// The driver collects the persist requests that arrive during a write, and passes them to the next ``write(_:)``
-/// together. So they share one fdatasync (group commit); only a change of term or vote needs a second one. On disk, the
+/// together. So they share one fdatasync (group commit); only a change of term or vote needs two more. On disk, the
 /// log is a sequence of segments:
 ///
 ///     segment-1   | header | batch | batch | batch |
@@ -62,7 +62,7 @@ public struct Journal: Sendable {
 
     /// The position of the last entry in the log.
     public var last: LogPosition { terms.last }
-    public var hardState: HardState { hardStateFile.state }
+    public var hardState: HardState { hardStateFile.newest.state }
 
     // MARK: Opening
 
@@ -117,10 +117,24 @@ public struct Journal: Sendable {
     /// Syncs everything that was read. If the previous process died between a write and its sync, the data came from
     /// the page cache and could still be lost in a power failure. It must be durable before the node sends a vote or an
     /// acknowledgement that depends on it.
-    private func syncWhatWasRead() throws(DiskError) {
-        if hardStateFile.file.descriptor >= 0 { try disk.sync(hardStateFile.file) }
+    private mutating func syncWhatWasRead() throws(DiskError) {
+        // A crash, damage or an earlier release may have left term and vote in only one slot.
+        try hardStateFile.write(hardState, to: disk)
         if let active { try disk.sync(active.file) }
         try disk.syncDirectory()
+        try recordLastSegment()
+    }
+
+    /// Names the active segment in the hard state, because nothing in the remaining segments would show its loss.
+    private mutating func recordLastSegment() throws(DiskError) {
+        guard let serial = active?.serial, serial > hardStateFile.newest.lastSegment else { return }
+        do throws(DiskError) {
+            try hardStateFile.write(lastSegment: serial, to: disk)
+        } catch {
+            // A copy-on-write file system can be too full even to overwrite. The batch is in the log by now and
+            // cannot be refused, so the next batch tries again.
+            guard error.kind == .noSpace else { throw error }
+        }
     }
 
     private static func failedReset<T>(_ error: JournalError) throws(DiskError) -> T {
@@ -153,7 +167,8 @@ public struct Journal: Sendable {
         nextSpare = (loaded.spares.compactMap { SpareSegment.number($0) }.max() ?? 0) + 1
         compactThrough = 0
         switch loaded.hardState {
-        case .valid(let copy): hardStateFile = try HardStateFile.open(disk, found: copy)
+        case .valid(let copy):
+            hardStateFile = HardStateFile(file: try disk.open(HardStateFile.name, .readWrite), newest: copy)
         case .absent where !isDamaged: hardStateFile = try HardStateFile.create(disk, identity: options.identity)
         case .absent, .damaged: hardStateFile = HardStateFile.unusable(options.identity)
         }
@@ -190,7 +205,7 @@ public struct Journal: Sendable {
 
     // MARK: Writing
 
-    /// Makes all requests durable, in order, before it returns. Needs one fdatasync for the log, and another one if
+    /// Makes all requests durable, in order, before it returns. Needs one fdatasync for the log, and two more if
     /// term or vote changed. A request that only compacts needs none.
     ///
     /// After `noSpace`, `notContiguous` or `tooLarge`, none of the requests counts and the journal remains usable. Term
@@ -260,6 +275,7 @@ public struct Journal: Sendable {
         }
         terms = after
         noteIndexes(requests)
+        try guarded { journal throws(DiskError) in try journal.recordLastSegment() }
     }
 
     private func batchBytes(_ requests: [PersistRequest]) -> Int {

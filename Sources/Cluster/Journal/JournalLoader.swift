@@ -21,8 +21,8 @@ struct LoadedJournal {
     var hardState: HardStateFile.Contents
     var torn: TornTail?
     var record = RecoveryRecord.Contents.absent
-    /// The highest serial number of all segments, including damaged ones that a salvage has set aside (renamed and
-    /// taken out of the log).
+    /// The highest serial number of all segments, including missing ones, and damaged ones that a salvage has set
+    /// aside (renamed and taken out of the log).
     var highestSerial: UInt64 = 0
     var report = JournalReport()
 
@@ -37,11 +37,13 @@ struct LoadedJournal {
         let names: [String]
         do throws(DiskError) { names = try disk.list().sorted() } catch { throw .failed(error) }
         var loaded = LoadedJournal(hardState: try HardStateFile.read(disk, names: names))
+        var lastSegment: UInt64 = 0
         if case .valid(let copy) = loaded.hardState {
             if let identity, copy.identity != identity {
                 throw .unusable(file: HardStateFile.name, why: "belongs to another node or cluster")
             }
             loaded.report.hardState = copy.state
+            lastSegment = copy.lastSegment
         }
         loaded.record = try RecoveryRecord.read(disk, names: names)
         if case .valid(let record) = loaded.record, let identity, record.identity != identity {
@@ -51,7 +53,7 @@ struct LoadedJournal {
         loaded.report.spares = loaded.spares
         var found: [(serial: UInt64, name: String)] = []
         let first = loaded.recordedFirstSerial
-        loaded.highestSerial = first
+        loaded.highestSerial = max(first, lastSegment)
         for name in names {
             let isSetAside = name.hasPrefix(Journal.setAsidePrefix)
             let original = isSetAside ? "segment-" + name.dropFirst(Journal.setAsidePrefix.count) : name
@@ -76,9 +78,10 @@ struct LoadedJournal {
                 loaded.replay.missingSegments(found[i - 1].serial + 1)
                 loaded.tail = nil
             }
-            try loaded.loadSegment(
-                disk, item.name, serial: item.serial, isLast: i == found.count - 1, identity: identity, visit)
+            let isLast: Bool = i == found.count - 1 && item.serial >= lastSegment
+            try loaded.loadSegment(disk, item.name, serial: item.serial, isLast: isLast, identity: identity, visit)
         }
+        if found.last?.serial ?? 0 < lastSegment { loaded.replay.missingSegments(lastSegment) }
         return loaded
     }
 

@@ -85,7 +85,7 @@ public struct TornTail: Hashable, Sendable {
 public struct Damage: Hashable, Sendable, CustomStringConvertible {
     public enum Place: Hashable, Sendable {
         case segment(String, offset: Int)
-        /// A segment is missing in the sequence.
+        /// A segment is missing in the sequence, or at its end.
         case missingSegment(serial: UInt64)
         case hardState
         /// There is a gap: entries are missing between the end of the snapshot and the beginning of the log.

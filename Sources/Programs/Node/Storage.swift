@@ -93,6 +93,11 @@ final class Storage {
                 notes.append(
                     "the journal in \(directory.journalPath) is damaged: \(what); it heals from the other voters, and until then "
                         + "this node does not lead")
+                if recovered.configuration.voters.isEmpty {
+                    notes.append(
+                        "the rest of the journal names no voters; if this node was the only one, it cannot heal: "
+                            + "restore a backup with: coterie snapshot restore")
+                }
             case .damaged(let places):
                 let what = places.map(\.description).joined(separator: "; ")
                 throw CoterieError(

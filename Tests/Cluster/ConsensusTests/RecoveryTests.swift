@@ -67,6 +67,15 @@ import Testing
         #expect(damaged.recovery != nil, "a vote heals nothing")
     }
 
+    /// The hard state is behind the log, so the disk may have lost a vote.
+    @Test func noVoteInATermThatOnlyTheLogKnows() throws {
+        let last = LogPosition(index: 9, term: 4)
+        for var node in [raft([1, 4], term: 3, recovery: nil), raft([1], term: 3, recovery: LogRecovery(floor: last))] {
+            #expect(try !isGranted(&node, VoteRequest(term: 4, last: last, isTransfer: false), from: Self.ids[1]))
+            #expect(try isGranted(&node, VoteRequest(term: 5, last: last, isTransfer: false), from: Self.ids[1]))
+        }
+    }
+
     @Test func noPreVoteBelowTheFloor() throws {
         var damaged = raft([1, 1, 2], term: 4, recovery: LogRecovery(floor: LogPosition(index: 9, term: 2)))
         for (last, granted) in [(LogPosition(index: 8, term: 2), false), (LogPosition(index: 9, term: 2), true)] {

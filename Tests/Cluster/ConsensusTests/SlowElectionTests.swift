@@ -37,7 +37,9 @@ import Testing
             for effect in nodes[node]?.takeEffects() ?? [] {
                 switch effect {
                 case .persist(let request):
-                    diskFree[node] = max(diskFree[node], now) + syncs[node]
+                    // As in the journal, a term or vote takes two syncs before that of the entries.
+                    let count = request.hardState == nil ? 1 : request.entries.isEmpty ? 2 : 3
+                    diskFree[node] = max(diskFree[node], now) + syncs[node] * count
                     events.append((diskFree[node], node, .persisted(ticket: request.ticket)))
                 case .send(let to, let message):
                     events.append((now + roundTrip / 2, Int(to.high) - 1, .message(from: ids[node], message)))

@@ -264,7 +264,6 @@ import Testing
         for term in UInt64(1)...5 {
             try journal.write([PersistRequest(ticket: term, hardState: HardState(term: term, vote: someNode))])
         }
-        // Sequence numbers begin at 2, so the record of term 5 has number 7 and lies in the first slot.
         disk.corrupt(HardStateFile.name, at: 20)
         _ = try openJournal(disk)
         disk.corrupt(HardStateFile.name, at: 2_048 + 20)

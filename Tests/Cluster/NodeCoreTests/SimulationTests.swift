@@ -69,6 +69,9 @@ import Testing
         try World(seed: seed, settings: WorldSettings(seed: seed).withoutLaterFaults()).run()
     }
 
+    /// The disk loses one write of a node's term and damages another copy. `HardStateTests` has the case itself.
+    @Test func aLostWriteAndDamageBringNoEarlierTermBack() throws { try World(seed: 144_220_054).run() }
+
     /// A node becomes leader while committed entries wait, so its turn takes two flushes.
     @Test func aNewLeaderWithWaitingEntriesKeepsItsInvariants() throws {
         let seed: UInt64 = 422_941_765
