@@ -128,8 +128,12 @@ public final class World {
         planScatterJobs()
     }
 
-    /// Runs all stages. Throws a ``Violation`` that names the seed.
+    /// Runs all stages. Throws a ``Violation`` that names the seed. A trap names it on standard error.
     public func run() throws {
+        try TrapNote.with("SEED=\(seed): the simulation trapped; \(settings)", runStages)
+    }
+
+    private func runStages() throws {
         do {
             while stage < .done {
                 guard let next = queue.pop() else { throw Violation("nothing is going to happen any more") }

@@ -42,6 +42,16 @@ import Testing
         #expect(first == third)
     }
 
+    @Test func aTrapNamesItsSeed() async throws {
+        let result = try await #require(processExitsWith: .failure, observing: [\.standardErrorContent]) {
+            let world = World(seed: 4_711)
+            world.onTrace = { _ in preconditionFailure("a broken invariant") }
+            try world.run()
+        }
+        let errors = String(decoding: result.standardErrorContent, as: UTF8.self)
+        #expect(errors.contains("SEED=4711: the simulation trapped"), "\(errors)")
+    }
+
     @Test func differentSeedsGiveDifferentTraces() throws {
         let worlds = [World(seed: 3), World(seed: 8), World(seed: 3)]
         for world in worlds { try world.run() }

@@ -95,8 +95,8 @@ if [ -n "$build" ]; then
     restore_all() { if [ -d "$scratch/tree/Sources" ]; then restore "$scratch/tree"; fi; }
     restore_all
     trap restore_all EXIT
-    rm -rf "$scratch/tree/Sources" "$scratch/tree/Tests" "$scratch/tree/Benchmarks" "$scratch/tree/Examples"
-    tar c --exclude='*.unmutated' Package.swift $(ls Package.resolved 2>/dev/null || true) Sources Tests Benchmarks Examples | tar x -C "$scratch/tree"
+    rm -rf "$scratch/tree/Sources" "$scratch/tree/Tests" "$scratch/tree/Examples"
+    tar c --exclude='*.unmutated' Package.swift $(ls Package.resolved 2>/dev/null || true) Sources Tests Examples | tar x -C "$scratch/tree"
     # What was built of a mutant the last time is older than that.
     sed -n "s/^file //p" testdata/mutants/*.mutant | sort -u | (cd "$scratch/tree" && xargs touch)
     make_program() {
@@ -143,7 +143,7 @@ for row in "${rows[@]}" "${mutants[@]}"; do
             ${theme:+--theme "$theme"} >>"$output" 2>&1 || code=$?
     done
     ran=$(grep -c '^seed [0-9]*$' "$output" || true)
-    why=$(grep -m1 '^SEED=' "$output" | sed -e 's/^SEED=[0-9]*: //' -e 's/ (at [0-9].*//' -e 's/|/ /g' | cut -c1-110) || true
+    why=$(grep -m1 '^SEED=.* (at [0-9]' "$output" | sed -e 's/^SEED=[0-9]*: //' -e 's/ (at [0-9].*//' -e 's/|/ /g' | cut -c1-110) || true
     if [ -z "$why" ] && [ "$code" -ne 0 ]; then why="stops: $([ "$code" -eq 124 ] && echo "does not end" || grep -m1 -o 'Fatal error: .*' "$output" | cut -c1-90 || echo "code $code")"; fi
     if [ "$code" -eq 0 ]; then
         ran=-
