@@ -15,7 +15,7 @@ from ._pool import Pool
 from ._queues import Queue, Reservation
 from ._results import ShardResult
 
-__version__ = "0.5.0"
+__version__ = "0.6.0"
 
 __all__ = [
     "Cluster",
