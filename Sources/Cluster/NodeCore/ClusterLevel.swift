@@ -1,5 +1,5 @@
 // The feature level of the cluster, a number that says which commands its log may contain (see
-// `Protocol/FeatureLevel.swift`). The leader raises the level when every member's release supports a higher one.
+// `Model/FeatureLevel.swift`). The leader raises the level when every member's release supports a higher one.
 // Commands that need a higher level are refused. A node that meets a log entry of an unknown level stops instead of
 // applying the entry wrongly.
 import Consensus

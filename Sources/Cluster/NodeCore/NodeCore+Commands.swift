@@ -36,7 +36,9 @@ extension NodeCore {
         // A fingerprint is a hash of the request, which detects the reuse of an idempotency key for a different
         // request. Below feature level 3 the log cannot hold fingerprints, so drop it. Idempotency keys then still
         // work, but without that check.
-        if command.fingerprint != 0, state.level < 3, usableLevel < 3 { command.fingerprint = 0 }
+        if command.fingerprint != 0, state.level < FeatureLevel.fingerprints, usableLevel < FeatureLevel.fingerprints {
+            command.fingerprint = 0
+        }
         if let refusal = levelRefusal(needing: command.neededLevel) { return answer(origin, .failure(refusal)) }
         router.submit(command, origin: origin, now: now)
         performRouted()
@@ -148,7 +150,9 @@ extension NodeCore {
 
     /// Writes one log entry.
     mutating func propose(_ commands: [ClientCommand], _ time: UInt64) {
-        let stamp = state.level >= 2 ? realClock.stamp(state.queues, isCurrent: isCurrentLeader, now: now) : nil
+        let stamp =
+            state.level >= FeatureLevel.realTime
+            ? realClock.stamp(state.queues, isCurrent: isCurrentLeader, now: now) : nil
         let payload = LogPayload(milliseconds: time, stamp: stamp, commands: commands).encoded
         guard case .failure(let refusal)? = raft?.propose([payload], now: now) else {
             if let raft { metrics.proposed(raft.lastIndex, now: now) }

@@ -11,8 +11,9 @@ extension NodeCore {
     /// wait, because the cluster is about to reach feature level 2, from which on pods get addresses.
     mutating func tendPodNetwork() -> Bool {
         guard let wanted = options.podNetwork, raft?.isReady ?? false else { return true }
-        guard state.level >= 2 else {
-            let isRaising = levelToJoin >= 2 && levels.proposed.map { now - $0.at < .seconds(1) } ?? false
+        guard state.level >= FeatureLevel.podNetwork else {
+            let isRaising =
+                levelToJoin >= FeatureLevel.podNetwork && levels.proposed.map { now - $0.at < .seconds(1) } ?? false
             return !isRaising || state.scheduling.unboundPods.isEmpty
         }
         if podNetwork == nil || wanted.isChosen && podNetwork != wanted.range {

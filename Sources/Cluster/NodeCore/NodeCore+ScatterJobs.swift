@@ -149,7 +149,7 @@ extension NodeCore {
         for pod in pods where !pod.shouldStop { wantedPods[pod.name] = pod.node.map(membership.displayName) }
         // List the nodes on which the job may get a leaf, but only from this feature level on. Below it, the job's root
         // could exclude one of these nodes without the leader learning of it.
-        let names: [String] = state.level >= NodeMark.featureLevel ? census?.places(for: id) ?? [] : []
+        let names: [String] = state.level >= FeatureLevel.nodeMarks ? census?.places(for: id) ?? [] : []
         let placement = PodPlacement(
             podNodes: podNodes, wantedPods: wantedPods, grace: options.silentNodeGrace,
             leases: leafLeases(of: job, pods: pods), places: names)
@@ -175,7 +175,7 @@ extension NodeCore {
     func scatterRecord(_ id: String, segments: Int, batches: Int) -> JSONValue? {
         guard let job = state.scatter[id] else { return nil }
         let update = ScatterJobUpdate(of: job, segments: segments, batches: batches, now: presentLogTime)
-        return update.document(withCauses: state.level >= Cause.featureLevel)
+        return update.document(withCauses: state.level >= FeatureLevel.causes)
     }
 
     mutating func publishScatterChanges() {

@@ -30,7 +30,7 @@ extension NodeCore {
     /// The node whose port this node tests: the next live one in the order of ids. Nil while the cluster's feature
     /// level allows nodes of earlier releases, which would count the test connections as intrusion attempts.
     public var watchedMember: Member? {
-        guard state.level >= NodeMark.featureLevel else { return nil }
+        guard state.level >= FeatureLevel.nodeMarks else { return nil }
         let others: [Member] = membership.members.filter { $0.state == .alive && $0.id != options.id }
         return others.filter { $0.id > options.id }.min { $0.id < $1.id } ?? others.min { $0.id < $1.id }
     }

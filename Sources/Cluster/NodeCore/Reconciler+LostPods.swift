@@ -60,7 +60,9 @@ extension Reconciler {
     /// pods of Jobs, leaves that run a shard, and workers with reserved jobs. A reservation still ends with its time to
     /// run.
     private func spared(_ pods: [PodRecord], of id: NodeID, downSince: MonotonicTime, _ view: View) -> [PodRecord] {
-        guard view.levelToJoin >= 2, !hasEnded(id, view), view.now - downSince < view.options.silentNodeGrace else {
+        guard view.levelToJoin >= FeatureLevel.silentNodes, !hasEnded(id, view),
+            view.now - downSince < view.options.silentNodeGrace
+        else {
             return []
         }
         let workers = WorkerIndex(view.queues)
@@ -155,7 +157,9 @@ extension Reconciler {
                 returned += release(pod, view)
                 // A pod that is pinned to its node has no lease and may keep running, so it stays bound. Below feature
                 // level 2 it must be unbound, or its volume claim could not be deleted.
-                if pod.isPinned, view.levelToJoin >= 2, !view.scheduling.isRetired(id) { continue }
+                if pod.isPinned, view.levelToJoin >= FeatureLevel.silentNodes, !view.scheduling.isRetired(id) {
+                    continue
+                }
                 reports.append(
                     PodReport(
                         name: pod.name, uid: pod.uid, generation: pod.generation, node: id, status: pod.status,

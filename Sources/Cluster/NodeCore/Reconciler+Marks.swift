@@ -13,7 +13,7 @@ extension Reconciler {
     static let reachTimeout: TimeSpan = .seconds(5)
 
     mutating func tendMarks(_ view: View) -> [SchedulingCommand] {
-        guard view.level >= NodeMark.featureLevel else { return [] }
+        guard view.level >= FeatureLevel.nodeMarks else { return [] }
         let roster: Roster = view.roster
         let marked: [NodeID] = view.scheduling.nodes(with: .worker) + view.scheduling.nodes(with: .unreached)
         stalled = stalled.filter { view.membership.member($0.key)?.state == .alive }

@@ -178,9 +178,11 @@ struct ReplicatedState: Sendable {
             result = .credential(credentials.apply(credential, now: milliseconds, level: level))
         case .level(.raise(let level)):
             // Check the hold again: an operator may have set it between the leader's decision and this entry.
-            if !isLevelHeld, self.level == 0, level >= 2 { lastMigratedUID = scheduling.migrateLegacyPods() }
+            if !isLevelHeld, self.level == 0, level >= FeatureLevel.migratedPods {
+                lastMigratedUID = scheduling.migrateLegacyPods()
+            }
             if !isLevelHeld { self.level = max(self.level, level) }
-            if self.level >= 2 { queues.raiseToLevel2(index: index) }
+            if self.level >= FeatureLevel.queueOutcomes { queues.raiseToLevel2(index: index) }
             return (.done, false)
         case .level(.hold(let isHeld)):
             isLevelHeld = isHeld
@@ -301,7 +303,7 @@ struct ReplicatedState: Sendable {
         milliseconds = try reader.u64()
         sessions = try SessionTable(decoding: &reader)
         queues = try QueueMachine(decoding: &reader)
-        if level >= 2 { queues.raiseToLevel2(index: appliedIndex << 12 | 4_095) }
+        if level >= FeatureLevel.queueOutcomes { queues.raiseToLevel2(index: appliedIndex << 12 | 4_095) }
         leases = try LeaseMachine(decoding: &reader)
         scheduling = try SchedulingMachine(decoding: &reader)
         // Snapshots of earlier builds end before this field.

@@ -8,7 +8,7 @@ import Scheduling
 
 extension StateCommand {
     /// The form in which the log takes the command at this feature level.
-    public func fitted(to level: Int) -> StateCommand { level < Cause.featureLevel ? withoutCauses ?? self : self }
+    public func fitted(to level: Int) -> StateCommand { level < FeatureLevel.causes ? withoutCauses ?? self : self }
 
     /// This command with its causes removed. Nil if the command has no causes.
     var withoutCauses: StateCommand? {

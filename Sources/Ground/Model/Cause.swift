@@ -5,8 +5,6 @@
 /// kept, and equals no cause of this release.
 public struct Cause: Hashable, Sendable {
     public static let nameBytes: Int = 64
-    /// The replicated log may contain causes from this feature level on.
-    public static let featureLevel: Int = 4
 
     public let name: String
 

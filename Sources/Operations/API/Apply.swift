@@ -125,7 +125,9 @@ extension ClusterAPI {
 
     /// Gives the tubes of a WorkQueue their `max-attempts` before its workers start. Returns whether that changed a tube.
     private func prepareQueues(of workload: Workload, _ subject: String) async throws(CoterieError) -> Bool {
-        if workload.tubes.count > 1, try await client.query(.version)["usableFeatureLevel"]?.intValue ?? 0 < 3 {
+        if workload.tubes.count > 1,
+            try await client.query(.version)["usableFeatureLevel"]?.intValue ?? 0 < FeatureLevel.severalTubes
+        {
             throw CoterieError(
                 .conflict, "\(subject): the workers of older releases cannot serve several queues",
                 hint: "apply it when the upgrade of the cluster is finished")
@@ -160,7 +162,7 @@ extension ClusterAPI {
         // Store the sources of `envFrom` and optional keys with the workload, so that its pods get keys that are added
         // later. That needs feature level 2.
         guard let sources = workload.variableSources else { return definition }
-        if try await client.query(.version)["usableFeatureLevel"]?.intValue ?? 0 >= 2 {
+        if try await client.query(.version)["usableFeatureLevel"]?.intValue ?? 0 >= FeatureLevel.currentConfigValues {
             definition.template.variableSources = sources
         } else {
             onWarning(

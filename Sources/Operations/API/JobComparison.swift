@@ -13,7 +13,7 @@ extension ClusterAPI {
     /// Nil if there is no such job, or it cannot be compared: nodes below feature level 3 may not report its template.
     func stateOfEqualJob(_ request: SubmitRequest) async throws(CoterieError) -> GatherState? {
         let id: String = request.spec.name
-        guard try await scatterSupport().level >= 3, let document = try? await jobDocument(id),
+        guard try await scatterSupport().level >= FeatureLevel.jobComparison, let document = try? await jobDocument(id),
             let handle = try await job(id)
         else { return nil }
         defer { handle.close() }

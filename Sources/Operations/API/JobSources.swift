@@ -10,7 +10,7 @@ import Wire
 extension ScatterSupport {
     /// What collects the rows of a new job for later jobs with `each`; nil if the job needs none, or cannot have any.
     func rowList(for spec: ScatterGatherSpec) -> RowList? {
-        level >= JobChain.referenceLevel && !isPool && spec.shardsAreFiles ? RowList() : nil
+        level >= FeatureLevel.sourceReferences && !isPool && spec.shardsAreFiles ? RowList() : nil
     }
 }
 
@@ -26,7 +26,7 @@ extension ClusterAPI {
         }
         let isNewer: Bool = !spec.eachJobs.isEmpty || !spec.afterJobs.isEmpty
         let what: String = isNewer ? "--each or --after" : "taking data from another job"
-        let level: Int = isNewer ? JobChain.referenceLevel : JobChain.featureLevel
+        let level: Int = isNewer ? FeatureLevel.sourceReferences : FeatureLevel.chains
         guard support.level >= level else {
             throw CoterieError(
                 .conflict,

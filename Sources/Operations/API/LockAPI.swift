@@ -95,7 +95,8 @@ public struct LockAPI {
             // Below feature level 2, a new node refuses a revocation, and an old node cannot decode it.
             guard error.code == .conflict || LegacyWording.isUnknownLeaseCommand(error) else { throw error }
             throw CoterieError(
-                .conflict, "waiting for the holder of \(name) to stop needs feature level 2",
+                .conflict,
+                "waiting for the holder of \(name) to stop needs feature level \(FeatureLevel.leaseRevocation)",
                 hint: "finish the upgrade or stop the holder itself; \(LockAPI.forceHint)")
         }
     }

@@ -8,13 +8,13 @@ extension ClusterAPI {
     func fitted(_ pod: PodSpec, _ owner: String, _ onWarning: (String) -> Void) async throws(CoterieError) -> PodSpec {
         guard pod.needsLevel2 || pod.reachesServicesFromHost else { return pod }
         let level: Int64 = try await client.query(.version)["usableFeatureLevel"]?.intValue ?? 0
-        guard level < 3 else { return pod }
+        guard level < FeatureLevel.hostPodSettings else { return pod }
         var plain = pod
         let remedy: String = "(apply it again when the upgrade of the cluster is finished)"
         if plain.annotations.removeValue(forKey: PodSpec.dnsPolicyAnnotation) != nil {
             onWarning("\(owner): dnsPolicy has no effect yet \(remedy)")
         }
-        guard level < 2, pod.needsLevel2 else {
+        guard level < FeatureLevel.podModesAndProbes, pod.needsLevel2 else {
             // On older nodes, a container with the image localhost/host (the host's file system) could not read files
             // with custom modes. So drop the modes of the volumes that such containers mount.
             let mounted: [String] = pod.allContainers.filter { ImageReference.isHost($0.image) }.flatMap(\.mounts).map(
@@ -31,7 +31,7 @@ extension ClusterAPI {
         for i in plain.volumes.indices { plain.volumes[i].modes = FileModes() }
         guard !plain.needsLevel2 else {
             throw CoterieError(
-                .conflict, "\(owner): gRPC probes and httpHeaders need feature level 2",
+                .conflict, "\(owner): gRPC probes and httpHeaders need feature level \(FeatureLevel.podModesAndProbes)",
                 hint: "finish the upgrade of the cluster first")
         }
         onWarning("\(owner): defaultMode, mode and imagePullSecrets have no effect yet \(remedy)")

@@ -21,11 +21,11 @@ extension ClusterAPI {
                 .badInput, "a pool has no result cache, because it cannot tell what its leaves run in",
                 hint: "leave out the cache option")
         }
-        if spec.shardsAreFiles, !spec.grid.isEmpty { try support.requireLevel3(for: "a grid over files") }
+        if spec.shardsAreFiles, !spec.grid.isEmpty { try support.requireFolderShards(for: "a grid over files") }
         if spec.shardsAreRows, case .inline = request.input { _ = try SampleSheet(spec.input ?? [], for: spec) }
         guard case .files(let shards) = request.input else { return request }
         if shards.contains(where: { if case .file = $0 { false } else { true } }) {
-            try support.requireLevel3(for: "a folder or a row as a shard")
+            try support.requireFolderShards(for: "a folder or a row as a shard")
         }
         guard shards.reduce(0, { $0 + $1.count }) <= ScatterGatherSpec.shardLimit / spec.shardsPerInput else {
             throw CoterieError(
@@ -35,7 +35,8 @@ extension ClusterAPI {
         request.input = .files(
             try await loop.blocking { [shipped = request.files] in
                 Result { () throws(CoterieError) in
-                    try LocalShard.prepare(shards, beside: shipped, withAttributes: support.level >= 3)
+                    try LocalShard.prepare(
+                        shards, beside: shipped, withAttributes: support.level >= FeatureLevel.folderShards)
                 }
             }.get())
         return request
@@ -59,8 +60,9 @@ extension ClusterAPI {
             }
             return try await feeder.write(whole: sheet, for: spec)
         }
-        if takesFolders { try support.requireLevel3(for: "a folder as a shard") }
-        var shards = ArchiveShards(feeder, for: spec, takesFolders: takesFolders, hasAttributes: support.level >= 3)
+        if takesFolders { try support.requireFolderShards(for: "a folder as a shard") }
+        var shards = ArchiveShards(
+            feeder, for: spec, takesFolders: takesFolders, hasAttributes: support.level >= FeatureLevel.folderShards)
         var reader = TarReader()
         while case let piece = try await next(), !piece.isEmpty {
             reader.feed(piece)
@@ -85,10 +87,10 @@ extension ClusterAPI {
 }
 
 extension ScatterSupport {
-    fileprivate func requireLevel3(for feature: String) throws(CoterieError) {
-        guard level < 3 else { return }
+    fileprivate func requireFolderShards(for feature: String) throws(CoterieError) {
+        guard level < FeatureLevel.folderShards else { return }
         throw CoterieError(
-            .conflict, "\(feature) needs feature level 3",
+            .conflict, "\(feature) needs feature level \(FeatureLevel.folderShards)",
             hint: "run the newest release on every node; see: coterie status")
     }
 }

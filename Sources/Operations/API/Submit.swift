@@ -102,10 +102,10 @@ package struct ScatterSupport {
     }
 
     /// Whether nodes accept a stream for a job's data before the job itself exists.
-    package var holdsEarlyStreams: Bool { level >= 4 }
+    package var holdsEarlyStreams: Bool { level >= FeatureLevel.earlyStreams }
 
     /// Whether the cluster stores jobs' input and results durably. False below feature level 2, as during an upgrade.
-    package var isDurable: Bool { level >= 2 }
+    package var isDurable: Bool { level >= FeatureLevel.replicatedJobs }
 }
 
 extension ClusterAPI {
@@ -142,7 +142,7 @@ extension ClusterAPI {
     ) async throws -> SubmitRequest {
         guard support.isDurable else {
             throw CoterieError(
-                .conflict, "scatter jobs from this client need feature level 2",
+                .conflict, "scatter jobs from this client need feature level \(FeatureLevel.replicatedJobs)",
                 hint: "run the newest release on every node; see: coterie status")
         }
         var request = SubmitRequest(spec, input: .inline)

@@ -9,7 +9,7 @@ extension ContentCopies {
     /// protections if a write is waiting for space.
     var wishes: [ScatterJobCommand.Reclaim] {
         var early: [ScatterJobCommand.Reclaim] = disk.wishes(of: node, above: StorageShares.Percent.releaseSpent)
-        guard view.level >= 3, refused.isEmpty, !early.isEmpty else { return early }
+        guard view.level >= FeatureLevel.resultCache, refused.isEmpty, !early.isEmpty else { return early }
         for i in early.indices { early[i].sparesCache = true }
         let isLookingUp: Bool = view.jobs.running.contains { id in
             view.jobs[id].map { $0.spec.cache && !$0.awaitsSources && $0.runnableCount < $0.shardCount } ?? false

@@ -147,7 +147,7 @@ final class ContentCopies {
         request.key = job.key
         request.owner = job.owner
         guard id != node else { return try await serveLocally(request) }
-        if view.level < 3, let plain = request.withoutHints {
+        if view.level < FeatureLevel.contentSharing, let plain = request.withoutHints {
             let answer: [UInt8] = try await send(plain, to: id, for: job)
             return request.shards.isEmpty ? answer : await part(of: answer, for: request)
         }
@@ -173,7 +173,7 @@ final class ContentCopies {
         var blob = Blob(digest: digest, size: bytes.count, holders: [])
         var request = ContentRequest(.put, blob, bytes: bytes, as: contentClass)
         request.pieces = pieces.map { ContentPiece($0.digest, offset: $0.offset, count: $0.count) }
-        let isSpread: Bool = stripe > 0 && view.level >= 3
+        let isSpread: Bool = stripe > 0 && view.level >= FeatureLevel.contentSharing
         let all: [NodeID] =
             isSpread
             ? candidates(forStripe: stripe, of: job) : Array(ranked(candidates(for: digest), for: job).joined())
@@ -194,7 +194,7 @@ final class ContentCopies {
         let full = placed.failed.filter { $0.error.code == .tooLarge }
         if let refusal = full.map(\.error).min(by: { $0.message < $1.message }) {
             let wish = ContentRequest(.makeRoom, Blob(digest: digest, size: blob.size, holders: []), as: contentClass)
-            if holders.isEmpty, !isRepair, view.level >= 3 {
+            if holders.isEmpty, !isRepair, view.level >= FeatureLevel.contentSharing {
                 try await announce(wish, to: full.map(\.node), copies: copies, for: job)
             }
             let remedies: [String] =

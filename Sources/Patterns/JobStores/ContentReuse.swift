@@ -11,7 +11,9 @@ extension ContentCopies {
     /// know these requests. Nodes that are being emptied of job data are left out, because reuse would add copies
     /// there.
     var searched: [NodeID] {
-        ([node] + (view.level >= 3 ? offers.candidates(by: <) : [])).filter { view.stores[$0]?.keepsCopies ?? true }
+        ([node] + (view.level >= FeatureLevel.contentSharing ? offers.candidates(by: <) : [])).filter {
+            view.stores[$0]?.keepsCopies ?? true
+        }
     }
 
     private func ask(_ offer: ContentRequest, for job: Job) -> [(node: NodeID, answer: LoopFuture<OfferAnswer>)] {

@@ -81,7 +81,7 @@ final class ResultCache {
         var places: [[CacheIndex.Place]] = await index(of: job.owner, reading: peers.suffix(1)).places(
             of: keys, among: peers)
         let refers: Bool =
-            copies.view.level >= CacheKeys.referenceLevel
+            copies.view.level >= FeatureLevel.cacheReferences
             && (job.inputEnded || job.referred.bytes < copies.disk.budget / ResultCache.streamParts)
         var found: (hits: [Hit], count: Int) = await find(request.shards, at: places, among: peers, refers: refers)
         if found.hits.count < found.count, indexes[job.owner]?.missing(of: peers).isEmpty == false {
@@ -94,7 +94,7 @@ final class ResultCache {
         } else {
             answer.batches = try await copy(found.hits, to: job)
         }
-        if request.wantsDifference, answer.batches.isEmpty, copies.view.level >= CacheKeys.referenceLevel {
+        if request.wantsDifference, answer.batches.isEmpty, copies.view.level >= FeatureLevel.cacheReferences {
             let isKnown: Bool = indexes[job.owner]?.knowsAny(of: keys, among: peers) ?? false
             answer.difference = await copies.difference(of: job, context: request.context, hasKnownKey: isKnown)
         }
@@ -208,7 +208,7 @@ final class ResultCache {
         if let known = heads[blob.digest] { return known }
         // Let the node that has the blob list its results, so that their bodies stay where they are.
         var request = ContentRequest(.get, blob)
-        if copies.view.level >= JobChain.referenceLevel {
+        if copies.view.level >= FeatureLevel.sourceReferences {
             request.kind = .outline
             request.source = source.key
         }
@@ -285,8 +285,8 @@ final class ResultCache {
         answer.referred = Set(whole.flatMap(\.blobs).map(\.digest)).sorted().compactMap { linked[$0] }
     }
 
-    /// Copies reused results into the job instead of referring to them. Used below ``CacheKeys/referenceLevel``, and
-    /// for a job with open input that has reached its limit of references.
+    /// Copies reused results into the job instead of referring to them. Used below ``FeatureLevel/cacheReferences``,
+    /// and for a job with open input that has reached its limit of references.
     private func copy(_ hits: [Hit], to job: ScatterJob) async throws(CoterieError) -> [ResultBatch] {
         var bodies: [Int: ArraySlice<UInt8>] = [:]
         for sharing in Dictionary(grouping: hits, by: \.first?.digest).values {

@@ -8,8 +8,6 @@ import ScatterJobs
 import Wire
 
 public enum DirectShards {
-    /// From this feature level on, a job's record can hold the number of its unfinished direct shards.
-    public static let featureLevel: Int = 4
     /// The largest input of one direct shard, in bytes.
     public static let inputLimit: Int = 256 << 10
     /// The shard numbers that a root and its leaves use for direct shards. No stored shard has such a number.

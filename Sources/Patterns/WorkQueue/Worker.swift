@@ -184,8 +184,8 @@ public final class Worker: SuppliedContainer, ProgressSource {
             isAsking = false
             switch result {
             case .success(let level):
-                hasLevel2 = level >= 2
-                sendsCauses = level >= Cause.featureLevel
+                hasLevel2 = level >= FeatureLevel.queueOutcomes
+                sendsCauses = level >= FeatureLevel.causes
                 nextLevelCheck = loop.now + Worker.levelInterval
                 reserve()
             case .failure(let error): failed(error)

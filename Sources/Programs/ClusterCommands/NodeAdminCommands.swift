@@ -258,7 +258,9 @@ package struct DrainCommand: ParsableCommand {
                 return Invocation.show(["draining": .string(node)]) { _ in "\(node) is cordoned and its pods move\n" }
             }
             guard let departure = try await Departure(of: id.description, client, loop) else {
-                throw CoterieError(.conflict, "drain --finish needs feature level 4", hint: "upgrade all nodes first")
+                throw CoterieError(
+                    .conflict, "drain --finish needs feature level \(FeatureLevel.nodeMarks)",
+                    hint: "upgrade all nodes first")
             }
             try await departure.finish()
             Invocation.show(["draining": .string(node), "empty": true]) { _ in "\(node) is cordoned and empty\n" }

@@ -157,7 +157,9 @@ package struct JoinCommand: ParsableCommand {
     /// members.
     static func requireWorkers(among members: [JSONValue]) throws(CoterieError) {
         guard members.contains(where: { $0["worker"] == nil }) else { return }
-        throw CoterieError(.conflict, "a worker node needs feature level 4", hint: "upgrade the other nodes first")
+        throw CoterieError(
+            .conflict, "a worker node needs feature level \(FeatureLevel.nodeMarks)",
+            hint: "upgrade the other nodes first")
     }
 
     private static func prepare(

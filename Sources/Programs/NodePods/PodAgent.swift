@@ -348,7 +348,9 @@ package final class PodAgent {
             return report(key)
         }
         if volumes.isAttaching(for: record.spec) {
-            return wait(record, "AttachingVolume", "its node re-attaches a volume, which needs feature level 2")
+            return wait(
+                record, "AttachingVolume",
+                "its node re-attaches a volume, which needs feature level \(FeatureLevel.volumeReports)")
         }
         // The node can be at its pod limit although the cluster has assigned this pod, because deleted pods may still
         // be terminating.

@@ -12,8 +12,6 @@ import Transport
 import Wire
 
 extension HostedNode {
-    /// From this feature level on, all nodes refuse changes of the replicated list by other clients.
-    private static let listLevel: Int64 = 5
     private static let recoveryTimeout: TimeSpan = .seconds(110)
 
     private var membersFile: String { data + "/members.json" }
@@ -56,7 +54,7 @@ extension HostedNode {
         let hasLeader: Bool = status["leader"]?.isNull == false
         // An agent of release 0.4.0 does not know this request.
         let answer: JSONValue? = try? await client.admin(["verb": .string(ReplicatedHostList.verb)], deadline: timeout)
-        let isGuarded: Bool = status["featureLevel"]?.int("cluster") ?? 0 >= HostedNode.listLevel
+        let isGuarded: Bool = status["featureLevel"]?.int("cluster") ?? 0 >= FeatureLevel.hostList
         let replicated: HostList? = isGuarded ? answer?["list"].flatMap { try? HostList($0) } : nil
         let own: HostList? = try HostList.read(in: data)
         if let other = replicated?.mark == mark ? replicated : own {

@@ -7,9 +7,6 @@ import Wire
 
 public struct CredentialMachine: Sendable {
     public static let version: UInt8 = 2
-    /// From this feature level on, a `create` command for an existing credential with a later expiry time renews that
-    /// credential.
-    private static let renewalLevel: Int = 4
 
     private var credentials: [CredentialID: Credential] = [:]
     public private(set) var keys = KeyRegister()
@@ -31,7 +28,7 @@ public struct CredentialMachine: Sendable {
             guard max(now, credential.expires) <= CredentialLimits.latestSeconds else {
                 return .refused(.badInput, "the end of the credential is too far away")
             }
-            if level < 2 {
+            if level < FeatureLevel.keptCredentials {
                 credentials = credentials.filter { $0.value.expires + CredentialLimits.rememberedSeconds > now }
             } else if credentials.count >= CredentialLimits.count {
                 // `now` comes from a single node's clock, which may be wrong and make valid credentials look expired.
@@ -40,7 +37,7 @@ public struct CredentialMachine: Sendable {
                 if let oldest, oldest.isExpired(at: now) { credentials[oldest.id] = nil }
             }
             let isRenewal: Bool =
-                level >= CredentialMachine.renewalLevel && credentials[credential.id].map(credential.renews) ?? false
+                level >= FeatureLevel.credentialRenewal && credentials[credential.id].map(credential.renews) ?? false
             guard credentials[credential.id] == nil || isRenewal else {
                 return .refused(.conflict, "there is a credential \(credential.id) already")
             }

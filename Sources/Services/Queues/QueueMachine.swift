@@ -147,7 +147,9 @@ public struct QueueMachine: Sendable {
         -> QueueResult
     {
         expire(now: now)
-        guard isAtLevel2 || !command.needsLevel2 else { return .refused(.conflict, "this needs feature level 2") }
+        guard isAtLevel2 || !command.needsLevel2 else {
+            return .refused(.conflict, "this needs feature level \(FeatureLevel.queueOutcomes)")
+        }
         return execute(command, index: index, payload)
     }
 

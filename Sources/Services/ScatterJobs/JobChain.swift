@@ -71,10 +71,6 @@ public struct SourceFormat: TaggedRecord, Sendable {
 }
 
 public struct JobChain: TaggedRecord, Sendable {
-    public static let featureLevel: Int = 4
-    /// From this feature level on, a job refers to the files of its sources instead of copying them, and may have the
-    /// options `each` and `after`.
-    public static let referenceLevel: Int = 5
     static let sourceLimit: Int = 64
     static let warningLimit: Int = 16
 

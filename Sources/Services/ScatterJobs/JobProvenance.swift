@@ -90,10 +90,9 @@ public struct JobNotes: TaggedRecord, Sendable {
     }
 }
 
-/// Only jobs that were created from ``featureLevel`` on have a provenance, and only they follow the rules of that level
-/// that concern it.
+/// Only jobs that were created from ``FeatureLevel/provenance`` on have a provenance, and only they follow the rules of
+/// that level that concern it.
 public struct JobProvenance: TaggedRecord, Sendable {
-    public static let featureLevel: Int = 5
     static let textBytes: Int = 600
 
     /// Milliseconds since 1970 on the leader's clock; 0 if the leader did not know the time.
@@ -115,7 +114,7 @@ public struct JobProvenance: TaggedRecord, Sendable {
 }
 
 extension ScatterJob {
-    /// When the job was submitted, in RFC 3339. Nil for a job from before ``JobProvenance/featureLevel``.
+    /// When the job was submitted, in RFC 3339. Nil for a job from before ``FeatureLevel/provenance``.
     public var submittedAt: String? {
         provenance.flatMap { $0.submittedAt > 0 ? LogTime.seconds(milliseconds: $0.submittedAt) : nil }
     }

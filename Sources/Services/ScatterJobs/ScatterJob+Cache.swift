@@ -11,9 +11,6 @@ import Wire
 
 /// The cache keys of a range of shards. Each range begins where the previous range ends.
 public struct CacheKeys: TaggedRecord, Sendable {
-    /// From this feature level on, a job refers to the results that it reuses, instead of copying them.
-    public static let referenceLevel: Int = 4
-
     public var blob = Blob.absent
     public var context = ContentDigest.absent
     public var endShard: Int = 0

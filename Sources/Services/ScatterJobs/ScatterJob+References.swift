@@ -81,7 +81,7 @@ extension ScatterJobMachine {
         var chain: JobChain = definition.chain.submitted
         let lenders: [JobSource] = (definition.spec.shardsAreFiles ? chain.inputSources : []) + chain.files
         chain.usesReferences =
-            level >= JobChain.referenceLevel && !lenders.isEmpty
+            level >= FeatureLevel.sourceReferences && !lenders.isEmpty
             && lenders.allSatisfy { mayBorrow(from: $0, for: definition) }
         if chain.isEach, let first = chain.input.flatMap({ table[$0.id] }) { chain.origin = first.shardOrigin }
         return chain
@@ -90,8 +90,8 @@ extension ScatterJobMachine {
 
 // MARK: - Older clients
 
-/// The fields of a record that need ``JobChain/referenceLevel``. They travel beside the record, so that a client of an
-/// earlier release can still follow the job.
+/// The fields of a record that need ``FeatureLevel/sourceReferences``. They travel beside the record, so that a client
+/// of an earlier release can still follow the job.
 private struct ReferenceFields: TaggedRecord {
     var chain: JobChain = .absent
     var eachJobs: [String] = []

@@ -201,7 +201,8 @@ extension ScatterJob {
         }
         guard retry.files.allSatisfy(\.isValid) else { return invalid("shipped file") }
         guard state != .succeeded || retry.merge != nil else { return .unchanged }
-        if level >= 3 || spec.merge != nil && hasReleasedResults, let refusal = retryRefusal {
+        if level >= FeatureLevel.retryProtection || spec.merge != nil && hasReleasedResults, let refusal = retryRefusal
+        {
             return .refused(refusal.code, refusal.message, hint: refusal.hint)
         }
         guard let pods = retry.changes.pods(of: self) else {

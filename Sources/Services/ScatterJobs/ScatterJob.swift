@@ -76,7 +76,7 @@ public struct ScatterJob: TaggedRecord, Sendable {
     public internal(set) var delivered = 0
     /// The job succeeded, and a client has acknowledged the whole result.
     public internal(set) var isCollected = false
-    /// Nil for a job that was created below ``JobProvenance/featureLevel``.
+    /// Nil for a job that was created below ``FeatureLevel/provenance``.
     public internal(set) var provenance: JobProvenance?
 
     // The shard sets and the output size, which are derived from `results`.

@@ -188,24 +188,26 @@ public struct ScatterJobCommand: TaggedRecord, Sendable {
     /// The lowest feature level at which the log may contain this command.
     public var neededLevel: Int {
         switch action {
-        case .feed(let feed) where feed.notes != .absent: JobProvenance.featureLevel
-        case .create(let job) where job.chain != job.chain.withoutReferenceFields: JobChain.referenceLevel
-        case .feed(let feed) where feed.needsReferenceLevel: JobChain.referenceLevel
-        case .create(let job) where job.chain != .absent || job.spec.neededLevel >= JobChain.featureLevel:
-            max(job.spec.neededLevel, JobChain.featureLevel)
+        case .feed(let feed) where feed.notes != .absent: FeatureLevel.provenance
+        case .create(let job) where job.chain != job.chain.withoutReferenceFields: FeatureLevel.sourceReferences
+        case .feed(let feed) where feed.needsReferenceLevel: FeatureLevel.sourceReferences
+        case .create(let job) where job.chain != .absent || job.spec.neededLevel >= FeatureLevel.chains:
+            max(job.spec.neededLevel, FeatureLevel.chains)
         case .feed(let feed)
         where feed.epoch > 0 || !feed.sourceFiles.isEmpty || feed.shardBytes > 0 || !feed.warnings.isEmpty:
-            JobChain.featureLevel
-        case .commit(let commit) where commit.needsLevel4: CacheKeys.referenceLevel
-        case .create(let job) where [job.rootPod, job.leafPod].contains { $0?.needsLevel3 == true }: 3
-        case .feed(let feed) where feed.isBase: 3
-        case .create(let job) where job.spec.shardsAreFiles && !job.spec.grid.isEmpty: 3
-        case .create(let job): max(job.spec.neededLevel, 2)
-        case .reclaim(let request) where !request.streams.isEmpty: 3
-        case .reclaim(let request) where request.sparesCache: 3
-        case .commit(let commit) where commit.cacheKeys != .absent || commit.batches.contains { $0.reused > 0 }: 3
+            FeatureLevel.chains
+        case .commit(let commit) where commit.needsLevel4: FeatureLevel.cacheReferences
+        case .create(let job) where [job.rootPod, job.leafPod].contains { $0?.needsLevel3 == true }:
+            FeatureLevel.hostResources
+        case .feed(let feed) where feed.isBase: FeatureLevel.fileLayers
+        case .create(let job) where job.spec.shardsAreFiles && !job.spec.grid.isEmpty: FeatureLevel.folderShards
+        case .create(let job): max(job.spec.neededLevel, FeatureLevel.replicatedJobs)
+        case .reclaim(let request) where !request.streams.isEmpty: FeatureLevel.retryProtection
+        case .reclaim(let request) where request.sparesCache: FeatureLevel.resultCache
+        case .commit(let commit) where commit.cacheKeys != .absent || commit.batches.contains { $0.reused > 0 }:
+            FeatureLevel.resultCache
         case .retry(let retry): retry.changes.neededLevel
-        default: 2
+        default: FeatureLevel.replicatedJobs
         }
     }
 

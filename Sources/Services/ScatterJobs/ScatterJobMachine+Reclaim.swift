@@ -71,17 +71,18 @@ extension ScatterJob {
     /// Otherwise they are the input of finished shards, and acknowledged results that no retry needs.
     fileprivate func spentBlobs(for request: ScatterJobCommand.Reclaim, level: Int) -> [Blob] {
         if isCollected { return blobs.filter { !$0.isReleased } }
-        if level >= 3, isAbandoned {
+        if level >= FeatureLevel.retryProtection, isAbandoned {
             return (fileArchives.joined() + input.map(\.blob)).filter { !$0.isReleased } + acknowledgedResults
         }
         // `request.streams` allows releasing results that a retry would need, but only while the job runs. Once the job
         // has ended, its client may have been told that the results are kept.
         let isStreaming: Bool = !state.isTerminal && request.streams.contains(key)
-        return spentInput + (level >= 3 && mayBeRetried && !isStreaming ? [] : acknowledgedResults)
+        return spentInput
+            + (level >= FeatureLevel.retryProtection && mayBeRetried && !isStreaming ? [] : acknowledgedResults)
     }
 
     fileprivate func releasableBlobs(for request: ScatterJobCommand.Reclaim, level: Int) -> [Blob] {
-        let keptRows: [Blob] = level >= JobChain.referenceLevel ? self.keptRows : []
+        let keptRows: [Blob] = level >= FeatureLevel.sourceReferences ? self.keptRows : []
         var spent: [Blob] = spentBlobs(for: request, level: level)
         if !isCollected { spent = accountingForBorrowed(spent, sparing: keptRows) }
         guard spec.cache, request.sparesCache, !request.streams.contains(key) else { return spent }

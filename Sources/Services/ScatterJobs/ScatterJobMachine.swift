@@ -64,7 +64,7 @@ public struct ScatterJobMachine: Sendable {
     ) -> SchedulingResult {
         switch command.action {
         case .create(var definition):
-            definition.provenance = level >= JobProvenance.featureLevel ? JobProvenance(submittedAt: wallTime) : nil
+            definition.provenance = level >= FeatureLevel.provenance ? JobProvenance(submittedAt: wallTime) : nil
             return create(command.id, definition, index: index, now: now, level: level, isNameTaken: isNameTaken)
         case .reclaim(let request): return reclaim(request, level: level)
         case .relocate: break
@@ -117,7 +117,7 @@ public struct ScatterJobMachine: Sendable {
             if running.contains(id) {
                 let reason =
                     "the job's client was gone for \(ScatterJobMachine.clientTimeout) before it had sent all input"
-                let end = JobEnd(.cancelled, because: reason, cause: level >= Cause.featureLevel ? .clientGone : nil)
+                let end = JobEnd(.cancelled, because: reason, cause: level >= FeatureLevel.causes ? .clientGone : nil)
                 _ = finish(id, end, now: now)
             } else {
                 remove(id)

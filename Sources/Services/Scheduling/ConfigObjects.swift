@@ -36,7 +36,7 @@ extension SchedulingMachine {
         let present = configTable[reference]
         // From feature level 2 on, continue even if the object is unchanged. A rollback at a lower level may have left
         // old values in a template, and applying the object again corrects them.
-        guard present?.object != object || level >= 2 else { return .unchanged }
+        guard present?.object != object || level >= FeatureLevel.currentConfigValues else { return .unchanged }
         guard present != nil || configTable.count < SchedulingLimits.configObjects else {
             return .refused(
                 .busy, "\(SchedulingLimits.configObjects) ConfigMaps and Secrets are the most there may be",
@@ -56,7 +56,7 @@ extension SchedulingMachine {
         var isChanged = present?.object != object
         for workload in workloads {
             let result =
-                level >= 2
+                level >= FeatureLevel.currentConfigValues
                 ? changed.follow(object, in: workload, index: index, now: now)
                 : changed.revise(workload, for: object, index: index, now: now)
             if result == .done { isChanged = true }

@@ -14,8 +14,6 @@ public enum NodeMark: UInt8, CaseIterable, Sendable {
     /// The node answers gossip, but the leader cannot replicate its Raft log to it.
     case unreached = 8
 
-    public static let featureLevel: Int = 4
-
     /// Whether an operator sets this mark. Such a mark is cleared when the node is uncordoned. The leader sets the
     /// other marks.
     public var isOrdered: Bool { self == .emptying || self == .finishing }

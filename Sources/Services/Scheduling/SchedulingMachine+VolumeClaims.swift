@@ -21,7 +21,10 @@ extension SchedulingMachine {
             return .created([claim.uid])
         }
         guard present.spec != spec else { return .unchanged }
-        guard present.spec.terms.access == spec.terms.access || level >= 2 && present.spec.terms == .unknown else {
+        guard
+            present.spec.terms.access == spec.terms.access
+                || level >= FeatureLevel.volumeReports && present.spec.terms == .unknown
+        else {
             return .refused(
                 .conflict,
                 "the PersistentVolumeClaim \(spec.name) is \(present.spec.terms.access.rawValue), and that cannot be changed",
@@ -37,7 +40,7 @@ extension SchedulingMachine {
         guard let claim = volumeClaims[name] else { return .notFound("PersistentVolumeClaim \(name)") }
         let users = claim.node.map { self.users(ofClaim: name, on: $0) } ?? []
         // A pod that only waits for a node that is down does not prevent the deletion, from feature level 2 on.
-        if let pod = users.first(where: { level < 2 || !$0.isDoubted }) {
+        if let pod = users.first(where: { level < FeatureLevel.silentNodes || !$0.isDoubted }) {
             let message = "the pod \(pod.name) uses the PersistentVolumeClaim \(name)"
             guard !pod.deleting else { return .refused(.busy, message, hint: "try again when the pod has ended") }
             let command = pod.owner == nil ? "first: coterie delete pod \(pod.name)" : "by deleting what it belongs to"
@@ -45,7 +48,7 @@ extension SchedulingMachine {
         }
         for pod in users { detach(pod) }
         if let node = claim.node {
-            let list = level >= 2 ? \VolumeClaims.deleted : \.deletedBelowLevel2
+            let list = level >= FeatureLevel.volumeReports ? \VolumeClaims.deleted : \.deletedBelowLevel2
             if volumeClaims[keyPath: list].count == SchedulingLimits.volumeClaims {
                 volumeClaims[keyPath: list].removeFirst()
             }

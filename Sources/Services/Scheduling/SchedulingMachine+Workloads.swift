@@ -39,7 +39,7 @@ extension SchedulingMachine {
         case .apply(var definition):
             // The template of a Job cannot be changed, but its values from ConfigMaps and Secrets can. Treat a template
             // that differs only in those values as unchanged.
-            if level >= 2, let present = workload(definition.id), present.job != nil,
+            if level >= FeatureLevel.currentConfigValues, let present = workload(definition.id), present.job != nil,
                 refreshed(definition.template).withoutVariableSources
                     == refreshed(present.definition.template).withoutVariableSources
             {
@@ -59,11 +59,11 @@ extension SchedulingMachine {
             }
         case .undo(let id):
             return change(id, if: \.isRollable) { record in
-                if level >= 2 { dropEqualRevisions(of: &record) }
+                if level >= FeatureLevel.currentConfigValues { dropEqualRevisions(of: &record) }
                 guard let template = record.earlier.last else {
                     return .notFound("earlier template of \(id.owner.text)")
                 }
-                if level >= 2 { return rollBack(&record, to: template) }
+                if level >= FeatureLevel.currentConfigValues { return rollBack(&record, to: template) }
                 record.change(template: template)
                 return nil
             }
@@ -72,14 +72,15 @@ extension SchedulingMachine {
                 guard record.generation == generation, record.earlier.indices.contains(earlier) else {
                     return .refused(.conflict, "\(id.owner.text) was changed meanwhile", hint: "look at it again")
                 }
-                if level >= 2 { return rollBack(&record, to: record.earlier[earlier]) }
+                if level >= FeatureLevel.currentConfigValues { return rollBack(&record, to: record.earlier[earlier]) }
                 record.change(template: record.earlier[earlier])
                 return nil
             }
         case .restart(let id):
             return change(id, if: \.isRollable) { record in
                 record.restart = record.generation + 1
-                return level >= 2 ? setTemplate(refreshed(record.definition.template), of: &record) : nil
+                return level >= FeatureLevel.currentConfigValues
+                    ? setTemplate(refreshed(record.definition.template), of: &record) : nil
             }
         case .take(let step): return take(step, index: index, now: now, level: level)
         case .adjust(let id, let replicas, let step):
@@ -87,7 +88,7 @@ extension SchedulingMachine {
             record.definition.replicas = replicas
             return keep(record, isByClient: false, index: index, now: now)
         case .start(let id, let minute):
-            if level >= 2, let record = workload(id), record.isAhead(ofMinute: minute) {
+            if level >= FeatureLevel.cronRewind, let record = workload(id), record.isAhead(ofMinute: minute) {
                 return rewind(record, to: minute)
             }
             return start(id, minute: minute, index: index, now: now)
@@ -200,7 +201,9 @@ extension SchedulingMachine {
     private mutating func take(_ step: WorkloadStep, index: UInt64, now: UInt64, level: Int) -> SchedulingResult {
         guard var record = workload(step.id), record.step == step.number else { return .unchanged }
         let owner = record.id.owner
-        func isAvailable(_ pod: PodRecord) -> Bool { pod.isReady || level >= 3 && pod.isStandby }
+        func isAvailable(_ pod: PodRecord) -> Bool {
+            pod.isReady || level >= FeatureLevel.electionRollouts && pod.isStandby
+        }
         var ready = podTable.values.count { $0.record.owner == owner && isAvailable($0.record) }
         var isTaken = false
         for name in step.deletes {

@@ -166,7 +166,7 @@ public struct SchedulingMachine: Sendable {
             return .done
         case .report(let reports):
             for report in reports {
-                if level >= UnsentLogs.featureLevel { noteUnsentLogs(report, now: now) }
+                if level >= FeatureLevel.unsentLogs { noteUnsentLogs(report, now: now) }
                 take(report, now: now)
             }
             return .done
@@ -174,7 +174,9 @@ public struct SchedulingMachine: Sendable {
             for record in pods(on: node) { lose(record, mayReturn: false) }
             return .done
         case .nodeDown(let node):
-            for record in pods(on: node) { lose(record, mayReturn: true, isPinned: level >= 2 && record.isPinned) }
+            for record in pods(on: node) {
+                lose(record, mayReturn: true, isPinned: level >= FeatureLevel.silentNodes && record.isPinned)
+            }
             return .done
         case .nodeSilent(let node, let spared):
             silence(node, sparing: Set(spared))
@@ -198,7 +200,7 @@ public struct SchedulingMachine: Sendable {
             return .done
         case .cordon(let node, let isCordoned): return cordon(node, isCordoned)
         case .drain(let node):
-            if level >= NodeMark.featureLevel { _ = mark(node, .emptying, true) }
+            if level >= FeatureLevel.nodeMarks { _ = mark(node, .emptying, true) }
             return drain(node)
         case .mark(let node, let kind, let isSet): return mark(node, kind, isSet)
         case .retire(let node, let forget): return retire(node, forget: forget)

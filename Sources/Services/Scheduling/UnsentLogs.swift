@@ -4,8 +4,6 @@ import Model
 import Wire
 
 public struct UnsentLogs: Hashable, Sendable {
-    static let featureLevel: Int = 4
-
     public var pod: String
     public var container: String
     /// When the loss was reported, on the replicated log's clock.

@@ -181,12 +181,14 @@ public struct WorkloadRecord: Hashable, Sendable {
         // With `strategy: Recreate`, containers of two templates never run at the same time.
         case .recreate, .job, .schedule: wanted = nil
         }
-        guard let wanted, pod.spec.canBecome(wanted, changingFiles: level >= 3) else { return nil }
+        guard let wanted, pod.spec.canBecome(wanted, changingFiles: level >= FeatureLevel.fileUpdates) else {
+            return nil
+        }
         // An in-place update relies on readiness to learn that a replaced container works. Some containers are ready
         // only while their pod leads an election, so in a follower they would never confirm the update. From feature
         // level 3 on, such a pod is replaced as a whole.
         let isObservable = wanted.containersReadyOnlyAsLeader.isDisjoint(with: pod.spec.containersReplaced(by: wanted))
-        return isObservable || level < 3 ? wanted : nil
+        return isObservable || level < FeatureLevel.electionRollouts ? wanted : nil
     }
 
     /// Whether the workload replaces this pod when it is outdated. A StatefulSet does not replace pods below its

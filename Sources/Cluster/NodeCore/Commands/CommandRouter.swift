@@ -303,7 +303,7 @@ struct CommandRouter: Sendable {
         guard case .queue(.reserved(let jobs)) = result else { return }
         for job in jobs {
             let command: QueueCommand =
-                level >= 2
+                level >= FeatureLevel.queueOutcomes
                 ? .giveBack(id: job.id, lease: job.lease, delayMilliseconds: 0)
                 : .release(id: job.id, lease: job.lease, priority: job.priority, delayMilliseconds: 0)
             submit(.queue(command), origin: .own, now: now)

@@ -24,9 +24,10 @@ extension ScatterGatherSpec {
         var spec: ScatterGatherSpec = self
         // `header: 0` needs no newer feature level, because plain lines have no header anyway.
         if header == 0 { spec.header = nil }
-        guard needsMore || spec.neededLevel >= 2 else { return }
+        guard needsMore || spec.neededLevel >= FeatureLevel.replicatedJobs else { return }
         throw CoterieError(
-            .conflict, "an option of this scatter job needs feature level \(max(spec.neededLevel, 2))",
+            .conflict,
+            "an option of this scatter job needs feature level \(max(spec.neededLevel, FeatureLevel.replicatedJobs))",
             hint: "run the newest release on every node; see: coterie status")
     }
 }

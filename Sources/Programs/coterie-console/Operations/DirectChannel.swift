@@ -39,8 +39,8 @@ extension Call {
         guard handle.job.spec.takesDirectShards, !handle.job.inputEnded, !handle.job.state.isTerminal else {
             throw CoterieError(.conflict, "gather \(name) takes no direct shards", hint: hint)
         }
-        guard try await api.scatterSupport().level >= DirectShards.featureLevel else {
-            throw CoterieError(.conflict, "direct shards need feature level \(DirectShards.featureLevel)", hint: hint)
+        guard try await api.scatterSupport().level >= FeatureLevel.directShards else {
+            throw CoterieError(.conflict, "direct shards need feature level \(FeatureLevel.directShards)", hint: hint)
         }
         let channel = DirectChannel(handle)
         caller.channels[channel.id] = channel

@@ -82,14 +82,14 @@ struct ScatterLedger {
         case (.commit(let commit), .refused): if !isNewest(commit.epoch, of: id) { statistics.fencedCommits += 1 }
         case (.finish(let epoch, _), .done): try checkIsNewest(epoch, of: id)
         case (.retry, .done):
-            if level >= 3, jobs[id]?.hasReleasedResults == true {
+            if level >= FeatureLevel.retryProtection, jobs[id]?.hasReleasedResults == true {
                 throw Violation("gather \(id): a retry is accepted that cannot give the whole result")
             }
             jobs[id]?.hasRoot = false
             jobs[id]?.run += 1
             statistics.retriedGathers += 1
         case (.reclaim(let request), .done):
-            for (id, job) in jobs where level < 3 || request.streams.contains(job.key) {
+            for (id, job) in jobs where level < FeatureLevel.retryProtection || request.streams.contains(job.key) {
                 jobs[id]?.wasAskedForRoom = true
             }
             statistics.reclaims += 1

@@ -215,8 +215,10 @@ extension World {
         var wish = ScatterJobCommand.Reclaim(node: host.id, bytes: 1 + Int(generator.next() % 500), owner: nil)
         let waiting: [RoomPlan.RefusedWrite] = store.waitingWrites(now: now)
         if !waiting.isEmpty {
-            if view.level >= 3 { wish.streams = RoomPlan(node: host.id, jobs: view.jobs, refused: waiting).streams }
-        } else if view.level >= 3, chance(0.2) {
+            if view.level >= FeatureLevel.retryProtection {
+                wish.streams = RoomPlan(node: host.id, jobs: view.jobs, refused: waiting).streams
+            }
+        } else if view.level >= FeatureLevel.retryProtection, chance(0.2) {
             let refused: [RoomPlan.RefusedWrite] = view.jobs.jobs.filter { _ in chance(0.5) }.map {
                 RoomPlan.RefusedWrite(key: $0.key, shortage: 1, isNext: true)
             }

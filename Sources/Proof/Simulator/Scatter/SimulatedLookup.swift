@@ -39,7 +39,7 @@ extension World {
             commit.superseded = index.superseded(by: root.keys.map(\.key), among: peers)
         } else if !isAnswered {
             let places: [[CacheIndex.Place]] = index.places(of: root.keys.map(\.key), among: peers)
-            let refers: Bool = view.level >= CacheKeys.referenceLevel
+            let refers: Bool = view.level >= FeatureLevel.cacheReferences
             guard try reuse(places, among: peers, refers: refers, for: root, in: &commit) else { return nil }
         }
         root.lookedUp = end

@@ -90,7 +90,7 @@ extension World {
             let submission: Submission = Submission(id: id, owner: owner, using: &client.generator)
             // Jobs with `here` belong to the operator. Simulations without faults get no such jobs, because their
             // starvation check covers only the two credentials in `owners`.
-            let mayShare: Bool = !settings.isHealthy && hosts.allSatisfy { $0.level >= 4 }
+            let mayShare: Bool = !settings.isHealthy && hosts.allSatisfy { $0.level >= FeatureLevel.leafLeases }
             if mayShare, settings.hasLongOutages || client.generator.chance(0.25) { submission.shareDirectory() }
             scatter.submissions[client.index] = submission
             scatter.ownerOfJob[submission.job.key] = submission.job.owner

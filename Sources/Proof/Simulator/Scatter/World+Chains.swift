@@ -27,13 +27,13 @@ extension World {
 
     private func newChainedJob(of client: SimulatedClient, beside kept: [Submission]) -> Submission {
         let created: [Submission] = kept.filter { $0.stage != .creating }
-        let hasLevel: Bool = oracle.replica.level >= JobChain.featureLevel
+        let hasLevel: Bool = oracle.replica.level >= FeatureLevel.chains
         func source(_ probability: Double) -> Submission? {
             hasLevel && client.generator.chance(probability) ? created.randomElement(using: &client.generator) : nil
         }
         let input: Submission? = source(0.3)
         let files: Submission? = source(0.15)
-        let hasReferences: Bool = oracle.replica.level >= JobChain.referenceLevel
+        let hasReferences: Bool = oracle.replica.level >= FeatureLevel.sourceReferences
         let after: Submission? = hasReferences ? source(0.1) : nil
         var each: [Submission] = []
         if let input, hasReferences, client.generator.chance(0.5) {

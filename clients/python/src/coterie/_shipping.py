@@ -19,6 +19,8 @@ from ._upload import Upload
 _SETUP_FIELDS = ("setup", "cacheSetup", "env", "image", "nodeSelector", "copies")
 _KEEPALIVE_SECONDS = 10.0
 _KEEPER_SECONDS = 10.0
+#: `FeatureLevel.fileLayers` in the nodes' table of levels.
+_LAYERS_LEVEL = 3
 
 
 @dataclass
@@ -54,7 +56,7 @@ def opening_with(transport: Transport, fields: Mapping[str, object], tree: Tree,
 
 def _takes_layers(transport: Transport) -> bool:
     try:
-        return bool(transport.call("GET", "/v1/version").get("usableFeatureLevel", 0) >= 3)
+        return bool(transport.call("GET", "/v1/version").get("usableFeatureLevel", 0) >= _LAYERS_LEVEL)
     except CoterieError as error:
         if error.code != "notAllowed":
             raise

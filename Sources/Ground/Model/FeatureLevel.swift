@@ -1,0 +1,106 @@
+/// The feature level from which a cluster has each feature. During an upgrade two releases run side by side, and the log
+/// keeps to what both can apply. See docs/internals/raft.md, "Feature levels".
+///
+/// A released number never changes: nodes would apply stored logs differently. The levels of single job options are in
+/// the table of those options, `codegen/job_options.py`.
+public enum FeatureLevel {
+    /// The highest level whose log this release can apply. Releases before the first level count as level 0.
+    public static let highest: Int = 6
+    /// The largest feature level that decoders accept from the network or the disk.
+    public static let limit: Int = 10_000
+
+    // MARK: Release 0.1.0
+
+    /// Credentials, workloads, volume claims, ConfigMaps, Secrets, images, Services, and changes of the level itself.
+    public static let clusterObjects: Int = 1
+    /// Pods with claims, requests, or literal values of environment variables.
+    public static let extendedPods: Int = 1
+
+    // MARK: Release 0.2.0
+
+    /// Scatter jobs are replicated, and nodes store their input and results.
+    public static let replicatedJobs: Int = 2
+    /// Pods get addresses of their own.
+    public static let podNetwork: Int = 2
+    /// Pods with file modes, pull secrets, gRPC probes or probe headers.
+    public static let podModesAndProbes: Int = 2
+    /// The pods that were stored at level 0 are migrated.
+    public static let migratedPods: Int = 2
+    /// A silent node keeps its running work for a grace period, and its pinned pods for good.
+    public static let silentNodes: Int = 2
+    /// Log entries carry real time, so that delays also pass without a leader.
+    public static let realTime: Int = 2
+    /// Queues have pipelines, counted tokens, attempts, failures and outcomes.
+    public static let queueOutcomes: Int = 2
+    /// A lease can be revoked.
+    public static let leaseRevocation: Int = 2
+    /// An expired credential is dropped only to make room.
+    public static let keptCredentials: Int = 2
+    /// Nodes report their volumes, and the cluster records deleted claims.
+    public static let volumeReports: Int = 2
+    /// Templates follow the current values of their ConfigMaps and Secrets, also through a rollback.
+    public static let currentConfigValues: Int = 2
+    /// A CronJob continues after the clock is set back.
+    public static let cronRewind: Int = 2
+
+    // MARK: Release 0.3.0
+
+    /// A command carries the fingerprint of its request.
+    public static let fingerprints: Int = 3
+    /// A restored cluster awaits its nodes.
+    public static let awaitedNodes: Int = 3
+    /// Pods with GPUs or a shared directory.
+    public static let hostResources: Int = 3
+    /// `dnsPolicy` and file modes also apply to pods that use the host's network or file system.
+    public static let hostPodSettings: Int = 3
+    /// Changed files of ConfigMaps and Secrets are updated in place.
+    public static let fileUpdates: Int = 3
+    /// Rollouts count an election's followers as available.
+    public static let electionRollouts: Int = 3
+    /// A CronJob's schedule can be a period.
+    public static let cronPeriods: Int = 3
+    /// A WorkQueue can serve several tubes.
+    public static let severalTubes: Int = 3
+    /// Jobs store cache keys, and reuse results.
+    public static let resultCache: Int = 3
+    /// A job can have a second archive of files.
+    public static let fileLayers: Int = 3
+    /// Folders, rows and grids of files are shards, and their files keep their attributes.
+    public static let folderShards: Int = 3
+    /// Nodes report a job's template, so that clients can compare jobs.
+    public static let jobComparison: Int = 3
+    /// Results that a retry needs are released only for the job's own stream, or once the job is abandoned.
+    public static let retryProtection: Int = 3
+    /// Nodes spread job data, reuse each other's, and ask each other for room.
+    public static let contentSharing: Int = 3
+
+    // MARK: Release 0.4.0
+
+    /// Failures and waits have a ``Cause`` beside their text.
+    public static let causes: Int = 4
+    /// Nodes can be marked as workers, or as emptying, finishing or unreached.
+    public static let nodeMarks: Int = 4
+    /// A workload records its last pod with unsent logs.
+    public static let unsentLogs: Int = 4
+    /// Creating an existing credential with a later expiry time renews it.
+    public static let credentialRenewal: Int = 4
+    /// A job can take its input or files from other jobs.
+    public static let chains: Int = 4
+    /// A job refers to the results that it reuses, instead of copying them.
+    public static let cacheReferences: Int = 4
+    /// A job's record holds the number of its unfinished direct shards.
+    public static let directShards: Int = 4
+    /// Nodes accept a stream for a job's data before the job exists.
+    public static let earlyStreams: Int = 4
+    /// Leaves in a shared directory hold leases.
+    public static let leafLeases: Int = 4
+
+    // MARK: Release 0.5.0
+
+    /// A job refers to the files of its sources instead of copying them, and may have the options `each` and `after`.
+    public static let sourceReferences: Int = 5
+    /// A job records its submission time and warnings.
+    public static let provenance: Int = 5
+    /// Nodes let only the cluster key or a node's socket change the list of ssh hosts.
+    public static let hostList: Int = 5
+}
