@@ -381,10 +381,6 @@ let wholeTests: [Target] = [
 let example = Target.executableTarget(
     name: "invoices", dependencies: ["CoterieClient"], path: "Examples/invoices")
 
-/// A benchmark for scripts/bench consensus, not part of the product.
-let benchmark = Target.executableTarget(
-    name: "consensus-rate", dependencies: ["Model", "Consensus"], path: "Benchmarks/consensus-rate")
-
 /// The folder of a target has the target's name.
 func inFolder(_ folder: String, _ targets: [Target]) -> [Target] {
     for target in targets { target.path = "\(folder)/\(target.name)" }
@@ -393,9 +389,9 @@ func inFolder(_ folder: String, _ targets: [Target]) -> [Target] {
 
 let sources = ground + services + cluster + pods + patterns + operations + programs + proof
 
-/// SwiftPM refuses dependencies with unsafe flags, so the flags below apply only if this package is built for itself. SwiftPM
-/// keeps the sources of dependencies in a folder of this name.
-let isDependency = Context.packageDirectory.contains("/checkouts/")
+/// scripts/lib/swift-build asks for the release flags below. Without them, as in a package that depends on this one, a release
+/// build optimises every target.
+let hasReleaseFlags: Bool = Context.environment["COTERIE_RELEASE_FLAGS"] == "1"
 /// Targets whose code runs once for a command, a manifest or a pod. Profiles of the benchmarks hardly show them, and without
 /// optimisation they compile in a fifth of the time. Overflow, bounds and exclusivity are checked either way.
 let unoptimised: Set = [
@@ -409,7 +405,7 @@ let simulated: Set = [
     "NodeCore", "ScatterCore", "Linearizability", "Simulator", "ConsensusTests", "ScatterJobs",
 ]
 let testCode: [Target] = tests.flatMap { $0 } + wholeTests + [example]
-for target in sources + [benchmark] + testCode where !isDependency && target.type != .system {
+for target in sources + testCode where target.type != .system {
     let isTestCode = testCode.contains { $0 === target }
     let isSimulated = simulated.contains(target.name)
     // Tests link the product's release modules, so that what ships is what was tested, and is compiled once.
@@ -421,7 +417,7 @@ for target in sources + [benchmark] + testCode where !isDependency && target.typ
         release.append("-cross-module-optimization")
     }
     target.swiftSettings = [
-        .unsafeFlags(release, .when(configuration: .release)),
+        .unsafeFlags(hasReleaseFlags ? release : [], .when(configuration: .release)),
         .unsafeFlags(isSimulated ? ["-O"] : [], .when(configuration: .debug)),
     ]
     // `--static-swift-stdlib` would also apply to the tests, and the toolchain has no static Testing library.
@@ -443,7 +439,7 @@ let package = Package(
     dependencies: [
         .package(url: "https://github.com/apple/swift-argument-parser.git", from: "1.8.2")
     ],
-    targets: sources + [benchmark, example] + wholeTests + tests.flatMap { $0 },
+    targets: sources + [example] + wholeTests + tests.flatMap { $0 },
     swiftLanguageModes: [.v6]
 )
 
@@ -459,7 +455,7 @@ let package = Package(
     package.targets.removeAll { !needed.contains($0.name) }
 }
 
-// scripts/build-release and `scripts/test --only` set this to a list of targets.
-if !isDependency, let names = Context.environment["COTERIE_ONLY_TARGETS"] {
+// scripts/build-release and scripts/test set this to a list of targets.
+if let names = Context.environment["COTERIE_ONLY_TARGETS"] {
     keepOnly(Set(names.split(separator: ",").map(String.init)))
 }

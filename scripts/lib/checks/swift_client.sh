@@ -17,13 +17,15 @@ git init -q --bare --initial-branch main "$work/coterie.git"
 snapshot=(git -C "$root" --git-dir "$work/coterie.git" --work-tree "$root" -c user.name=check -c user.email=check@localhost -c commit.gpgSign=false)
 "${snapshot[@]}" add --all
 "${snapshot[@]}" commit -q --no-verify -m 'The working tree'
+# SwiftPM is stricter with a version than with a branch.
+"${snapshot[@]}" tag --no-sign 1.0.0
 mkdir -p "$work/user/Sources/user"
 cat >"$work/user/Package.swift" <<EOF
 // swift-tools-version: 6.2
 import PackageDescription
 
 let package = Package(
-    name: "user", dependencies: [.package(url: "file://$work/coterie.git", branch: "main")],
+    name: "user", dependencies: [.package(url: "file://$work/coterie.git", from: "1.0.0")],
     targets: [.executableTarget(name: "user", dependencies: [.product(name: "CoterieClient", package: "coterie")])])
 EOF
 # The first Swift block under this heading.
