@@ -7,7 +7,7 @@ FROM ${TOOLCHAIN} AS build
 WORKDIR /src
 COPY . .
 ARG COTERIE_COMMIT=
-RUN scripts/package
+RUN scripts/package --upgrade-libraries
 
 FROM ${DEBIAN}
 # Services need nftables. Slim images drop /usr/share/doc, but the licence notices must stay.

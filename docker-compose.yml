@@ -8,8 +8,8 @@
 # The console of node1 is at http://127.0.0.1:7631 of the Docker host. It has no password: COTERIE_CONSOLE=0.0.0.0:7631 in the
 # environment lets everybody read it who reaches the Docker host (docs/operations/security.md).
 x-node: &node
-  build: .
   image: coterie:local
+  pull_policy: never
   # With SYS_PTRACE, `exec`, probes and hooks can enter the containers of a pod.
   cap_add: [SYS_ADMIN, NET_ADMIN, SYS_PTRACE]
   security_opt: ["seccomp=unconfined", "apparmor=unconfined"]
@@ -23,6 +23,9 @@ x-node: &node
 services:
   node1:
     <<: *node
+    # Only one service builds the image: parallel builds of one tag collide in Docker's containerd image store.
+    build: .
+    pull_policy: missing
     hostname: node1
     command: agent --name node1 --bind 0.0.0.0:7630 --advertise 172.30.76.11:7630 --expect 5 --key /run/secrets/cluster.key --join 172.30.76.12:7630 --http 0.0.0.0:7631 --http-users any
     ports: ["${COTERIE_CONSOLE:-127.0.0.1:7631}:7631"]

@@ -40,7 +40,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: git config --global --add safe.directory '*'
-      - run: scripts/package
+      - run: scripts/package --upgrade-libraries
       - uses: actions/upload-artifact@v4
         with:
           name: package

@@ -175,8 +175,7 @@ def main(options):
         print(f"left out, because the programs lack them: {', '.join(sorted(unknown_options))}")
     sys.path.insert(0, str(options.python_client.resolve() / "src"))
     # Once, instead of in each process.
-    for module in ("coterie", "httpx"):
-        importlib.import_module(module)
+    importlib.import_module("coterie")
     if options.chains:
         return (run_upgraded_chains if options.earlier else run_all_chains)(options, unknown_options)
     trials, scenario_problems = run_trials(options, unknown_options)

@@ -132,7 +132,7 @@ def build(work, root, packages=None):
             elif word == "ARG" and stage is None:
                 name, _, value = rest.partition("=")
                 arguments[name] = value
-            elif (word, rest) == ("RUN", "scripts/package") and packages:
+            elif (word, rest) == ("RUN", "scripts/package --upgrade-libraries") and packages:
                 made.append(copy(stage, ["."], ".build/package", packages))
                 stage.layers.append(made[-1])
                 rest += " (taken from the earlier build)"
