@@ -1,0 +1,57 @@
+"""Runs the random and the long checks. Needs root, a network and many hours, so it can be run in parts with --only.
+
+Each area must pass once for a release, after the main work in it. A later fix repeats only its own area. A wrong result blocks the release.
+The benchmarks among the steps also check their results. Their times decide nothing.
+"""
+
+from checks import steps
+from checks.steps import DIFFERENTIAL, SIMULATE, Step
+
+AREAS = {
+    "cores": {
+        "simulation": Step(f"{SIMULATE} --from {{seed}} --seeds 1000", 60, needs=("simulator",)),
+        "scatter-simulation": Step(f"{SIMULATE} --theme scatter --from {{seed}} --seeds 200", 60, needs=("simulator",)),
+        "mutants": Step("scripts/check mutants", 600, needs=()),
+    },
+    "cluster": {
+        "chaos": Step("scripts/check chaos", 30),
+        "grace": Step("scripts/check grace", 20),
+        "locks": Step("scripts/check locks --seed {seed}", 30),
+        "problems": Step("scripts/check problems", 45),
+        "footprint": Step("scripts/bench footprint", 120),
+        "upgrade": Step("scripts/check upgrade --binaries .build/release", 120, needs=("programs", "previous")),
+    },
+    "jobs": {
+        "chaos-scatter": Step("scripts/check chaos-scatter", 30),
+        "differential": Step(f"{DIFFERENTIAL} --seed {{seed}} --cases 2000", 60, needs=("programs", "swift-driver")),
+        "standing": Step("scripts/check standing", 20),
+        "python": Step("scripts/check python", 30),
+        "engine": Step("scripts/bench engine", 30),
+        "chains": Step("scripts/bench chains", 60),
+    },
+    "pods": {
+        "shop": Step("scripts/check shop", 55),
+        "images": Step("scripts/check images", 30),
+        "servers": Step("scripts/check servers", 30),
+        "guestbook": Step("scripts/check guestbook", 30),
+        **{part: Step(f"scripts/bench workloads {part}", 60) for part in ("rolling", "single", "many")},
+        "ambassador": Step("scripts/bench ambassador --only jobs --only share", 30),
+    },
+    "input": {
+        "fuzz": Step("scripts/fuzz", 90, needs=()),
+        "manifests": Step("scripts/check manifests", 45),
+        "api": Step("scripts/check api", 30),
+    },
+    "systems": {
+        "vm": Step("scripts/check vm --package .build/package/*.deb", 180, needs=("package",)),
+        "kubernetes": Step("scripts/check kubernetes --image .build/package/coterie-image_*.tar", 60, needs=("package",)),
+    },
+    "tests": {
+        "long-tests": Step("scripts/test-python Tests/Processes -m long", 120, needs=("programs", "previous"), runs_alone=True),
+        "swiftpm": Step("sh -c 'swift build && swift run coterie version && swift test --filter HardStateTests'", 60, needs=(), runs_alone=True),
+    },
+}
+
+
+def main() -> int:
+    return steps.main("soak", __doc__, AREAS)
