@@ -82,8 +82,8 @@ import Testing
         while try journal.maintain() {}
         let before = disk.operations
         try journal.write([append(1...1)])
-        // Four operations: a write, a sync, a rename and a sync of the directory, but no zeroing.
-        #expect(disk.operations == before + 4)
+        // No zeroing: only a write, a sync, a rename and a sync of the directory, and one slot of the hard state.
+        #expect(disk.operations == before + 4 + 3)
     }
 
     @Test func coveredSegmentsAreRecycledAndNeverReadAsCurrent() throws {
