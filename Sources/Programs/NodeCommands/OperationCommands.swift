@@ -3,6 +3,7 @@ import API
 import ArgumentParser
 import Client
 import CommandKit
+import Consensus
 import EventLoop
 import Glibc
 import Images
@@ -51,7 +52,7 @@ package struct JournalVerify: ParsableCommand {
     package func run() throws {
         let disk = try offlineJournal(data)
         let report: JournalReport
-        do throws(JournalError) { report = try Journal.verify(disk: disk) } catch {
+        do { report = try Journal.verify(disk: disk, snapshot: newestSnapshot(beside: disk)) } catch {
             throw CoterieError(.failed, "the journal cannot be read: \(error)")
         }
         var outcome = ""
@@ -76,6 +77,16 @@ package struct JournalVerify: ParsableCommand {
                 + "last index \(report.last.index) of term \(report.last.term)\n"
         }
         if isDamaged { throw Invocation.Exit(code: Model.ExitCode.failed.rawValue) }
+    }
+
+    /// The log continues this snapshot. Without it, the entries that were compacted would count as lost.
+    private func newestSnapshot(beside journal: PosixDisk) throws -> SnapshotMetadata {
+        let path: String = (data ?? HostConfiguration.dataDirectory) + "/snapshots"
+        guard access(path, F_OK) == 0, let identity = try Journal.identity(disk: journal) else { return .none }
+        let store = SnapshotStore(disk: try PosixDisk(path: path, create: false), cluster: identity.cluster)
+        let (newest, damaged) = try store.newest()
+        for name in damaged { writeWarning("snapshot \(name) does not check out and is not used") }
+        return newest?.metadata ?? .none
     }
 }
 
