@@ -105,6 +105,7 @@ public final class PosixDisk: Disk {
     }
 
     public func writeDurably(_ file: DiskFile, at offset: UInt64, _ bytes: UnsafeRawBufferPointer) throws(DiskError) {
+        try refuseDeleted(file)
         var done = 0
         while done < bytes.count {
             let put = coterie_write_durably(
@@ -122,6 +123,17 @@ public final class PosixDisk: Disk {
                 throw PosixDisk.error("pwritev2", PosixDisk.label(file))
             }
         }
+    }
+
+    /// Writes to a deleted file succeed, but end with the process.
+    private func refuseDeleted(_ file: DiskFile) throws(DiskError) {
+        var status = stat()
+        guard fstat(file.descriptor, &status) == 0, status.st_nlink == 0 else { return }
+        // Some network file systems count no links for any file, so the kernel must confirm the deletion.
+        var target = [UInt8](repeating: 0, count: Int(PATH_MAX))
+        let count: Int = readlink("/proc/self/fd/\(file.descriptor)", &target, target.count)
+        let name = String(decoding: target.prefix(max(count, 0)), as: UTF8.self)
+        if name.hasSuffix(" (deleted)") { throw DiskError(.notFound, operation: "write", name: name) }
     }
 
     public func sync(_ file: DiskFile) throws(DiskError) {
