@@ -105,9 +105,11 @@ public final class Agent {
         socket = bound.udp
         let advertise = try Agent.advertised(options, bound.address)
         consoleSettings = try ConsoleSettings(options, directory, keyring, node: bound.address, advertised: advertise)
-        let opened = try Storage.open(loop: loop, directory: directory, cluster: options.cluster)
-        storage = opened.storage
         knownPeers = KnownPeers(loop: loop, directory: directory.path, id: directory.id)
+        let knowsPeers: Bool = knownPeers.mayExist(options, own: advertise)
+        let opened = try Storage.open(
+            loop: loop, directory: directory, cluster: options.cluster, knowsPeers: knowsPeers)
+        storage = opened.storage
         formerPeers = opened.recovery.hasNeverBelonged ? knownPeers.beforeReset(options, own: advertise) : []
 
         let expect: Int = options.expect ?? (joins || !formerPeers.isEmpty ? 0 : 1)

@@ -58,11 +58,21 @@ final class Storage {
     var onInput: ((NodeInput) -> Void)?
     var onLog: ((LogLevel, String) -> Void)?
 
+    private static func remedies(for damaged: RecoveredJournal, in directory: DataDirectory) -> String {
+        let data: String = "--data \(shellQuoted(directory.path))"
+        let withoutBackup: String =
+            damaged.log.last.index > 0
+            ? "keep the entries up to \(damaged.log.last.index) with: coterie recover --force-new-cluster \(data)"
+            : "start empty after: coterie reset --force \(data)"
+        return "put intact files back, or restore a backup with: coterie snapshot restore FILE --force \(data); "
+            + "or \(withoutBackup)"
+    }
+
     /// Opens the journal and the newest snapshot. If the journal is damaged, the node recovers the lost entries from
     /// the other voters. Throws if the node must not start: damage without other voters, or files that belong to
-    /// another node.
+    /// another node. `knowsPeers` decides whether there may be other voters if the damage hides the configuration.
     static func open(
-        loop: EventLoop, directory: DataDirectory, cluster: String
+        loop: EventLoop, directory: DataDirectory, cluster: String, knowsPeers: Bool
     ) throws(CoterieError) -> (storage: Storage, recovery: NodeRecovery, notes: [String]) {
         do {
             try Refounding.refuseUnfinished(in: directory.path)
@@ -82,9 +92,17 @@ final class Storage {
             // this node may have voted before, so it must not start as a fresh node.
             let markPath = directory.path + "/journal-made"
             let mayBeFresh = access(markPath, F_OK) != 0
-            let (journal, recovered) = try Journal.open(
-                disk: disk, options: options, snapshot: newest?.metadata ?? .none, salvage: true, mayBeFresh: mayBeFresh
-            )
+            func openJournal(salvage: Bool) throws(JournalError) -> (Journal, RecoveredJournal) {
+                try Journal.open(
+                    disk: disk, options: options, snapshot: newest?.metadata ?? .none, salvage: salvage,
+                    mayBeFresh: mayBeFresh)
+            }
+            // A node that nobody can heal leaves its files alone, so that a missing one can still be put back.
+            var (journal, recovered) = try openJournal(salvage: knowsPeers)
+            if !knowsPeers, recovered.isDamaged, !recovered.configuration.voters.isEmpty {
+                journal.close()
+                (journal, recovered) = try openJournal(salvage: true)
+            }
             switch recovered.outcome {
             case .fresh, .clean: break
             case .tornTail(let tail): notes.append("an unfinished write at the end of \(tail.segment) was removed")
@@ -99,13 +117,12 @@ final class Storage {
                             + "restore a backup with: coterie snapshot restore")
                 }
             case .damaged(let places):
+                journal.close()
                 let what = places.map(\.description).joined(separator: "; ")
                 throw CoterieError(
                     .failed,
                     "the journal in \(directory.journalPath) is damaged, and no other voter has what is lost: \(what)",
-                    hint:
-                        "look at it with: coterie journal verify --data \(directory.path); to rejoin as a new node, move the directory away"
-                )
+                    hint: Storage.remedies(for: recovered, in: directory))
             }
             if mayBeFresh { try writeFileDurably(markPath, [], mode: 0o600) }
             let promisePath = directory.path + "/promise"

@@ -158,9 +158,10 @@ private struct Survivor {
             }
         }
         guard log.last.index > 0 else {
+            let why: String = damage.isEmpty ? "this node had not joined yet" : damage.joined(separator: "; ")
             throw CoterieError(
-                .notFound, "the log in \(directory.path) holds nothing: this node had not joined yet",
-                hint: "choose another survivor")
+                .notFound, "the log in \(directory.path) holds nothing: \(why)",
+                hint: "choose another survivor, or restore a backup")
         }
         self.image = image
         let newestConfiguration: RaftConfiguration? = log.entries.last { $0.kind == .configuration }

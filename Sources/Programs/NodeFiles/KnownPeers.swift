@@ -68,6 +68,12 @@ package final class KnownPeers {
         return file.peers.map(\.address)
     }
 
+    /// Whether the options or the file suggest that the cluster has other nodes.
+    package func mayExist(_ options: AgentOptions, own: SocketAddress) -> Bool {
+        options.expect ?? 1 > 1 || options.join.contains { $0 != own } || !options.joinNames.isEmpty
+            || !KnownPeers.read(path).peers.isEmpty
+    }
+
     /// The peer addresses from before `coterie reset`, for a node that has not joined since. Empty if the node may now
     /// be meant for another cluster: its options bootstrap a cluster, or name a seed address that was not a peer's.
     package func beforeReset(_ options: AgentOptions, own: SocketAddress) -> [SocketAddress] {

@@ -43,7 +43,7 @@ import Transport
         let box = Box()
         let transfer = Transfer(directory)
         try onLoop { loop in
-            let opened = try Storage.open(loop: loop, directory: transfer.value, cluster: "c")
+            let opened = try Storage.open(loop: loop, directory: transfer.value, cluster: "c", knowsPeers: false)
             box.recovery = opened.recovery
             opened.storage.close()
         }
