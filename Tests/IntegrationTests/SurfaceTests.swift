@@ -8,6 +8,13 @@ extension Integration {
     @Suite struct Surface {
         private static let releases = ["cf94399", "f179d1b", "998d45ee", "7b2c6727", "ce0d12e9"]
 
+        /// Only scripts/build-release gives a program its commit. In a debug build the key is there, but null.
+        #if DEBUG
+            private static let onlyInReleaseBuilds = ["json version: .commit = string"]
+        #else
+            private static let onlyInReleaseBuilds: [String] = []
+        #endif
+
         private func expectNothingMissing(from part: String) async throws {
             try await withBench { bench in
                 let listed = try await bench.run(
@@ -16,6 +23,7 @@ extension Integration {
                 try #require(listed.code == 0, "\(listed)")
                 // A key that was null in the release is pinned without a type.
                 let offered = Set(listed.lines + listed.lines.map { $0.components(separatedBy: " = ")[0] })
+                    .union(Surface.onlyInReleaseBuilds)
                 for release in Surface.releases {
                     let path = "\(ReleaseFixture.releases)/\(release)/surface-\(part).txt"
                     let pinned = try String(contentsOfFile: path, encoding: .utf8).split(separator: "\n")
