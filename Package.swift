@@ -389,9 +389,9 @@ func inFolder(_ folder: String, _ targets: [Target]) -> [Target] {
 
 let sources = ground + services + cluster + pods + patterns + operations + programs + proof
 
-/// scripts/lib/swift-build asks for the release flags below. Without them, as in a package that depends on this one, a release
-/// build optimises every target.
-let hasReleaseFlags: Bool = Context.environment["COTERIE_RELEASE_FLAGS"] == "1"
+/// scripts/lib/swift-build asks for the flags below. Plain `swift build`, editors and packages that depend on this one get
+/// SwiftPM's defaults.
+let hasScriptFlags: Bool = Context.environment["COTERIE_SCRIPT_FLAGS"] == "1"
 /// Targets whose code runs once for a command, a manifest or a pod. Profiles of the benchmarks hardly show them, and without
 /// optimisation they compile in a fifth of the time. Overflow, bounds and exclusivity are checked either way.
 let unoptimised: Set = [
@@ -405,7 +405,7 @@ let simulated: Set = [
     "NodeCore", "ScatterCore", "Linearizability", "Simulator", "ConsensusTests", "ScatterJobs",
 ]
 let testCode: [Target] = tests.flatMap { $0 } + wholeTests + [example]
-for target in sources + testCode where target.type != .system {
+for target in sources + testCode where hasScriptFlags && target.type != .system {
     let isTestCode = testCode.contains { $0 === target }
     let isSimulated = simulated.contains(target.name)
     // Tests link the product's release modules, so that what ships is what was tested, and is compiled once.
@@ -417,7 +417,7 @@ for target in sources + testCode where target.type != .system {
         release.append("-cross-module-optimization")
     }
     target.swiftSettings = [
-        .unsafeFlags(hasReleaseFlags ? release : [], .when(configuration: .release)),
+        .unsafeFlags(release, .when(configuration: .release)),
         .unsafeFlags(isSimulated ? ["-O"] : [], .when(configuration: .debug)),
     ]
     // `--static-swift-stdlib` would also apply to the tests, and the toolchain has no static Testing library.

@@ -11,17 +11,18 @@ import yaml
 from cluster import REPOSITORY, TIMEOUT
 
 
-def test_a_clone_has_the_same_flags_below_a_folder_named_checkouts(tmp_path):
-    def described(folder):
+def test_a_clone_gets_its_flags_from_the_scripts_and_not_from_its_path(tmp_path):
+    def described(folder, flags="1"):
         clone = tmp_path / folder / "coterie"
         clone.mkdir(parents=True)
         shutil.copy(REPOSITORY / "Package.swift", clone)
-        environment = os.environ | {"COTERIE_RELEASE_FLAGS": "1", "COTERIE_ONLY_TARGETS": "coterie"}
+        environment = os.environ | {"COTERIE_SCRIPT_FLAGS": flags, "COTERIE_ONLY_TARGETS": "coterie"}
         return subprocess.check_output(["swift", "package", "dump-package"], cwd=clone, env=environment, text=True, timeout=600).replace(str(clone), "")
 
     below = described("checkouts")
     assert "-enable-testing" in below and "-static-stdlib" in below and "ModelTests" not in below
     assert below == described("src")
+    assert "unsafeFlags" not in described("plain", flags="")
 
 
 def test_only_the_clients_dependencies_are_shipped():
