@@ -88,6 +88,8 @@ final class SimulatedHost {
     var timerAt: MonotonicTime?
     var timerGeneration = 0
     var isFlushScheduled = false
+    /// Whether the process opens its connections with small segments.
+    var usesSmallSegments: Bool = false
     /// If set, the process is to crash during its next write to the Raft log. `life` identifies the process run, and
     /// `powered` says whether its machine stays on.
     var doom: (life: Int, powered: Bool)?
@@ -175,6 +177,7 @@ final class SimulatedHost {
     func begin() {
         life += 1
         level = installedLevel
+        usesSmallSegments = false
         isPowered = true
         isStopping = false
         timerAt = nil

@@ -31,6 +31,13 @@ extension World {
 
     func finishDisk(_ i: Int, _ thread: SimulatedStorage.Thread) throws {
         let host = hosts[i]
+        guard !lasting.hungDisks.contains(i) else {
+            return schedule(after: .milliseconds(500), .disk(i, life: host.life, thread))
+        }
+        // The failure is planted for this write only, so that the process can still open its files after a crash.
+        let fails: Bool = lasting.failedDisks.contains(i)
+        if fails { host.disks.journal.failingSyncs = 1 }
+        defer { if fails { host.disks.journal.failingSyncs = 0 } }
         for outcome in host.storage?.finish(thread) ?? [] {
             switch outcome {
             case .input(let input):
@@ -46,7 +53,7 @@ extension World {
             case .retry: schedule(after: .milliseconds(50), .diskRetry(i, life: host.life))
             }
         }
-        if isPeaceful, host.storage?.hasFailed ?? false { restart(i) }
+        if isPeaceful, !fails, host.storage?.hasFailed ?? false { restart(i) }
     }
 
     /// Restarts a process whose disk failed, as a supervisor does.

@@ -18,7 +18,7 @@ extension World {
         networkChanged()
     }
 
-    private var leader: Int? {
+    var leader: Int? {
         hosts.indices.filter { hosts[$0].core?.raft?.isLeader ?? false }
             .max { (hosts[$0].core?.raft?.term ?? 0) < (hosts[$1].core?.raft?.term ?? 0) }
     }

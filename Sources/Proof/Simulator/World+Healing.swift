@@ -22,9 +22,14 @@ extension World {
         switch stage {
         case .chaos, .done: return
         case .draining:
-            if clients.allSatisfy({ $0.isDone || $0.role == .probe }) { enter(.probing) }
+            try endCallsAtFaultyNodes()
+            if clients.allSatisfy({ isFinished($0) || $0.role == .probe }) { enter(.probing) }
         case .probing:
-            if clients.allSatisfy(\.isDone) { enter(.settling) }
+            if clients.allSatisfy(isFinished) { enter(lasting.since == nil ? .settling : .enduring) }
+        case .enduring:
+            guard missingUnderLastingFaults() == nil else { break }
+            repairLastingFaults()
+            enter(.settling)
         case .settling:
             guard unsettled == nil else { break }
             try oracle.checkEnd(self)
@@ -33,10 +38,18 @@ extension World {
             return enter(.done)
         }
         guard now - peaceSince < settings.timeout else {
-            let what = stage < .settling ? "clients wait: \(waitingClients)" : unsettled ?? "nothing is missing"
+            let what =
+                stage < .enduring
+                ? "clients wait: \(waitingClients)"
+                : (stage == .enduring ? missingUnderLastingFaults() : unsettled) ?? "nothing is missing"
             throw Violation("\(settings.timeout) after the last fault: \(what)")
         }
         schedule(after: .milliseconds(50), .poll)
+    }
+
+    /// A program in a pod on a faulty node may wait for as long as the fault lasts.
+    private func isFinished(_ client: SimulatedClient) -> Bool {
+        client.isDone || client.home.map(lasting.isSound) == false
     }
 
     private var waitingClients: String {
@@ -79,6 +92,7 @@ extension World {
             if alive != present.count {
                 return "node \(host.index) knows \(alive) of \(present.count) members as alive"
             }
+            if isGivenUp(host.index, by: leaders[0].index) { return "node \(host.index) has not returned" }
             if !core.softState.isQuiet { return "node \(host.index) still holds \(core.softState)" }
             if core.softState.owned > 0 {
                 return "node \(host.index) still has \(core.softState.owned) commands of its own"

@@ -11,6 +11,7 @@ struct Link {
     var epoch = 0
     var isOpen = false
     var isDialling = false
+    var hasSmallSegments: Bool = false
     /// The start count of the peer's process when it accepted the stream. A later count means that the peer has
     /// restarted.
     var peerLife = 0
@@ -44,6 +45,7 @@ extension World {
             reflect(bytes, to: from, from: address)
         }
         if !isPeaceful, chance(settings.loss) { return }
+        guard limits(from, to).carries(datagram: bytes.count) else { return }
         let copies = !isPeaceful && chance(settings.duplication) ? 2 : 1
         for _ in 0..<copies { schedule(after: latency(), .datagram(from: from, to: to, bytes)) }
         repeatLater(bytes, from: from, to: to)
@@ -88,7 +90,9 @@ extension World {
     private func transmit(_ kind: FrameKind, _ payload: [UInt8], from: Int, to: Int) {
         let at = link(from, to)
         // Streams keep their order.
-        let arrival = max(now + latency(), links[at].lastArrival + .microseconds(1))
+        let arrival =
+            max(now + latency(), links[at].lastArrival + .microseconds(1))
+            + limits(from, to).sendingTime(of: payload.count)
         links[at].lastArrival = arrival
         schedule(at: arrival, .frame(from: from, to: to, epoch: links[at].epoch, kind, payload))
         guard kind == .raft, !isPeaceful, settings.lateFrames > 0, laterGenerator.chance(settings.lateFrames) else {
@@ -107,7 +111,8 @@ extension World {
             // Kind byte 11 is TimeoutNow: see RaftEnvelope.
             return holdUp(payload, at: at)
         }
-        guard reaches(from, to), links[at].held.isEmpty else {
+        let fits: Bool = streams(payload.count, from: from, to: to, inSmallSegments: links[at].hasSmallSegments)
+        guard reaches(from, to), fits, links[at].held.isEmpty else {
             if links[at].held.isEmpty {
                 schedule(after: random(100_000..<1_500_000), .linkTimeout(from: from, to: to, epoch: epoch))
             }
@@ -127,7 +132,7 @@ extension World {
 
     func dialled(from: Int, to: Int, epoch: Int, attempt: Int) {
         let at = link(from, to)
-        guard reaches(from, to), reaches(to, from), hosts[to].isPowered else {
+        guard connects(from, to), hosts[to].isPowered else {
             // The kernel retries the connection once, then gives up.
             if attempt == 0 {
                 return schedule(after: .seconds(1), .dialled(from: from, to: to, epoch: epoch, attempt: 1))
@@ -172,7 +177,7 @@ extension World {
     /// Finds out whether a peer has crashed. A broken stream may be the network's fault; a refused connection proves
     /// that the process is gone.
     func confirmDeath(of dead: Int, seenBy witness: Int) {
-        let isRefused = reaches(dead, witness) && reaches(witness, dead) && hosts[dead].isPowered && !hosts[dead].isUp
+        let isRefused = connects(witness, dead) && hosts[dead].isPowered && !hosts[dead].isUp
         note(
             10, UInt64(dead), UInt64(witness), isRefused ? 1 : 0,
             text: "lost \(dead) seen by \(witness) crashed \(isRefused)")

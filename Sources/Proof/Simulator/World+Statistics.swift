@@ -64,6 +64,8 @@ extension World {
         public var fencedLeaves: Int = 0
         public var emptiedNodes: Int = 0
         public var unfitNodes: Int = 0
+        /// Nodes that the cluster gave up for a lasting fault.
+        public var givenUpNodes: Int = 0
         /// Writes of job data that had to wait because a node's storage budget was used up.
         public var refusedWrites: Int = 0
         /// Times that a new root took over a job from an earlier root, and commits of deposed roots that were refused.
@@ -139,6 +141,7 @@ extension World {
             a.fencedLeaves += b.fencedLeaves
             a.emptiedNodes += b.emptiedNodes
             a.unfitNodes += b.unfitNodes
+            a.givenUpNodes += b.givenUpNodes
             a.refusedWrites += b.refusedWrites
             a.replacedRoots += b.replacedRoots
             a.fencedCommits += b.fencedCommits

@@ -9,7 +9,9 @@ extension World {
         guard client.active == 0 else { return }
         let id = WorkloadID(kind: settings.singletonPods ? "LeaderElection" : "Deployment", name: "w\(client.index)")
         guard !isPeaceful else {
-            guard stragglersAreIn, !client.podNames.isEmpty, oracle.replica.isRolledOut(id) else { return }
+            guard stragglersAreIn, !client.podNames.isEmpty, oracle.replica.isRolledOut(id), hasEndured(id) else {
+                return
+            }
             return ask(client, .scheduling(.deleteOwned(id.owner))) { ending in
                 guard case .result(.scheduling(let result)) = ending else { return }
                 if result == .done || result.error?.code == .notFound { client.podNames = [] }

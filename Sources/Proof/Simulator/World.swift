@@ -3,10 +3,10 @@
 //
 //     try World(seed: 42).run()     // throws a Violation if a rule is broken
 //
-//     chaos ──▶ draining ──▶ probing ──▶ settling ──▶ done
-//     faults    clients      a fresh     all nodes
-//               finish       client      agree
-//                            succeeds
+//     chaos ──▶ draining ──▶ probing ──▶ enduring ──▶ settling ──▶ done
+//     faults    clients      a fresh     lasting      all nodes
+//               finish       client      faults are   agree
+//                            succeeds    contained
 //
 // ``ClusterOracle`` checks at every step the rules that must always hold. After the last fault, the other stages must
 // finish within bounded time. Equal seeds give equal traces in every process, so a failing seed can be replayed. See
@@ -19,7 +19,7 @@ import Wire
 public final class World {
     /// The stages of a run; see the head of this file.
     enum Stage: Int, Comparable {
-        case chaos, draining, probing, settling, done
+        case chaos, draining, probing, enduring, settling, done
         static func < (a: Self, b: Self) -> Bool { a.rawValue < b.rawValue }
     }
 
@@ -54,6 +54,7 @@ public final class World {
     /// ``holdUp(_:at:)``.
     var transferCuts: Set<Int> = []
     var clientSides: [Int]
+    var lasting: LastingFaults = LastingFaults()
     /// Open connections of clients, by id.
     var connections: [UInt64: (client: Int, host: Int, life: Int)] = [:]
     var nextConnection: UInt64 = 1
@@ -119,7 +120,11 @@ public final class World {
         // The run may begin with a network split.
         if settings.partitions, generator.chance(0.3) { split() }
         schedule(after: .milliseconds(Int64(200 + generator.next() % 800)), .fault)
-        schedule(after: settings.chaos, .peace)
+        if settings.lastingFaults.isEmpty {
+            schedule(after: settings.chaos, .peace)
+        } else {
+            schedule(after: settings.chaos, .later { [weak self] in self?.strike() })
+        }
         planLosses()
         planFences()
         planFences()

@@ -32,6 +32,8 @@ public struct WorldSettings: Sendable, CustomStringConvertible {
     /// If true, an operator cordons nodes and moves their job data away, and the last of four nodes is a worker node,
     /// which never votes. Unless ``isHealthy`` is set, one node also lacks the program that the jobs run.
     public var hasPlannedChanges: Bool = false
+    /// The faults that stay, each at another node. They must leave a majority.
+    public var lastingFaults: [LastingFault] = []
     public enum Damage: String, Sendable {
         case none
         /// A minority of the voters is damaged. Every committed entry has an intact copy, so everything must heal.
@@ -225,16 +227,18 @@ public struct WorldSettings: Sendable, CustomStringConvertible {
     }
 
     public var description: String {
-        let faults = [
-            crashes ? "crashes" : nil, partitions ? "partitions" : nil, pauses ? "pauses" : nil,
-            diskFaults ? "disk" : nil,
-            orders ? "orders" : nil, lateFrames > 0 ? "late \(lateFrames)" : nil,
-            clockDrift > 0 ? "drift \(clockDrift)" : nil, clockJumps ? "jumps" : nil, suspensions ? "suspensions" : nil,
-            gossipLies ? "lies" : nil, damage == .none ? nil : "damage \(damage)",
-            upgrade.map { "upgrade \($0.from) to \($0.to)" }, copies > 0 ? "copies" : nil,
-            isHealthy ? "none" : nil, losses > 0 ? "dead voters" : nil, syncTime > .zero ? "slow disks" : nil,
-            reflections > 0 ? "reflections" : nil, queueMemory.map { "queues of \($0) bytes" },
-        ].compactMap { $0 }
+        let faults =
+            [
+                crashes ? "crashes" : nil, partitions ? "partitions" : nil, pauses ? "pauses" : nil,
+                diskFaults ? "disk" : nil,
+                orders ? "orders" : nil, lateFrames > 0 ? "late \(lateFrames)" : nil,
+                clockDrift > 0 ? "drift \(clockDrift)" : nil, clockJumps ? "jumps" : nil,
+                suspensions ? "suspensions" : nil,
+                gossipLies ? "lies" : nil, damage == .none ? nil : "damage \(damage)",
+                upgrade.map { "upgrade \($0.from) to \($0.to)" }, copies > 0 ? "copies" : nil,
+                isHealthy ? "none" : nil, losses > 0 ? "dead voters" : nil, syncTime > .zero ? "slow disks" : nil,
+                reflections > 0 ? "reflections" : nil, queueMemory.map { "queues of \($0) bytes" },
+            ].compactMap { $0 } + lastingFaults.map { "lasting \($0)" }
         return """
             \(nodes) nodes (\(founders) expect \(expect)), \(clients) clients, loss \(loss), duplication \(duplication), strays \(strays), \
             snapshot every \(snapshotEntries), chaos \(chaos), faults: \(faults.joined(separator: " "))

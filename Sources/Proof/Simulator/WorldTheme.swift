@@ -27,6 +27,8 @@ public enum WorldTheme: String, Sendable, CaseIterable {
     case scatter
     /// Scatter jobs that reuse results and build on each other, under the same faults: see `Scatter/World+Chains.swift`.
     case chains
+    /// Bad links and disks of a minority that stay: see `World+LastingFaults.swift`.
+    case lasting
 }
 
 extension WorldSettings {
@@ -63,6 +65,7 @@ extension WorldSettings {
         case .clockSteps: (wallClockSteps, partitions, nodes) = (true, true, max(nodes, 3))
         case .scatter: submitScatterJobs(seed)
         case .chains: chainScatterJobs(seed)
+        case .lasting: keepFaults(seed)
         case .locks:
             self = withoutLaterFaults()
             resignations = true
@@ -159,6 +162,26 @@ extension WorldSettings {
         chainsJobs = true
         cores = 2
         storageBudget *= 4
+    }
+
+    /// Sets up a simulation with lasting faults. Any 52 consecutive seeds try each fault with each kind of work.
+    private mutating func keepFaults(_ seed: UInt64) {
+        var generator = SeededGenerator(seed: seed)
+        let kinds: [LastingFault] = LastingFault.allCases
+        switch seed % 4 {
+        case 0: clients = 7
+        case 1: keepWorkloads(areSingle: false)
+        case 2: keepWorkloads(areSingle: true)
+        default: submitScatterJobs(seed &* 16 &+ 1)
+        }
+        nodes = [3, 3, 3, 4, 5].randomElement(using: &generator) ?? 3
+        (expect, founders) = (3, 3)
+        lastingFaults = [kinds[Int(seed % UInt64(kinds.count))]]
+        // Five voters bear two faults, but the two copies of a job's data do not.
+        if nodes == 5, !scatterJobs { lastingFaults.append(generator.chance(0.5) ? .hungDisk : .failedDisk) }
+        (damage, diskFaults, largeBodies, loss) = (.none, false, 0.5, min(loss, 0.1))
+        quickGossip = generator.chance(0.3)
+        (chaos, faultPause, timeout) = (.seconds(3), max(faultPause, .seconds(1)), .seconds(150))
     }
 
     private mutating func upgradeNodes(_ seed: UInt64) {

@@ -54,7 +54,9 @@ final class SimulatedContent {
 
 extension World {
     func isWorking(_ i: Int) -> Bool { hosts[i].isUp && hosts[i].pausedUntil <= now }
-    func canTalk(_ i: Int, _ j: Int) -> Bool { isWorking(i) && isWorking(j) && reaches(i, j) && reaches(j, i) }
+    func canTalk(_ i: Int, _ j: Int) -> Bool { isWorking(i) && isWorking(j) && connects(i, j) && carriesData(i, j) }
+
+    private func hasDisk(_ i: Int) -> Bool { !lasting.hungDisks.contains(i) && !lasting.failedDisks.contains(i) }
 
     /// The nodes that may get a copy of a blob: node `i`, and then in random order the reachable nodes that it knows as
     /// alive. Worker nodes are left out, and for a repair so are all nodes that keep no copies. The rest is sorted by
@@ -64,7 +66,7 @@ extension World {
         let alive = Set(view.peers.filter(\.isAlive).map(\.id))
         let others: [Int] = hosts.indices.filter { alive.contains(hosts[$0].id) && !hosts[$0].isCopy && canTalk(i, $0) }
         func role(_ host: Int) -> StoreRole { view.stores[hosts[host].id] ?? .store }
-        let all: [Int] = [i] + others.shuffled(using: &generator)
+        let all: [Int] = ([i] + others.shuffled(using: &generator)).filter(hasDisk)
         return all.filter { isRepair ? role($0).keepsCopies : role($0) != .worker }.sorted {
             role($0) < role($1)
         }
@@ -144,7 +146,7 @@ extension World {
     }
 
     func canFetch(_ blob: Blob, of key: UInt64, through i: Int) -> Bool {
-        hosts.indices.contains { canTalk(i, $0) && scatter.stores[$0].has(blob, of: key) }
+        hosts.indices.contains { canTalk(i, $0) && hasDisk($0) && scatter.stores[$0].has(blob, of: key) }
     }
 
     /// Whether two nodes have each blob that the job needs.

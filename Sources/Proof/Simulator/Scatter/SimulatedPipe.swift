@@ -35,7 +35,7 @@ extension World {
     private func deliver<Message>(_ pipe: SimulatedPipe<Message>, after delay: TimeSpan) {
         onMachine(pipe.to, after: delay) { world in
             guard pipe.onMessage != nil else { return }
-            guard world.reaches(pipe.from, pipe.to), world.reaches(pipe.to, pipe.from) else {
+            guard world.carriesData(pipe.from, pipe.to) else {
                 return world.deliver(pipe, after: World.pollPause)
             }
             let messages: [Message?] = pipe.underWay

@@ -69,9 +69,9 @@ extension World {
         for i in hosts.indices { every(100_000..<400_000) { try $0.keepContent(of: i) } }
         if settings.hasPlannedChanges { every(200_000..<800_000) { try $0.changePlans() } }
         every(500_000..<2_500_000) { world in
-            // Do not wipe a store in simulations in which voters die for good. Such a death already destroys one of a
+            // Do not wipe a store in simulations in which nodes are lost for good. Such a loss already destroys one of a
             // blob's two copies, so the other copy must stay.
-            guard !world.isCalm, world.settings.losses == 0 else { return }
+            guard !world.isCalm, world.settings.losses == 0, world.settings.lastingFaults.isEmpty else { return }
             world.loseContent(of: Int(world.generator.next() % UInt64(world.hosts.count)))
         }
     }
