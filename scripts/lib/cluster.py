@@ -324,6 +324,7 @@ class Cluster:
                 node.data.mkdir()
                 hosts.run(["mount", "-t", "tmpfs", "-o", f"size={self.tmpfs},mode=755", "tmpfs", str(node.data)])
                 cleanup.callback(hosts.run, ["umount", "--lazy", str(node.data)])
+            self.prepare()
             cleanup.callback(self.stop_all)
             Client(self.programs, self.directory, prefix=self.as_user).run("keygen", str(self.key))
             self.start(self.names)
@@ -334,6 +335,9 @@ class Cluster:
 
     def __exit__(self, *details: Any) -> None:
         self.cleanup.__exit__(*details)
+
+    def prepare(self) -> None:
+        """For subclasses: the hosts exist, and no agent runs yet. What is added to `cleanup` here outlasts the agents."""
 
     def __getitem__(self, name: str) -> Node:
         return {node.name: node for node in self.nodes}[name]
@@ -447,9 +451,13 @@ class Cluster:
 
     def enter_bridge(self) -> None:
         """Moves the calling thread, and the threads that it starts later, to BRIDGE_IP."""
-        with open(f"/run/netns/{self.network.switch}", "rb") as namespace:
+        self.enter_host("switch")
+
+    def enter_host(self, name: str) -> None:
+        """Moves the calling thread, and the threads that it starts later, into the network of a host."""
+        with open(f"/run/netns/{self.network.namespace(name)}", "rb") as namespace:
             if ctypes.CDLL(None).setns(namespace.fileno(), CLONE_NEWNET) != 0:
-                raise Failure(f"cannot enter the network namespace {self.network.switch}")
+                raise Failure(f"cannot enter the network namespace {self.network.namespace(name)}")
 
     def cut(self, pairs: Iterable[tuple[str, str]]) -> None:
         """Drops the packets from the first host of each pair to the second, until `heal`."""

@@ -40,6 +40,7 @@ COMMANDS = {
         "chaos": ("checks.chaos", "random faults under a queue"),
         "chaos-scatter": ("checks.chaos_scatter", "random faults under scatter jobs"),
         "grace": ("checks.chaos_grace", "a host that is cut off or paused keeps its running work"),
+        "lasting-faults": ("checks.lasting", "a link, disk or clock that stays bad costs at most one node"),
         "locks": ("checks.locks", "a lock never has two holders"),
         "differential": ("checks/differential.sh", "generated jobs give the output of a serial run, through every client"),
         "corpus": ("checks/corpus.sh", "ordinary jobs give the results that they gave in earlier releases"),

@@ -1,4 +1,4 @@
-"""Faults of a host's disk and wall clock, for running processes. Needs root, strace and libfaketime."""
+"""Faults of a host's disk and wall clock, for running processes. Needs root, strace, e2fsprogs and libfaketime."""
 
 import contextlib
 import shutil
@@ -7,7 +7,8 @@ import subprocess
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from cluster import Failure, stop, until
+import hosts
+from cluster import TIMEOUT, Failure, stop, until
 
 # Coterie syncs its journal with pwritev2(RWF_DSYNC).
 SYNC_CALLS = "fsync,fdatasync,pwritev2"
@@ -30,6 +31,47 @@ def slow_syncs(pids: Sequence[int], milliseconds: int) -> Iterator[None]:
             tracers.callback(stop, subprocess.Popen([*words, "-p", str(pid)]), signal.SIGKILL)
         until("strace is attached", lambda: all(map(is_traced, pids)))
         yield
+
+
+@contextlib.contextmanager
+def loop_disk(directory: Path) -> Iterator[None]:
+    """Meanwhile, the directory is an empty ext4 that can hang or fail. Its image lies beneath the mount."""
+    image = directory / "disk.img"
+    hosts.run(["mkfs.ext4", "-q", str(image), "1G"])
+    hosts.run(["mount", "-o", "loop", str(image), str(directory)])
+    try:
+        yield
+    finally:
+        hosts.run(["umount", "--lazy", str(directory)])
+
+
+def require_loop_disk(directory: Path) -> None:
+    """In any other directory, a fault would strike the machine's own disk."""
+    if not directory.is_mount() or "/dev/loop" not in hosts.run(["findmnt", "-no", "SOURCE", str(directory)]):
+        raise Failure(f"{directory} is not the mount point of a loop device")
+
+
+@contextlib.contextmanager
+def hung_disk(directory: Path) -> Iterator[None]:
+    """Meanwhile, every write to this `loop_disk` blocks, and not even SIGKILL ends the writer."""
+    require_loop_disk(directory)
+    try:
+        hosts.run(["fsfreeze", "--freeze", str(directory)])
+        yield
+    finally:
+        hosts.run(["fsfreeze", "--unfreeze", str(directory)])
+
+
+@contextlib.contextmanager
+def failed_disk(directory: Path) -> Iterator[None]:
+    """Every write to this `loop_disk` fails, also after the block."""
+    require_loop_disk(directory)
+    # The abort may fail the remount itself, so only a write tells whether it has happened.
+    subprocess.run(["mount", "-o", "remount,abort", directory], capture_output=True, timeout=TIMEOUT, check=False)
+    with contextlib.suppress(OSError):
+        (directory / "probe").touch()
+        raise Failure(f"{directory} still takes writes")
+    yield
 
 
 def set_clock(file: Path, seconds: int) -> None:

@@ -11,11 +11,13 @@ AREAS = {
     "cores": {
         "simulation": Step(f"{SIMULATE} --from {{seed}} --seeds 1000", 60, needs=("simulator",)),
         "scatter-simulation": Step(f"{SIMULATE} --theme scatter --from {{seed}} --seeds 200", 60, needs=("simulator",)),
+        "lasting-simulation": Step(f"{SIMULATE} --theme lasting --from {{seed}} --seeds 1000", 60, needs=("simulator",)),
         "mutants": Step("scripts/check mutants", 600, needs=()),
     },
     "cluster": {
         "chaos": Step("scripts/check chaos", 30),
         "grace": Step("scripts/check grace", 20),
+        "lasting-faults": Step("scripts/check lasting-faults", 60, needs=("programs", "previous"), runs_alone=True),
         "locks": Step("scripts/check locks --seed {seed}", 30),
         "problems": Step("scripts/check problems", 45),
         "footprint": Step("scripts/bench footprint", 120),
