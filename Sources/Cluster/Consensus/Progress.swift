@@ -21,9 +21,16 @@ struct Progress: Sendable {
     }
 
     struct SnapshotTransfer: Hashable, Sendable {
+        static let mostDoublings: Int = 3
+
         var metadata: SnapshotMetadata
         var offset: UInt64
-        var sentAt: MonotonicTime
+        /// When the chunk at `offset` counts as lost.
+        var retryAt: MonotonicTime
+        /// How often a chunk was repeated although the stream held. Each time doubles the wait, because on a slow link a
+        /// duplicate delays the next chunk too.
+        var timeouts: Int = 0
+        var hasLostChunk: Bool = false
     }
 
     let id: NodeID
@@ -45,6 +52,9 @@ struct Progress: Sendable {
     var lastProgress: MonotonicTime
     /// Heartbeats are numbered by round. This is the highest round that the peer has answered.
     var ackedRound: UInt64 = 0
+    var wait: ReplicationWait
+    /// The size of the entries in the first probe at `next`; nil before that probe.
+    var probeBytes: Int?
     private var inflight: [(last: UInt64, bytes: Int)] = []
     private var inflightHead = 0
     private(set) var inflightBytes = 0
@@ -54,12 +64,23 @@ struct Progress: Sendable {
         self.next = next
         lastContact = now
         lastProgress = now
+        wait = ReplicationWait(since: now)
     }
 
     /// Highest index that the peer knows to be committed. Either the leader sent that commit index, or the peer can
     /// infer it: the peer has the entry on its disk and was told that the leader has too, and the two form a majority
     /// (see Raft+EarlyCommit.swift).
     var knownCommit: UInt64 { max(sentCommit, min(match, toldDurable)) }
+
+    /// False for a transfer that has stopped advancing.
+    var receivesSnapshot: Bool {
+        guard case .snapshot(let sending) = state else { return false }
+        return !wait.keepsBreaking && sending.timeouts < SnapshotTransfer.mostDoublings
+    }
+
+    var unacknowledgedBytes: Int {
+        if case .snapshot = state { InstallSnapshot.chunkBytes } else { inflightBytes + (probeBytes ?? 0) }
+    }
 
     var inflightCount: Int { inflight.count - inflightHead }
 
@@ -86,6 +107,7 @@ struct Progress: Sendable {
         inflight.removeAll()
         inflightHead = 0
         inflightBytes = 0
+        probeBytes = nil
     }
 
     /// Records that the peer's log matches up to `newMatch`. Returns whether the match index advanced.
@@ -114,6 +136,6 @@ struct Progress: Sendable {
 
     mutating func becomeSnapshot(_ metadata: SnapshotMetadata, now: MonotonicTime) {
         clearInflight()
-        state = .snapshot(SnapshotTransfer(metadata: metadata, offset: 0, sentAt: now))
+        state = .snapshot(SnapshotTransfer(metadata: metadata, offset: 0, retryAt: now))
     }
 }

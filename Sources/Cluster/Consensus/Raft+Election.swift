@@ -118,7 +118,7 @@ extension Raft {
 
     mutating func electionTimedOut() {
         if isTermLost { return askForTerms() }
-        guard canCampaign, !isStoringVote else {
+        guard canCampaign, !isStoringVote, now >= standsAgainAt else {
             setLeader(nil)
             resetElectionTimer()
             // A node that is no voter has nothing to do until a leader contacts it. A voter whose disk hangs

@@ -69,8 +69,11 @@ extension Raft {
             startSnapshot(to: i)
             return false
         }
-        let batch = log.batch(
-            from: peers[i].next, maxEntries: options.maxAppendEntries, maxBytes: options.maxAppendBytes)
+        // A repeated probe is empty, because on a slow link the entries of the first one are still on their way.
+        let batch: (entries: [LogEntry], bytes: Int) =
+            peers[i].probeBytes != nil
+            ? ([], 0)
+            : log.batch(from: peers[i].next, maxEntries: options.maxAppendEntries, maxBytes: options.maxAppendBytes)
         guard allowEmpty || !batch.entries.isEmpty else { return false }
         let message = AppendEntries(
             term: term, previous: LogPosition(index: previousIndex, term: previousTerm), commit: commitIndex,
@@ -82,6 +85,8 @@ extension Raft {
             if peers[i].inflightCount == 0 { peers[i].lastProgress = now }
             peers[i].next = last + 1
             peers[i].sent(last: last, bytes: batch.bytes)
+        } else if peers[i].probeBytes == nil {
+            peers[i].probeBytes = batch.bytes
         }
         return true
     }
@@ -129,6 +134,7 @@ extension Raft {
                 }
             }
             if isNew {
+                peers[i].wait = ReplicationWait(since: now)
                 advanceCommit()
                 continueTransfer()
             }
@@ -194,8 +200,11 @@ extension Raft {
             let probe = AppendEntries(
                 term: term, previous: previous, commit: commitIndex, durable: announcement(to: i), entries: [])
             sendNow(peers[i].id, .append(probe))
-        case .snapshot(let sending):
-            if now - sending.sentAt >= options.snapshotRetry { continueSnapshot(to: i, offset: sending.offset) }
+        case .snapshot(var sending):
+            guard now >= sending.retryAt else { return }
+            if !sending.hasLostChunk { sending.timeouts += 1 }
+            peers[i].state = .snapshot(sending)
+            continueSnapshot(to: i, offset: sending.offset)
         }
     }
 
@@ -242,6 +251,7 @@ extension Raft {
             becomeFollower(term: term, leader: nil, reason: .lostQuorum)
             return
         }
+        if stepsDownWithoutProgress() { return }
         if now >= quorumGraceUntil { stallGraceUsed = false }
         sendHeartbeats()
     }

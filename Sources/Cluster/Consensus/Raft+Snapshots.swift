@@ -57,25 +57,38 @@ extension Raft {
         // There always is a snapshot here: if the log no longer starts at its first entry, a snapshot covers the
         // compacted entries.
         peers[i].becomeSnapshot(snapshot, now: now)
+        // The peer has answered, so earlier breaks, as while it was down, say nothing about this transfer.
+        peers[i].wait = ReplicationWait(since: peers[i].wait.since)
         continueSnapshot(to: i, offset: 0)
     }
 
     mutating func continueSnapshot(to i: Int, offset: UInt64) {
         guard case .snapshot(var sending) = peers[i].state else { return }
         sending.offset = offset
-        sending.sentAt = now
+        sending.retryAt =
+            now + options.snapshotRetry * (1 << min(sending.timeouts, Progress.SnapshotTransfer.mostDoublings))
+        sending.hasLostChunk = false
         peers[i].state = .snapshot(sending)
         effects.append(
             .sendSnapshot(SnapshotSend(to: peers[i].id, term: term, metadata: sending.metadata, offset: offset)))
     }
 
     mutating func receiveSnapshotResponse(_ response: InstallSnapshotResponse, peer i: Int) {
-        guard case .snapshot(let sending) = peers[i].state, sending.metadata.position == response.snapshot else {
-            return
-        }
-        // Ignore the answer to a chunk that was sent twice. If a chunk was lost, the retry timer sends it again.
-        guard response.nextOffset != sending.offset || now - sending.sentAt >= options.heartbeat else { return }
+        guard case .snapshot(let sending) = peers[i].state else { return }
+        // The peer drops chunks while it stores one of another snapshot.
+        guard sending.metadata.position == response.snapshot else { return repeatSnapshotChunk(to: i) }
+        // Ignore the answer to a chunk that was sent twice, or every later chunk would be sent twice too.
+        guard response.nextOffset != sending.offset else { return }
+        if response.nextOffset > sending.offset { peers[i].wait = ReplicationWait(since: now) }
         continueSnapshot(to: i, offset: response.nextOffset)
+    }
+
+    /// Sends the current chunk again, after a pause in which the driver can open a new stream.
+    mutating func repeatSnapshotChunk(to i: Int) {
+        guard case .snapshot(var sending) = peers[i].state else { return }
+        sending.retryAt = now + options.heartbeat * 4
+        sending.hasLostChunk = true
+        peers[i].state = .snapshot(sending)
     }
 
     mutating func snapshotSendFailed(to peer: NodeID) {
@@ -89,6 +102,7 @@ extension Raft {
 
     mutating func receiveSnapshotChunk(_ chunk: InstallSnapshot, from: NodeID) {
         let position = chunk.metadata.position
+        snapshotSender = (from, term)
         if position.index <= commitIndex {
             incoming = nil
             noteAgreement(through: commitIndex)
@@ -131,8 +145,13 @@ extension Raft {
         answerSnapshot(position, nextOffset: 0)
     }
 
+    /// The leader that gets the answer to a chunk. On a full link its heartbeats may be overdue, but it still waits.
+    private var awaitingLeader: NodeID? {
+        role == .leader ? nil : leader ?? (snapshotSender?.term == term ? snapshotSender?.id : nil)
+    }
+
     private mutating func answerSnapshot(_ position: LogPosition, nextOffset: UInt64) {
-        guard role == .follower, let leader else { return }
+        guard let leader = awaitingLeader else { return }
         sendNow(
             leader,
             .installSnapshotResponse(InstallSnapshotResponse(term: term, snapshot: position, nextOffset: nextOffset)))
@@ -161,7 +180,7 @@ extension Raft {
             }
         }
         settleRecovery()
-        if role == .follower, let leader {
+        if let leader = awaitingLeader {
             noteAgreement(through: commitIndex)
             sendWhenDurable(leader, .appendResponse(AppendResponse(term: term, outcome: .accepted(match: commitIndex))))
         }

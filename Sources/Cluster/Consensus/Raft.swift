@@ -1,6 +1,6 @@
 // The core of the Raft consensus algorithm: its state, its inputs and effects, and the dispatch of messages. Extensions
 // in the `Raft+….swift` files hold one subject each: Election, Leader and Follower (replication), EarlyCommit,
-// Persistence, Reads (linearizable reads), Snapshots, ConfigurationChange and Recovery (damaged disks).
+// Persistence, Reads (linearizable reads), Snapshots, Stalls, ConfigurationChange and Recovery (damaged disks).
 import Model
 
 /// A member of a Raft group, as a step function: events and the time go in, effects come out. The type has no clock,
@@ -182,6 +182,9 @@ public struct Raft: Sendable {
     /// For each peer, the last pre-vote request that was refused only because the leader seemed alive.
     var deferredPreVotes: [(from: NodeID, request: VoteRequest, at: MonotonicTime)] = []
     var incoming: IncomingSnapshot?
+    var snapshotSender: (id: NodeID, term: UInt64)?
+    /// Until this time, a node that stepped down for lack of progress starts no election by itself.
+    var standsAgainAt: MonotonicTime = .zero
     /// The entries that the leader reports to have on its own disk: the last index, and the leader's term.
     var leadersCopy = LogPosition.zero
 
@@ -264,7 +267,9 @@ public struct Raft: Sendable {
         case .storageFailed: failStorage()
         case .peerProcessDied(let peer): learnDeath(of: peer)
         case .peerDoubted(let peer): doubt(peer)
+        case .streamBroke(let peer): streamBroke(to: peer)
         case .transfer(let to): startTransfer(to: to)
+        case .resign: resign()
         case .readIndex(let context): read(context)
         case .snapshotChunkStored(let snapshot, let nextOffset): snapshotChunkStored(snapshot, nextOffset: nextOffset)
         case .snapshotInstalled(let metadata): snapshotInstalled(metadata)

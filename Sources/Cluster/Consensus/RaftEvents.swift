@@ -18,8 +18,12 @@ public enum RaftInput: Sendable {
     /// Gossip no longer reaches the peer, or the peer says that it does not lead. Only learners need this hint: they
     /// hear too little from an idle leader to notice its silence soon.
     case peerDoubted(NodeID)
+    /// A stream to or from the peer broke, or could not be opened, so messages may be lost.
+    case streamBroke(NodeID)
     /// Hand leadership to this voter, or to the most advanced voter if nil.
     case transfer(to: NodeID?)
+    /// Stop leading, and let the other voters stand first.
+    case resign
     /// Request a linearizable read. `readReady` or `readFailed` answers with the same context. Works on leaders only;
     /// the caller on a follower forwards the request.
     case readIndex(context: UInt64)
@@ -76,6 +80,8 @@ public enum StepDownReason: Hashable, Sendable {
     case higherTerm
     /// No majority answered within an election timeout.
     case lostQuorum
+    /// A majority answers heartbeats, but streams to it do not work.
+    case noProgress
     /// The node's own disk did not finish a sync in time.
     case diskStalled
     case storageFailed

@@ -119,6 +119,9 @@ public struct HeartbeatResponse: Hashable, Sendable {
 
 /// A chunk of a snapshot file: a copy of the leader's bytes, which contain their own checksums.
 public struct InstallSnapshot: Hashable, Sendable {
+    /// The most bytes that a driver puts into one chunk.
+    public static let chunkBytes: Int = 1 << 20
+
     public var term: UInt64
     public var metadata: SnapshotMetadata
     /// Length and checksum of the whole file. A transfer resumes only if both are unchanged.

@@ -32,8 +32,9 @@ public struct RaftOptions: Hashable, Sendable {
     public var maxUncommittedBytes = 64 << 20
     /// Maximum number of reads that wait for confirmation of leadership.
     public var maxPendingReads = 65_536
-    /// How long a leader waits for the acknowledgement of a snapshot chunk before it sends the chunk again.
-    public var snapshotRetry: TimeSpan = .seconds(2)
+    /// How long a leader waits for the acknowledgement of a snapshot chunk before it sends the chunk again, unless
+    /// the stream breaks. A stream loses nothing else, so this is long.
+    public var snapshotRetry: TimeSpan = .seconds(30)
     /// Maximum number and size of entries that the log keeps although a snapshot covers them, so that a follower that
     /// is a little behind needs no snapshot.
     public var trailingEntries = 16_384

@@ -8,6 +8,9 @@ struct RaftTiming: Sendable {
     private static let longestRoundTrip = TimeSpan.seconds(1)
     private static let longestSync = TimeSpan.seconds(5)
 
+    /// The slowest link on which a leader waits for its entries to arrive.
+    private static let leastBytesPerSecond: Int = 4_000
+
     private let options: RaftOptions
     /// The amount by which the measured round trip exceeds ``localRoundTrip``.
     private(set) var distance = TimeSpan.zero
@@ -38,4 +41,15 @@ struct RaftTiming: Sendable {
     /// How long a sync may take before the disk counts as hung. The limit grows with the usual sync time, so that a
     /// disk that is always slow is not mistaken for a hung one.
     var diskStallLimit: TimeSpan { max(options.diskStallLimit, usualSync * 4) }
+
+    /// How long a voter may acknowledge nothing while its stream keeps breaking.
+    var brokenStreamLimit: TimeSpan { .seconds(4) + distance * 4 + usualSync * 4 }
+
+    /// How long a voter may acknowledge nothing while so many bytes are on their way to it.
+    func progressLimit(bytes: Int) -> TimeSpan {
+        brokenStreamLimit * 3 + .seconds(1) * (bytes / RaftTiming.leastBytesPerSecond)
+    }
+
+    /// How long a leader that made no progress leaves elections to the others: enough for several attempts.
+    var headStart: TimeSpan { transferLimit * 5 }
 }

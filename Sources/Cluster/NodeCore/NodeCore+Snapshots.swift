@@ -62,6 +62,8 @@ extension NodeCore {
 
     /// Jobs must have freed at least this much memory before it is worth a snapshot.
     private static let shrinkBytes = 16 << 20
+    /// By how many of its usual sizes the log may outgrow its limit while a snapshot is being sent.
+    private static let transferAllowance: Int = 3
 
     mutating func maybeMakeSnapshot() {
         let bytes = state.queues.memoryBytes
@@ -84,9 +86,10 @@ extension NodeCore {
         // the state gets.
         let factor = max(1, snapshots.stateBytes / max(1, options.snapshotBytes))
         let entries = Int(clamping: state.appliedIndex - raft.snapshot.index)
-        guard
-            hasShrunk || entries / factor >= options.snapshotEntries
-                || snapshots.appliedBytes / factor >= options.snapshotBytes,
+        let growth: Int = max(
+            entries / max(1, options.snapshotEntries), snapshots.appliedBytes / max(1, options.snapshotBytes))
+        // A new snapshot would restart a transfer of the current one, so the log may grow some more meanwhile.
+        guard hasShrunk || growth >= factor, growth >= factor + NodeCore.transferAllowance || !raft.isSendingSnapshot,
             let metadata = raft.snapshotMetadata(at: state.appliedIndex)
         else { return }
         if hasShrunk { (snapshots.peakBytes, snapshots.isShrinking) = (bytes, true) }

@@ -303,7 +303,8 @@ final class Storage {
         let box = snapshots
         snapshotter.submit { () -> InstallSnapshot? in
             guard let stored = try? box.store.newest().snapshot, stored.metadata == send.metadata,
-                let data = try? box.store.readImage(stored, at: send.offset, count: 1 << 20), !data.isEmpty
+                let data = try? box.store.readImage(stored, at: send.offset, count: InstallSnapshot.chunkBytes),
+                !data.isEmpty
             else { return nil }
             return InstallSnapshot(
                 term: send.term, metadata: send.metadata, totalBytes: stored.imageBytes, checksum: stored.checksum,
