@@ -52,14 +52,16 @@ extension GatherMachine {
     }
 
     /// Handles an attempt that was lost with its leaf. The shard runs again unless it has exceeded its limits.
-    mutating func lose(_ attempt: Attempt, node: String, isRemoved: Bool = false, now: MonotonicTime) {
+    mutating func lose(
+        _ attempt: Attempt, node: String, isRemoved: Bool = false, blamesShard: Bool = true, now: MonotonicTime
+    ) {
         let shard = attempt.shard
         if !isRemoved {
             guard remove(attempt.id) != nil else { return }
             shards[shard].copies -= 1
             effects.append(.discard(attempt.id))
         }
-        shards[shard].losses &+= 1
+        if blamesShard { shards[shard].losses &+= 1 }
         if Int(shards[shard].losses) > options.lossLimit + options.retries {
             cancelCopies(of: shard)
             counts.running -= 1

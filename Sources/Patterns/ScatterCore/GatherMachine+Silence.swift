@@ -29,7 +29,7 @@ extension GatherMachine {
         guard !options.isExclusive else { return }
         for id in queuedAttempts(at: leaf) { takeBack(id, now: now) }
         for attempt in attempts.filter({ $0.leaf == leaf }).dropFirst() {
-            lose(attempt, node: leaves[at].node, now: now)
+            lose(attempt, node: leaves[at].node, blamesShard: false, now: now)
         }
         finishIfDone()
         assign(now)

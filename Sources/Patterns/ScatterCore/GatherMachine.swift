@@ -213,7 +213,8 @@ public struct GatherMachine: Sendable {
 
     /// The connection to a leaf is gone. Its attempts are started again on other leaves. Such losses do not count as
     /// failures of a shard, up to ``GatherOptions/lossLimit``.
-    public mutating func lost(_ leaf: LeafID, now: MonotonicTime) {
+    /// - Parameter blamesShards: false if the shards cannot have caused the loss, so that it counts for nothing.
+    public mutating func lost(_ leaf: LeafID, blamesShards: Bool = true, now: MonotonicTime) {
         fitness.preparing[leaf] = nil
         let at = index(of: leaf)
         guard at < leaves.count, leaves[at].id == leaf else { return }
@@ -222,7 +223,9 @@ public struct GatherMachine: Sendable {
         waiting.removeAll { $0 == leaf }
         guard state == .running else { return }
         for id in queuedAttempts(at: leaf) { takeBack(id, now: now) }
-        for attempt in attempts where attempt.leaf == leaf { lose(attempt, node: node, now: now) }
+        for attempt in attempts where attempt.leaf == leaf {
+            lose(attempt, node: node, blamesShard: blamesShards, now: now)
+        }
         finishIfDone()
         assign(now)
     }

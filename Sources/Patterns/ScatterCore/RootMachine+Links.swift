@@ -24,6 +24,7 @@ extension RootMachine {
     public mutating func received(_ message: GatherMessage, from leaf: LeafID, isCurrent: Bool, now: MonotonicTime) {
         guard let at = position(of: leaf) else { return }
         switch message {
+        case .leafHello(_, let node) where lostConnections.excludes(node, now: now): disconnected(leaf, now: now)
         case .leafHello(let pod, let node): greeted(at, pod: pod, node: node, isCurrent: isCurrent)
         case .onNode(let node): links[at].store = node
         case .ask: ask(at, now: now)
@@ -52,7 +53,9 @@ extension RootMachine {
         case .inspection(let inspection): inspect(inspection, at: at, now: now)
         case .direct(let message): effects.append(.direct(message, from: leaf))
         case .ended(let attempt, let outcome): ended(attempt, outcome, nil, at: at, now: now)
-        case .finished(let attempt, let outcome, let facts): ended(attempt, outcome, facts, at: at, now: now)
+        case .finished(let attempt, let outcome, let facts):
+            lostConnections.delivered(pod: links[at].pod)
+            ended(attempt, outcome, facts, at: at, now: now)
         case .giveUp(let why, let standardError): gaveUp(at, why, standardError: standardError, now: now)
         case .alive: links[at].blocked = nil
         case .queued(let attempt):
@@ -141,6 +144,9 @@ extension RootMachine {
         if let next = plan.nextQueued(at: leaf), links[at].mayRun(next) { started(next, at: at, now: now) }
         let link: RootLink = links.remove(at: at)
         effects.append(.close(leaf))
+        if isSilent, settings.isPlacedByLeader, link.phase == .welcomed, link.node != settings.node {
+            lostConnections.fellSilent(pod: link.pod, node: link.node, now: now)
+        }
         review(now: now)
         // In a job that is not replicated, the leaf stops its shard when it loses the connection.
         silent.disconnected(

@@ -59,6 +59,7 @@ public struct RootMachine {
 
     public internal(set) var plan: GatherMachine
     var silent: SilentLeaves
+    var lostConnections: LostConnections = LostConnections()
     private var placementRead: PlacementRead = .idle(until: .zero)
     /// The open connections, sorted by id.
     var links: [RootLink] = []
@@ -112,9 +113,13 @@ public struct RootMachine {
         status.hedged = plan.counts.hedged
         status.nodes = plan.nodeShares
         status.stoppedAttempts = silent.stoppedAttempts
-        status.unfitNodes = plan.unfitNodes
+        let cutOff: [UnfitNode] = lostConnections.unfitNodes(now: now)
+        status.unfitNodes = plan.unfitNodes + cutOff
         status.runningShards = runningShards(now: now)
         status.waiting = blocker ?? silent.blocker(now: now) ?? ""
+        if status.waiting.isEmpty, let unfit = cutOff.first, !links.contains(where: { $0.phase == .welcomed }) {
+            status.waiting = "node \(unfit.node) is left out for three minutes, because \(unfit.reason)"
+        }
         if status.waiting.isEmpty, !plan.needsPlaces { status.waiting = plan.awaitedFitNode ?? "" }
         if status.waiting.isEmpty, let reason = plan.awaitedNode(now: now) {
             status.waiting = reason

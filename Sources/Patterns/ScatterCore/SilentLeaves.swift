@@ -11,6 +11,8 @@ public struct SilentLeaves: Sendable {
     private struct Entry: Sendable {
         var running: RunningShard
         var since: MonotonicTime
+        /// Whether the connection went silent, and was not closed as by a crash.
+        var isSilent: Bool = false
     }
 
     /// A shard that has run for less than this is not reported to the cluster, because little is lost if it starts
@@ -69,8 +71,8 @@ public struct SilentLeaves: Sendable {
         } else {
             kept = machine.oldestAttempts(startedBy: now).first { isSilent && $0.leaf == leaf && mayRun($0.id) }?.shard
         }
-        guard let kept else { return machine.lost(leaf, now: now) }
-        entries[leaf] = Entry(running: RunningShard(shard: kept, pod: pod, node: node), since: now)
+        guard let kept else { return machine.lost(leaf, blamesShards: !isSilent, now: now) }
+        entries[leaf] = Entry(running: RunningShard(shard: kept, pod: pod, node: node), since: now, isSilent: isSilent)
         machine.fellSilent(leaf, now: now)
     }
 
@@ -79,7 +81,7 @@ public struct SilentLeaves: Sendable {
     public mutating func returned(pod: String, machine: inout GatherMachine, now: MonotonicTime) {
         guard needsPlacement else { return }
         if inherited == nil { answered.insert(pod) } else { inherited?[pod] = nil }
-        release(from: &machine, now: now) { $0.running.pod == pod }
+        release(from: &machine, hasReturned: true, now: now) { $0.running.pod == pod }
     }
 
     /// Stops waiting for the leaves that the placement shows to be gone or past their grace period. Leaves that
@@ -119,14 +121,16 @@ public struct SilentLeaves: Sendable {
         return "node \(node) does not answer, and a shard may still be writing there; the job waits \(end)"
     }
 
-    private mutating func release(from machine: inout GatherMachine, now: MonotonicTime, where isOver: (Entry) -> Bool)
-    {
+    private mutating func release(
+        from machine: inout GatherMachine, hasReturned: Bool = false, now: MonotonicTime, where isOver: (Entry) -> Bool
+    ) {
         for (leaf, entry) in entries.filter({ isOver($0.value) }).sorted(by: { $0.key < $1.key }) {
             entries[leaf] = nil
             if isExclusive {
                 for shard in machine.holdings(of: leaf).started { stoppedAttempts.add(shard, on: entry.running.node) }
             }
-            machine.lost(leaf, now: now)
+            // A leaf that never returns may have been frozen by its shard. One that returns had only lost its link.
+            machine.lost(leaf, blamesShards: !(hasReturned && entry.isSilent), now: now)
         }
     }
 }

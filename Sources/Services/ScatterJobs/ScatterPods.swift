@@ -188,7 +188,11 @@ public struct ScatterPods: Sendable {
                 && ($0.spec.containers.first?.resources != leaf.containers.first?.resources
                     || $0.spec.nodeSelector != leaf.nodeSelector)
         }
-        let unwanted: Set<UInt64> = unwanted.union(outdated.map(\.uid))
+        let better: [NodeID] = job.nodesNearLeaves(nodes).map(\.id)
+        let misplaced: [PodRecord] = pods.filter {
+            !better.isEmpty && $0.name == root.name && $0.node.map(better.contains) == false
+        }
+        let unwanted: Set<UInt64> = unwanted.union((outdated + misplaced).map(\.uid))
         if outdated.isEmpty, !awaitsNode, !awaitsDirectory, let end = UnenforcedLimits(pods, leaf: leaf, nodes).end {
             return [.job(ScatterJobCommand(job.id, key: job.key, .finish(epoch: job.epoch, end)))]
         }

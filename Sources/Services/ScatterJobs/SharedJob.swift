@@ -40,6 +40,7 @@ extension ScatterJob {
     /// to the next node. A root also avoids the nodes that lack the merge's program. Nil leaves the choice to the
     /// scheduler.
     func nodeForRoot(_ pods: [PodRecord], _ nodes: [ScatterNode]) -> String? {
+        if let node = nodesNearLeaves(nodes).first { return node.name }
         let avoided: [String] = status.nodesWithoutMerge
         guard let rootPod, rootPod.here != nil || !avoided.isEmpty else { return rootPod?.nodeName }
         let refusing: [NodeID] = pods.filter { $0.status.reason == PodStatus.directoryNotShared }.compactMap(\.node)
@@ -52,6 +53,13 @@ extension ScatterJob {
         }
         let isFree: Bool = rootFailures == 0 && avoided.isEmpty || usable.isEmpty
         return (proven ?? (isFree ? nil : usable[rootFailures % usable.count]))?.name ?? rootPod.nodeName
+    }
+
+    /// Where the root must move because several nodes keep losing it: to one of them.
+    func nodesNearLeaves(_ nodes: [ScatterNode]) -> [NodeView] {
+        let names: [String] = status.nodesLosingRoot.filter { !status.nodesWithoutMerge.contains($0) }
+        guard !names.isEmpty, let rootPod else { return [] }
+        return nodes.filter { $0.isUsable && names.contains($0.view.name) && $0.view.selects(rootPod) }.map(\.view)
     }
 
     /// The uid of the job's root, if its node refused it for lack of the shared directory and no leaf runs yet. Such a

@@ -1,4 +1,5 @@
-// A node on which a job's program is missing or its setup command fails. The job gets no leaves there.
+// A node on which a job's program is missing, its setup command fails, or its leaves keep losing their root. The job gets
+// no leaves there.
 import Model
 import Scheduling
 import Wire
@@ -18,6 +19,11 @@ public struct UnfitNode: TaggedRecord, Hashable, Sendable {
     public init(node: String, reason: String, isProven: Bool) {
         (self.node, self.reason, self.isProven) = (node, reason.clipped(200), isProven)
     }
+
+    /// Stored in the job's record, where it tells such nodes from the others.
+    fileprivate static let losingRoot: String = "its leaves keep losing their connection to the job's root"
+
+    public init(losingRoot node: String) { self.init(node: node, reason: UnfitNode.losingRoot, isProven: false) }
 
     public static var absent: UnfitNode { UnfitNode(node: "", reason: "", isProven: false) }
 
@@ -47,6 +53,12 @@ extension RootStatus {
 
     /// The nodes on which the merge's program was not found.
     public var nodesWithoutMerge: [String] { unfitNodes.filter(\.isForMerge).map(\.node) }
+
+    /// The nodes that keep losing the root, if there are several. The fault is then probably at the root's node.
+    var nodesLosingRoot: [String] {
+        let nodes: [String] = unfitNodes.filter { $0.reason == UnfitNode.losingRoot }.map(\.node)
+        return nodes.count > 1 ? nodes : []
+    }
 
     /// Whether the merge should be tried on another node after its program was not found on `node`. `places` names the
     /// nodes that can run the job.

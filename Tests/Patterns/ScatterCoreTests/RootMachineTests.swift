@@ -169,6 +169,23 @@ private final class Bench {
         #expect(!bench.sent.contains { if case .cancel = $0 { true } else { false } })
     }
 
+    @Test(arguments: [7, 60]) func `only a leaf that keeps losing its root is left out, and no shard pays`(pause: Int64)
+    {
+        let bench = Bench(.claimed(shards: 1), isPlacedByLeader: true)
+        var leaf = bench.leaf
+        for _ in 0..<12 {
+            bench.root.confirmed(epoch: 1, at: bench.now)
+            bench.say(.ask, from: leaf)
+            bench.now = bench.now + .seconds(pause)
+            bench.change { $0.beat(silence: { _ in .seconds(7) }, now: $1) }
+            leaf = bench.root.connected()
+            bench.say(.leafHello(name: "gather-j-leaf-0", node: "n"), from: leaf)
+        }
+        #expect(bench.commits.isEmpty && bench.orders.count == (pause == 7 ? 3 : 12))
+        #expect(bench.root.status(blocker: nil, now: bench.now).unfitNodes.map(\.node) == (pause == 7 ? ["n"] : []))
+        #expect(bench.root.status(blocker: nil, now: bench.now + .seconds(180)).unfitNodes.isEmpty)
+    }
+
     @Test func `a silent leaf keeps its shard until its pod is gone`() throws {
         let bench = Bench(.claimed(shards: 1))
         bench.say(.ask)

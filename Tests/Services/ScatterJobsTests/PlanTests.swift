@@ -80,6 +80,23 @@ import Testing
         }
     }
 
+    @Test(arguments: [["n1"], ["n1", "n2"]]) func aRootMovesIfSeveralNodesLoseIt(losing: [String]) throws {
+        var (bench, scheduling) = (JobBench(), SchedulingMachine())
+        let nodes = nodes(["a", "b", "c"], cores: 1)
+        settle(bench, &scheduling, nodes)
+        let root = try #require(scheduling.pod(named: "gather-j-root"))
+        _ = scheduling.apply(
+            .bind([PodBinding(name: root.name, uid: root.uid, node: node(0), generation: 1)]), index: 2, now: 1)
+        bench.send(.claim)
+        var commit = ScatterJobCommand.Commit()
+        commit.epoch = bench.job.epoch
+        commit.status.unfitNodes = losing.map(UnfitNode.init(losingRoot:))
+        bench.send(.commit(commit))
+        settle(bench, &scheduling, nodes)
+        #expect(scheduling.pod(named: root.name)?.deleting == (losing.count > 1))
+        #expect(bench.job.nodeForRoot([], nodes) == (losing.count > 1 ? "n1" : nil))
+    }
+
     @Test func aRootLeavesADeadNodeAtOnceAndAnEndedJobHasNoPods() throws {
         var (bench, scheduling) = (JobBench(), SchedulingMachine())
         settle(bench, &scheduling, nodes(["a", "b"], cores: 2))
