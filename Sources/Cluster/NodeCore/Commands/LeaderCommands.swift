@@ -46,6 +46,7 @@ struct LeaderCommands: Sendable {
 
     static let parkedLimit = 200_000
     static let earlyLimit = 65_536
+    private static let abandonedLimit: Int = 1_024
 
     private var held: [CommandKey: Held] = [:]
     /// Size of the job bodies in ``held``, which are not in the state yet.
@@ -56,6 +57,8 @@ struct LeaderCommands: Sendable {
     /// Commands that other nodes forwarded before this leader had committed an entry of its term, oldest first.
     /// Commands that may wait for a job or lease stay here until that commit. The others are proposed at once.
     private var early: [Forwarded] = []
+    /// The latest reserves whose jobs were released because their client had gone, oldest first.
+    private var abandoned: [CommandKey] = []
     private let timeout: TimeSpan
 
     init(timeout: TimeSpan) {
@@ -105,7 +108,11 @@ struct LeaderCommands: Sendable {
             let isOver = (waitUntil ?? now) <= now && !isBehindAnswers && !state.isFreeLease(command.command)
             return takeAgain(key, from: origin, waitUntil: waitUntil, endsWait: isOver, state, now: now)
         }
-        if let reply = state.earlierReply(to: command) { return Answer(origins: [origin], result: .success(reply)) }
+        if let reply = state.earlierReply(to: command) {
+            // The client had only moved to another node. Its wait ends empty, because others may have those jobs by now.
+            let isReleased: Bool = waitUntil != nil && abandoned.contains(key)
+            return Answer(origins: [origin], result: .success(isReleased ? state.emptyHanded(command.command) : reply))
+        }
         let since = leaseWaiters.arrive(command.command, now: now)
         if let lease = command.command.waitedLease, let waitUntil, waitUntil > now, state.isFreeLease(command.command),
             leaseWaiters.isContended(lease, now: now), parked.count < LeaderCommands.parkedLimit
@@ -202,6 +209,9 @@ struct LeaderCommands: Sendable {
         guard !held.isEmpty, var known = held.removeValue(forKey: key) else { return nil }
         bodyBytes -= known.addedBytes
         known.addedBytes = 0
+        if known.origins.isEmpty, case .queue(.reserved(let jobs)) = applied.result, !jobs.isEmpty {
+            abandoned = abandoned.suffix(LeaderCommands.abandonedLimit - 1) + [key]
+        }
         // The result `stale` means that the client's session had already given up this acquire, so it was not executed.
         // The lease is still free, so wake the next waiter.
         if case .stale = applied.result, let lease = applied.command.command.waitedLease, state.leases.isFree(lease) {
