@@ -1,6 +1,7 @@
 // Opens the streams on which the clients of this process talk to nodes.
 import EventLoop
 import Model
+import Transport
 
 package enum NodeDialer {
     package typealias Dial = (SocketAddress, EventLoop, @escaping (Result<ByteStream, UVError>) -> Void) -> Void
@@ -14,7 +15,7 @@ package enum NodeDialer {
     package static func connectDirectly(
         to address: SocketAddress, loop: EventLoop, then: @escaping (Result<ByteStream, UVError>) -> Void
     ) {
-        ByteStream.connect(loop: loop, to: address, timeout: OpeningConnection.connectTimeout, then: then)
+        ByteStream.connect(loop: loop, toNode: address, timeout: OpeningConnection.connectTimeout, then: then)
     }
 
     static func connect(

@@ -52,8 +52,9 @@ public struct MembershipOptions: Hashable, Sendable {
     public var stallTolerance = TimeSpan.milliseconds(400)
     /// Maximum number of members. Records of further members are refused.
     public var maximumMembers = 10_000
-    /// Maximum size of a datagram before encryption, which adds 42 bytes: 1,400 bytes on the wire.
-    public var datagramBytes = 1_358
+    /// Maximum size of a datagram before encryption, which adds 42 bytes. With the headers of UDP and IPv6, the packet
+    /// has 1,280 bytes, which tunnels and VPNs carry.
+    public var datagramBytes = 1_190
 
     public init() {}
 

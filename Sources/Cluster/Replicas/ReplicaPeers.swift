@@ -5,12 +5,14 @@ import EventLoop
 import Model
 import Protocol
 import Security
+import Transport
 
 public final class ReplicaPeers {
     private struct Link {
         let address: SocketAddress
         let cluster: ClusterClient
         let store: StoreClient
+        let hasSmallSegments: Bool = SmallSegments.areUsed
 
         func close() {
             store.close()
@@ -39,10 +41,13 @@ public final class ReplicaPeers {
     public var all: [ReplicaPeer] { health.peers }
 
     /// Updates the list of peers and the cluster key. Connections to peers that have died, moved or left are closed, so
-    /// that their requests fail at once. A new key closes all connections.
+    /// that their requests fail at once. A new key closes all connections, and so does the need for small segments.
     public func follow(_ peers: [ReplicaPeer], key: ClusterKey) {
         health.follow(peers, now: loop.now)
-        for (id, link) in links where key != self.key || health.living(id)?.address != link.address {
+        for (id, link) in links
+        where key != self.key || health.living(id)?.address != link.address
+            || SmallSegments.areUsed && !link.hasSmallSegments
+        {
             links.removeValue(forKey: id)?.close()
         }
         self.key = key

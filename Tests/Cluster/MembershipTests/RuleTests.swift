@@ -433,7 +433,7 @@ import Testing
         bench.advance(.seconds(3))
         var largest = 0
         for case .datagram(let bytes, _) in bench.take() { largest = max(largest, bytes.count) }
-        #expect(largest <= 1_358 && largest > 1_000)
+        #expect(largest <= 1_190 && largest > 1_000)
     }
 
     @Test func aStatementIsToldALimitedNumberOfTimes() throws {

@@ -34,7 +34,7 @@ import Testing
         world.leave(victim)
         #expect(world.run(upTo: .seconds(1)) { $0.everyone(sees: victim, as: .left) } != nil, "seed \(seed)")
         #expect(world.eventOrderIsLegal, "seed \(seed)")
-        #expect(world.largestDatagram <= 1_358)
+        #expect(world.largestDatagram <= 1_190)
     }
 
     @Test(arguments: seeds.prefix(20)) func sixteenMembersWithLossLoseNobodyAndFindTheSilent(seed: UInt64) {

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import errno
+import ipaddress
 import os
 import shutil
 import socket
@@ -12,13 +13,15 @@ import sysconfig
 from pathlib import Path
 from urllib.parse import SplitResult
 
+_SEGMENT_BYTES = 1024
+
 
 def dial(relay: Path | None, url: SplitResult, timeout: float) -> socket.socket:
     """Connects through a running relay, or else directly, or else through a new relay."""
     if relay and (connection := _ask(relay, url.netloc, timeout)):
         return connection
     try:
-        connection = socket.create_connection((url.hostname, url.port or (443 if url.scheme == "https" else 80)), timeout)
+        connection = _connect(url.hostname, url.port or (443 if url.scheme == "https" else 80), timeout)
     except OSError:
         if relay:
             _start(relay)
@@ -27,6 +30,25 @@ def dial(relay: Path | None, url: SplitResult, timeout: float) -> socket.socket:
         raise
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     return connection
+
+
+def _connect(host: str | None, port: int, timeout: float) -> socket.socket:
+    """Connects with small TCP segments, because some VPNs drop large packets without telling the sender."""
+    failure = OSError(f"{host} has no address")
+    for family, kind, protocol, _, address in socket.getaddrinfo(host, port, type=socket.SOCK_STREAM):
+        try:
+            with contextlib.ExitStack() as cleanup:
+                connection = cleanup.enter_context(socket.socket(family, kind, protocol))
+                if not ipaddress.ip_address(address[0]).is_loopback:
+                    with contextlib.suppress(OSError, AttributeError):  # Not every system has the option.
+                        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, _SEGMENT_BYTES)
+                connection.settimeout(timeout)
+                connection.connect(address)
+                cleanup.pop_all()
+                return connection
+        except OSError as error:
+            failure = error
+    raise failure
 
 
 def _ask(relay: Path, place: str, timeout: float) -> socket.socket | None:
