@@ -56,10 +56,13 @@ extension NodeCore {
         case .election(let name):
             return .success(state.leases.document(LeaseMachine.electionPrefix + name, now: state.milliseconds))
         case .pods:
-            return .success(state.scheduling.podListDocument(lastLegacyUID: state.lastLegacyUID, node: nodeForPod))
+            return .success(
+                state.scheduling.podListDocument(
+                    lastLegacyUID: state.lastLegacyUID, silent: silentNodes, node: nodeForPod))
         case .pod(let name):
             let pod: JSONValue? = state.scheduling.pod(named: name).map {
-                state.scheduling.podDocument($0, lastLegacyUID: state.lastLegacyUID, node: nodeForPod)
+                state.scheduling.podDocument(
+                    $0, lastLegacyUID: state.lastLegacyUID, silent: silentNodes, node: nodeForPod)
             }
             return found(pod, "pod \(name)")
         case .workloads(let kind):
@@ -81,7 +84,7 @@ extension NodeCore {
             return found(state.scheduling.configDataDocument(object), "\(object.kind.rawValue) \(object.name)")
         case .services:
             let list = state.scheduling.serviceListDocument(address: addressOfNode, holders: state.leases.podThatHolds)
-            return .success(addingDownNodes(to: list))
+            return .success(addingNodeFaults(to: list))
         case .service(let name):
             return found(
                 state.scheduling.serviceDocument(name, address: addressOfNode, holders: state.leases.podThatHolds),
@@ -93,7 +96,7 @@ extension NodeCore {
             return .success(["revision": state.scatter[id].map { JSONValue($0.revision) } ?? .null])
         case .scatterRecord(let id, let segments, let batches):
             return found(scatterRecord(id, segments: segments, batches: batches), "gather \(id)")
-        case .credentials: return .success(state.credentials.listDocument(at: (minute ?? 0) * 60))
+        case .credentials: return .success(state.credentials.listDocument(at: (clocks.ownMinute ?? 0) * 60))
         case .keys:
             let keys = keyRegister.revision > 0 ? keyRegister : options.keys
             return .success(keys?.document ?? ["keys": []])
@@ -119,6 +122,11 @@ extension NodeCore {
     private var nodeForPod: (NodeID) -> (name: String, hostIP: String)? {
         let members = membership
         return { id in members.member(id).map { ($0.name, $0.address.hostText) } }
+    }
+
+    /// The nodes that run but cannot report on their pods, each with the reason.
+    private var silentNodes: [NodeID: String] {
+        fitness.verdict.detached.reduce(into: [:]) { $0[$1] = membership.member($1).flatMap(unfitReason) }
     }
 
     private func addressOfNode(_ id: NodeID) -> SocketAddress? { membership.member(id)?.address }
@@ -158,7 +166,14 @@ extension NodeCore {
     }
 
     /// How many more voters may fail before the cluster stops.
-    private var toleratedFailures: Int { max(0, aliveVoters - (raft?.configuration.voters.count ?? 0) / 2 - 1) }
+    private var toleratedFailures: Int {
+        let voters: [NodeID] = raft?.configuration.voters ?? []
+        let working: Int = voters.compactMap(membership.member).count {
+            ($0.id == options.id || $0.state == .alive) && unfitReason(of: $0) == nil
+                && !fitness.verdict.blamed.contains($0.id)
+        }
+        return max(0, working - voters.count / 2 - 1)
+    }
 
     /// How many voters gossip knows to be alive, and how many of them it takes to decide anything.
     private var quorumDocument: JSONValue {

@@ -39,8 +39,10 @@ public struct GossipMeta: Hashable, Sendable {
     public var lacksNftables: Bool = false
     public var role: Role = .member
     public var unenforced: UnenforcedResources = []
-    /// A live node to which this one cannot connect. See ``PortWatch``.
-    public var closedNode: NodeID?
+    var findings: [PeerFinding] = []
+    var hasSlowDisk: Bool = false
+    /// By how many seconds the node's wall clock is ahead of the other voters'. See ``VoterClocks``.
+    var clockError: Int64 = 0
     /// Whether some of the node's flows are in trouble. See ``FlowBook``.
     public var hasTroubledFlows: Bool = false
 
@@ -81,7 +83,8 @@ public struct GossipMeta: Hashable, Sendable {
         writer.u16(queuePort)
         writer.bool(cordoned)
         writer.u64(lineage.rawValue)
-        let hasRole: Bool = role != .member || !unenforced.isEmpty || closedNode != nil || hasTroubledFlows
+        let hasFindings: Bool = !findings.isEmpty || hasSlowDisk || clockError != 0
+        let hasRole: Bool = role != .member || !unenforced.isEmpty || hasFindings || hasTroubledFlows
         let hasCapacity = capacity != ResourceAmounts() || ailment != nil || lacksNftables || hasRole
         let isLater = level > 0 || keepsPods || hasCapacity
         if !architecture.isEmpty || queueMemory > 0 || connectionRun > 0 || isLater { writer.string(architecture) }
@@ -101,10 +104,18 @@ public struct GossipMeta: Hashable, Sendable {
             writer.u8(capacity.gpuVendor?.rawValue ?? 0)
         }
         if hasRole { writer.u8(role.rawValue) }
-        if !unenforced.isEmpty || closedNode != nil || hasTroubledFlows { writer.u8(unenforced.rawValue) }
-        if let closedNode { writer.nodeID(closedNode) }
-        // A single byte is too short for a node id, so readers that expect `closedNode` here find none.
-        if hasTroubledFlows { writer.bool(true) }
+        if !unenforced.isEmpty || hasFindings || hasTroubledFlows { writer.u8(unenforced.rawValue) }
+        // Releases 0.4.0 and 0.5.0 read the id of an unreachable node here, unless only a single byte follows.
+        if hasFindings { writer.nodeID(NodeID(high: 0, low: 1)) }
+        if hasFindings || hasTroubledFlows { writer.bool(hasTroubledFlows) }
+        guard hasFindings else { return writer.bytes }
+        writer.bool(hasSlowDisk)
+        writer.i64(clockError)
+        writer.u8(UInt8(clamping: findings.count))
+        for finding in findings {
+            writer.u64(finding.peer)
+            writer.u8(finding.kind.rawValue)
+        }
         return writer.bytes
     }
 
@@ -133,7 +144,15 @@ public struct GossipMeta: Hashable, Sendable {
         capacity.gpuVendor = (try? reader.u8()).flatMap(GPUVendor.init(rawValue:))
         role = (try? reader.u8()).flatMap(Role.init(rawValue:)) ?? .member
         unenforced = UnenforcedResources(rawValue: (try? reader.u8()) ?? 0)
-        if reader.remaining > 1 { closedNode = try? reader.nodeID() }
+        if reader.remaining > 1 { _ = try? reader.nodeID() }
         hasTroubledFlows = (try? reader.bool()) ?? false
+        guard !reader.isAtEnd else { return }
+        hasSlowDisk = (try? reader.bool()) ?? false
+        clockError = (try? reader.i64()) ?? 0
+        for _ in 0..<((try? reader.u8()) ?? 0) {
+            guard let peer = try? reader.u64(), let kind = (try? reader.u8()).flatMap(PeerFinding.Kind.init(rawValue:))
+            else { continue }
+            findings.append(PeerFinding(peer: peer, kind: kind))
+        }
     }
 }

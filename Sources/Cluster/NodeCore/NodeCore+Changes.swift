@@ -48,6 +48,7 @@ struct ChangeNotes: Sendable {
 extension NodeCore {
     mutating func memberEvent(_ event: MemberEvent) {
         reconciler.memberChanged(event, now: now)
+        fitness.reports = nil
         compareHistory(with: event.member)
         refuseIfRemoved(event.member)
         changes.topics.insert(.members)

@@ -11,12 +11,13 @@ extension NodeCore {
         var leader = CommandRouter.Surroundings.Leader.unknown
         if raft?.isLeader ?? false {
             leader = .here(isReady: raft?.isReady ?? false)
-        } else if let id = raft?.leader, membership.address(of: id) != nil {
+        } else if let id = raft?.leader, membership.address(of: id) != nil, fitness.refusal == nil {
             leader = .other(id)
         }
         let possiblyCommitted = raft?.possiblyCommitted ?? 0
         return CommandRouter.Surroundings(
-            leader: leader, isBehindAnswers: possiblyCommitted > state.appliedIndex, refusal: fullDisk,
+            leader: leader, isBehindAnswers: possiblyCommitted > state.appliedIndex,
+            refusal: fullDisk ?? fitness.refusal,
             queueMemory: queueMemory.limit, putRefusal: health.putRefusal, now: now)
     }
 
@@ -67,7 +68,7 @@ extension NodeCore {
     }
 
     mutating func startRead(_ reader: LinearizableReads.Reader) {
-        router.read(reader, isLeading: raft?.isLeader ?? false, now: now)
+        router.read(reader, isLeading: raft?.isLeader ?? false, refusal: fitness.refusal, now: now)
         performRouted()
     }
 
@@ -142,7 +143,7 @@ extension NodeCore {
     /// afterwards.
     var nextProposal: MonotonicTime {
         guard !router.leading.gathered.isEmpty, let raft, raft.transferTarget == nil else { return .distantFuture }
-        if realClock.reliesOnWall(state.queues), !isCurrentLeader { return .distantFuture }
+        if realClock.reliesOnWall(state.queues), !isCurrentLeader || clocks.isUndecided { return .distantFuture }
         let isOneUncommitted = raft.lastIndex > raft.commitIndex
         return max(
             now, router.leading.gathered.nextEntryAt(isOneUncommitted: isOneUncommitted, pause: options.entryPause))

@@ -20,7 +20,9 @@ extension NodeCore {
         var again = false
         for effect in produced {
             switch effect {
-            case .persist(let request): effects.append(.persist(request))
+            case .persist(let request):
+                fitness.disk.requested(request.ticket, now: now)
+                effects.append(.persist(request))
             case .send(let to, let message): sendRaft(message, to: to)
             case .committed(let entries):
                 if let last = entries.last {

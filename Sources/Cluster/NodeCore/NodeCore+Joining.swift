@@ -93,12 +93,20 @@ extension NodeCore {
         current.hasTroubledFlows = health.hasTroubledFlows
         current.unenforced = health.unenforced
         current.capacity = health.capacity
-        if health.ports.hasFailed { health.ports.follow(watchedMember?.id) }
-        current.closedNode = health.ports.closedNode
+        current.findings = fitness.gossiped
+        current.hasSlowDisk = fitness.disk.isSlow(now: now)
+        current.clockError = health.clockError
         if options.isWorker, health.hasHandedOver { current.role = .worker }
         guard current != gossipMeta else { return }
         gossipMeta = current
-        membership.handle(.update(tags: options.tags, meta: gossipMeta.encoded), now: now)
+        fitness.reports = nil
+        // Many tags leave little room in a member's record, and gossip would refuse the whole update.
+        while !current.findings.isEmpty,
+            !Membership.fits(name: options.name, tags: options.tags, meta: current.encoded, version: options.version)
+        {
+            current.findings.removeLast()
+        }
+        membership.handle(.update(tags: options.tags, meta: current.encoded), now: now)
     }
 
     // MARK: - Exclusion

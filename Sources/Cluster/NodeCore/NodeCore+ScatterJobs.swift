@@ -98,7 +98,7 @@ extension NodeCore {
     }
 
     public var scatterNodes: [ScatterNode] {
-        membership.nodeViews(state.scheduling, options, isStopping: shutdown != nil).map {
+        membership.nodeViews(state.scheduling, fitness.verdict, options, isStopping: shutdown != nil).map {
             ScatterNode($0, member: membership.member($0.id))
         }
     }

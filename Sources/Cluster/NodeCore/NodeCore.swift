@@ -39,6 +39,8 @@ public struct NodeCore: Sendable {
     var seedAnswers: [SeedAnswer]?
     var isAddressLost = false
     var health = NodeHealth()
+    var fitness: FitnessNotes = FitnessNotes()
+    var clocks: VoterClocks = VoterClocks()
     var state: ReplicatedState
     var router: CommandRouter
     var reconciler = Reconciler()
@@ -77,8 +79,6 @@ public struct NodeCore: Sendable {
     var shutdown: Shutdown?
     var storageFailure: String?
     private var diskFullSince: MonotonicTime?
-    /// The wall-clock time in minutes since 1970; nil until the driver has supplied it.
-    var minute: UInt64?
     /// Earliest time to tell a removed node again that it was removed.
     var tellRemovedAfter = MonotonicTime.zero
     var remindRemovedAfter: MonotonicTime = .zero
@@ -122,7 +122,7 @@ public struct NodeCore: Sendable {
             options: options.membership, id: options.id, name: options.name, address: options.address,
             tags: options.tags,
             meta: gossipMeta.encoded, version: options.version, cluster: options.cluster,
-            incarnation: options.startCounter << 20, generator: generator.fork(), now: now)
+            incarnation: options.startCounter << Member.changeBits, generator: generator.fork(), now: now)
         if let bytes = recovery.state {
             do { state = try ReplicatedState(decoding: bytes, highestLevel: options.highestLevel) } catch {
                 throw CoterieError(
@@ -172,7 +172,10 @@ public struct NodeCore: Sendable {
         case .hasTroubledFlows(let hasTrouble): health.hasTroubledFlows = hasTrouble
         case .cannotEnforce(let resources): health.unenforced = resources
         case .gpus(let count, let vendor): (health.capacity.gpus, health.capacity.gpuVendor) = (UInt64(count), vendor)
-        case .dialled(let id, let isOpen): health.ports.dialled(id, isOpen: isOpen)
+        case .linkTested(let test, let outcome):
+            if let next = fitness.links.tested(test, outcome) { effects.append(.testLink(next)) }
+        case .streamFailed(let peer): streamFailed(to: peer)
+        case .peerFenced(let peer): fitness.fenced.insert(peer)
         case .handedOver: health.hasHandedOver = true
         case .peerFrame(let kind, let payload, let from): receive(kind, payload, from: from)
         case .peerLost(let peer, let crashed):
@@ -185,9 +188,11 @@ public struct NodeCore: Sendable {
                     if !member.state.isPresent { reconciler.processEnded(peer, now: now) }
                 }
             }
+            streamFailed(to: peer)
             if peer == raft?.leader { router.leaderStreamBroke() }
         case .refusedAsDouble(let why, let member): refusedAsDouble(why, by: member)
         case .persisted(let ticket):
+            fitness.disk.written(ticket, now: now)
             raftInput(.persisted(ticket: ticket))
             if traces.isOn, let raft { traces.synced(through: raft.durableIndex, now: now) }
         case .founded: foundingIsDurable()
@@ -196,8 +201,10 @@ public struct NodeCore: Sendable {
         case .lineagePersisted:
             if raft == nil, let adopted = adopting { lineage = adopted }
             adopting = nil
-        case .minute(let minute): self.minute = minute
-        case .wallClock(let milliseconds): realClock.setWall(milliseconds, now: now)
+        case .minute(let minute): clocks.ownMinute = minute
+        case .wallClock(let milliseconds):
+            clocks.setOwn(milliseconds, now: now)
+            compareClocks()
         case .diskFull(let isFull): diskFullSince = isFull ? diskFullSince ?? now : nil
         case .storageFailed(let why):
             storageFailure = why
@@ -243,6 +250,7 @@ public struct NodeCore: Sendable {
     }
 
     private mutating func receive(_ kind: FrameKind, _ payload: [UInt8], from: NodeID) {
+        if !fitness.fenced.isEmpty { fitness.fenced.remove(from) }
         do throws(WireError) {
             switch kind {
             case .raft:
@@ -261,6 +269,7 @@ public struct NodeCore: Sendable {
                 try receiveCommandFrame(kind, payload, from: from)
             case .forwardAdmin: try receiveAdminRequest(payload, from: from)
             case .removed: wasRemoved(by: from)
+            case .clockAsk, .clock: try receiveClock(kind, payload, from: from)
             case .termLeaders: try receiveTermLeaders(payload, from: from)
             case .traceAsk, .trace: try receiveTrace(kind, payload, from: from)
             case .hello, .welcome, .refused, .request, .response, .item, .end, .cancel, .dial, .listen, .incoming,
@@ -316,7 +325,7 @@ public struct NodeCore: Sendable {
         compareTermLeaders()
         watchQueueMemory()
         watchVoterDisks()
-        health.faultTimes.follow(membership, state.scheduling, now: now)
+        followFaults()
         maybeMakeSnapshot()
         advanceShutdown()
         publishChanges()

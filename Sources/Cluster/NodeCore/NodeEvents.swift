@@ -46,8 +46,11 @@ public enum NodeInput: Sendable {
     case cannotEnforce(UnenforcedResources)
     /// The node's GPUs differ from those that it found at its start.
     case gpus(count: Int, vendor: GPUVendor?)
-    /// The outcome of an attempt to connect to ``NodeCore/watchedMember``.
-    case dialled(NodeID, isOpen: Bool)
+    case linkTested(LinkTest, LinkTest.Outcome)
+    /// Frames for the peer were lost, because its stream broke or could not be opened.
+    case streamFailed(NodeID)
+    /// The peer has refused a stream because it is fenced.
+    case peerFenced(NodeID)
     /// This worker node has handed over its data: it has no stored logs or images that the full members lack.
     case handedOver
     /// A member refuses this process, because another one has the same id or name and still runs, or because this one's release
@@ -122,6 +125,12 @@ public enum NodeEffect: Sendable {
     indirect case makeSnapshot(SnapshotMetadata, StateImage)
     /// Much memory has become free: return it to the system.
     case trimMemory
+    /// Answered by `.linkTested`.
+    indirect case testLink(LinkTest)
+    /// Whether a link in the cluster drops large packets, so that connections to other nodes need small segments.
+    case useSmallSegments(Bool)
+    /// Why this node cannot follow the log, so that watchers of its state must go elsewhere; nil when it can again.
+    case detached(CoterieError?)
     case sendSnapshot(SnapshotSend)
     case storeSnapshotChunk(InstallSnapshot)
     case respond(RequestID, ClientResponse)

@@ -11,12 +11,14 @@ public enum Ailment: UInt8, Sendable {
     case diskFailed = 2
     /// The host cannot start pods, for example because it does not allow user namespaces.
     case noSandbox = 3
+    case diskHung = 4
 
     /// The text that follows "node NAME is unhealthy:" in messages.
     var text: String {
         switch self {
         case .diskFull: "the disk is full"
         case .diskFailed: "the disk has failed"
+        case .diskHung: "the disk hangs"
         case .noSandbox: "pods cannot start there"
         }
     }
@@ -38,7 +40,7 @@ struct NodeHealth: Sendable {
     var unenforced: UnenforcedResources = []
     var capacity: ResourceAmounts = ResourceAmounts()
     var hasHandedOver: Bool = false
-    var ports: PortWatch = PortWatch()
+    var clockError: Int64 = 0
     /// Since when this worker node has known that its cluster's feature level is too low to record which nodes are
     /// workers.
     var lacksRolesSince: MonotonicTime?
@@ -56,7 +58,8 @@ extension NodeCore {
 
     var ownAilment: Ailment? {
         if storageFailure != nil { return .diskFailed }
-        return fullDisk != nil ? .diskFull : health.observed
+        if fullDisk != nil { return .diskFull }
+        return fitness.disk.wait(now: now) >= DiskPace.hungWrite ? .diskHung : health.observed
     }
 
     mutating func watchVoterDisks() {
@@ -76,8 +79,7 @@ extension NodeCore {
     var unhealthyDocument: JSONValue {
         .array(
             membership.members.sorted { $0.name < $1.name }.compactMap { member -> JSONValue? in
-                let isUnreached: Bool = member.state.isPresent && state.scheduling.has(.unreached, member.id)
-                let reason: String? = isUnreached ? member.unreachedText : member.ailment?.text
+                let reason: String? = unfitReason(of: member) ?? member.ailment?.text
                 return reason.map { ["name": .string(member.name), "reason": .string($0)] }
             })
     }

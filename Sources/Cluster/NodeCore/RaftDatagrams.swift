@@ -38,6 +38,8 @@ struct RaftDatagrams: Sendable {
         var losingUntil = MonotonicTime.zero
         /// Until when the peer counts as losing datagrams from this node.
         var peerLosingUntil = MonotonicTime.zero
+        /// The last index of the last append that was too large for a datagram, and the term in which it was sent.
+        var streamed: LogPosition = .zero
 
         /// Whether the peer has received the last datagrams, except for one that may still be on its way.
         var isProven: Bool { confirmed > 0 && sent &- confirmed < 2 }
@@ -62,6 +64,16 @@ struct RaftDatagrams: Sendable {
             return isLossy ? [.stream, .datagram] : .stream
         case .installSnapshot, .installSnapshotResponse, .timeoutNow, .inquiry, .inquiryResponse: return .stream
         }
+    }
+
+    mutating func streamed(through position: LogPosition, to peer: NodeID) {
+        paths[peer, default: Path()].streamed = position
+    }
+
+    /// Whether a datagram could arrive before entries that only the stream carries. The peer would reject it, and the
+    /// leader would send those entries again and again, faster than a slow link delivers them.
+    func wouldOvertake(_ append: AppendEntries, to peer: NodeID, match: UInt64) -> Bool {
+        paths[peer].map { $0.streamed.term == append.term && match < $0.streamed.index } ?? false
     }
 
     /// The plain text of the next datagram to the peer.
@@ -111,11 +123,29 @@ extension NodeCore {
         let envelope = RaftEnvelope(group: lineage.rawValue, from: options.id, to: to, message: message)
         let bytes = envelope.encoded
         var ways = raftDatagrams.ways(for: message, to: to, now: now)
-        if bytes.count + RaftDatagrams.headerBytes > options.membership.datagramBytes { ways = .stream }
+        let isLarge: Bool = bytes.count + RaftDatagrams.headerBytes > options.membership.datagramBytes
+        if isLarge { ways = .stream }
+        if ways != .stream, needsStream(message, to: to) { ways = .stream }
+        if case .append(let append) = message {
+            if isLarge, let last = append.entries.last {
+                raftDatagrams.streamed(through: LogPosition(index: last.index, term: append.term), to: to)
+            } else if ways != .stream, raftDatagrams.wouldOvertake(append, to: to, match: raft?.matchIndex(of: to) ?? 0)
+            {
+                ways = .stream
+            }
+        }
         if ways.contains(.datagram) {
             effects.append(.datagram(raftDatagrams.datagram(bytes, to: to, now: now), to: address))
         }
         if ways.contains(.stream) { effects.append(.peerFrame(.raft, bytes, to: to, address: address)) }
+    }
+
+    /// Across a link without streams, datagrams would make a node look as if it could lead, or report on its pods.
+    private func needsStream(_ message: RaftMessage, to peer: NodeID) -> Bool {
+        switch message {
+        case .heartbeat, .heartbeatResponse: false
+        default: fitness.verdict.hasBadLink(between: options.id, and: peer)
+        }
     }
 
     /// Receives a datagram, which holds either gossip or a Raft message.

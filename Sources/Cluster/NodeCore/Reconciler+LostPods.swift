@@ -46,6 +46,9 @@ extension Reconciler {
             guard hasEnded(id, view), !keepsPods(view.membership.member(id)) else { continue }
             for pod in pods where !pod.mustBeSingle { news += release(pod, view) }
         }
+        for id in view.verdict.detached {
+            _ = leasedLeaves(view.scheduling.pods(on: id), of: id, view, immovable: &immovable)
+        }
         immovableLeaves = immovable
         news += endLeases(view)
         // Also note nodes that went down before this leader took over.
@@ -65,6 +68,10 @@ extension Reconciler {
         else {
             return []
         }
+        return busy(pods, view)
+    }
+
+    func busy(_ pods: [PodRecord], _ view: View) -> [PodRecord] {
         let workers = WorkerIndex(view.queues)
         return pods.filter { pod in
             guard pod.canBeSpared else { return false }
@@ -94,11 +101,7 @@ extension Reconciler {
             guard pod.spec.here != nil, pod.canBeSpared, case .gather(let name) = pod.owner,
                 let job = view.scatter[name]
             else { return false }
-            let leases: LeafLeases =
-                leasesOfJob[name]
-                ?? LeafLeases(
-                    of: job, pods: view.scheduling.pods(ownedBy: .gather(name)), nodes: view.nodes,
-                    grace: view.options.silentNodeGrace, name: view.membership.displayName)
+            let leases: LeafLeases = leasesOfJob[name] ?? view.leafLeases(of: job)
             leasesOfJob[name] = leases
             guard let leaf = leases.leaves[pod.name] else { return false }
             if !leaf.isMovable || immovableLeaves.contains(pod.uid) {
@@ -143,7 +146,7 @@ extension Reconciler {
         var returned: [StateCommand] = []
         // Add 5 %, because the clock of the pod's host may run slower.
         let timeout = view.options.podLease + view.options.podLease / 20
-        for (id, _) in stillDown(view) {
+        for id in view.verdict.detached.union(stillDown(view).map(\.key)).sorted() {
             for pod in view.scheduling.pods(on: id) where pod.mayStillRun {
                 // The lease counts from the earlier of two times. One is the node's last chance to extend it, which the
                 // node does with a read that the leader confirms. The other is when this leader first saw the pod
@@ -160,10 +163,7 @@ extension Reconciler {
                 if pod.isPinned, view.levelToJoin >= FeatureLevel.silentNodes, !view.scheduling.isRetired(id) {
                     continue
                 }
-                reports.append(
-                    PodReport(
-                        name: pod.name, uid: pod.uid, generation: pod.generation, node: id, status: pod.status,
-                        gone: true))
+                reports.append(pod.report(by: id, gone: true))
             }
         }
         doubtedSince = doubted

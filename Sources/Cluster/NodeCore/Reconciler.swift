@@ -43,6 +43,8 @@ struct Reconciler: Sendable {
         var now: MonotonicTime
         /// The number of commands that wait for the next log entry.
         var gatheredCommands: Int
+        var verdict: NodeVerdict = NodeVerdict()
+        var unfitTimes: [NodeID: UnfitTimes] = [:]
     }
 
     enum Effect: Sendable {
@@ -65,8 +67,7 @@ struct Reconciler: Sendable {
     var doubtedSince: [UInt64: MonotonicTime] = [:]
     /// The uids of leaf pods that stay on their node although it is down, because no other node could run their shards.
     var immovableLeaves: Set<UInt64> = []
-    /// Live members that lack committed entries: the match index of each, and since when it has not advanced.
-    var stalled: [NodeID: (match: UInt64, since: MonotonicTime)] = [:]
+    var nextEviction: MonotonicTime = .zero
     var nextMarks: MonotonicTime = .zero
     /// When this leader was last asked to confirm a read, by node. Only by such a read does a node extend the leases of its pods.
     private var lastReads: [NodeID: MonotonicTime] = [:]
@@ -148,7 +149,6 @@ struct Reconciler: Sendable {
         goneHolders = [:]
         doubtedSince = [:]
         immovableLeaves = []
-        stalled = [:]
         lastReads = [:]
         leadsSince = nil
     }
@@ -168,6 +168,7 @@ struct Reconciler: Sendable {
         if !view.raft.isChangingConfiguration, let step = voterPlan(view).next { effects.append(.configure(step)) }
         effects += tendMarks(view).map { .submit(.scheduling($0)) }
         effects += clearLostPods(view).map { .submit($0) }
+        effects += clearUnfitNodes(view, using: &generator).map { .submit(.scheduling($0)) }
         effects += tendWorkloads(view).map { .submit(.scheduling(.workload($0))) }
         // Plan the scatter jobs before placing pods, because the plan decides which leaf pods may be placed.
         let scatterSteps: [StateCommand] = tendScatterJobs(view)
@@ -391,6 +392,12 @@ struct Reconciler: Sendable {
 }
 
 extension Reconciler.View {
+    func leafLeases(of job: ScatterJob) -> LeafLeases {
+        LeafLeases(
+            of: job, pods: scheduling.pods(ownedBy: .gather(job.id)), nodes: nodes, grace: options.silentNodeGrace,
+            name: membership.displayName)
+    }
+
     var roster: Roster {
         Roster(membership: membership, scheduling: scheduling, configured: raft.configuration.members)
     }
@@ -398,7 +405,7 @@ extension Reconciler.View {
     /// The members as the scheduler sees them. A new node gets pods once it has log entries, which the leader learns
     /// from Raft sooner than from gossip.
     var nodes: [NodeView] {
-        membership.nodeViews(scheduling, options, isStopping: isStopping) { raft.matchIndex(of: $0) ?? 0 > 0 }
+        membership.nodeViews(scheduling, verdict, options, isStopping: isStopping) { raft.matchIndex(of: $0) ?? 0 > 0 }
     }
 }
 
@@ -407,7 +414,7 @@ extension Membership {
     /// - Parameter hasLog: whether a node has received log entries. Called only for a node whose gossip says that it
     ///   belongs to no cluster yet.
     func nodeViews(
-        _ scheduling: SchedulingMachine, _ options: NodeOptions, isStopping: Bool,
+        _ scheduling: SchedulingMachine, _ verdict: NodeVerdict, _ options: NodeOptions, isStopping: Bool,
         hasLog: (NodeID) -> Bool = { _ in true }
     ) -> [NodeView] {
         let members = members
@@ -424,7 +431,7 @@ extension Membership {
             node.capacity = meta?.capacity ?? ResourceAmounts()
             node.ailment = meta?.ailment == .noSandbox && !hasSandbox ? nil : meta?.ailment?.text
             if scheduling.has(.unreached, member.id) || meta?.state == .virgin && !hasLog(member.id) {
-                node.ailment = member.unreachedText
+                node.ailment = verdict.reason(for: member, name: displayName)
             }
             node.isWorker = meta?.role ?? .member != .member
             return node
@@ -482,6 +489,8 @@ extension NodeCore {
             changes.pods || orders.hasRemovals || !changes.topics.isDisjoint(with: [.pods, .members])
         guard now >= reconciler.nextRun || hasPending else { return }
         reconciler.turnBegins(now: now)
+        reviewFitness()
+        compareClocks()
         endOrders()
         remindRemovedMembers()
         raiseLevel()
@@ -506,7 +515,8 @@ extension NodeCore {
             options: options, lineage: lineage, raft: raft, scheduling: state.scheduling, scatter: state.scatter,
             queues: state.queues, leases: state.leases,
             membership: membership, level: state.level, levelToJoin: levelToJoin,
-            isStopping: shutdown != nil, minute: minute, now: now, gatheredCommands: router.leading.gathered.count)
+            isStopping: shutdown != nil, minute: clocks.minute(now: now), now: now,
+            gatheredCommands: router.leading.gathered.count, verdict: fitness.verdict, unfitTimes: fitness.times)
         return reconciler.run(view, using: &generator)
     }
 

@@ -103,4 +103,9 @@ public enum FeatureLevel {
     public static let provenance: Int = 5
     /// Nodes let only the cluster key or a node's socket change the list of ssh hosts.
     public static let hostList: Int = 5
+
+    // MARK: Release 0.6.0
+
+    /// Voters tell each other their wall clocks.
+    public static let clockComparison: Int = 6
 }

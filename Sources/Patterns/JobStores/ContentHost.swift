@@ -63,6 +63,8 @@ package final class ContentHost {
         }
     }
 
+    package func closeJobStreams() { thread.closeStreams { (session: JobDataStore.Session) in session.job != nil } }
+
     /// Why copies could not be made.
     package func askBlocker(on loop: EventLoop, then: @escaping (String?) -> Void) {
         thread.ask({ $0.controller.blocker }, on: loop, then: then)

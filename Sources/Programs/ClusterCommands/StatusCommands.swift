@@ -100,7 +100,8 @@ package struct StatusCommand: ParsableCommand {
 
     /// How many more voters may fail, such as `tolerates 1 failure`.
     package static func tolerance(_ status: JSONValue) -> String {
-        let count = (status["quorum"]?.int("alive") ?? 0) - (status["quorum"]?.int("needed") ?? 0)
+        let spare: Int64 = (status["quorum"]?.int("alive") ?? 0) - (status["quorum"]?.int("needed") ?? 0)
+        let count: Int64 = status["toleratedFailures"]?.intValue ?? spare
         return "tolerates " + (count <= 0 ? "no failure" : count == 1 ? "1 failure" : "\(count) failures")
     }
 }

@@ -44,6 +44,9 @@ package final class LeaderNotice {
             return "this node belongs to no cluster yet"
         }
         let counts = "\(quorum.int("alive")) of \(quorum.int("voters")) voters alive, \(quorum.int("needed")) needed"
+        if let node = status.list("unhealthy").first {
+            return "\(counts); \(node.cell("name")) is unhealthy: \(node.cell("reason"))"
+        }
         return quorum.int("alive") >= quorum.int("needed") ? counts + "; they are choosing one" : counts
     }
 }

@@ -37,7 +37,6 @@ public final class Agent {
     lazy var imageHandover: ImageHandover = ImageHandover(
         loop: loop, directory: directory, program: options.programs.coterie)
     var hasHandedOver: Bool = false
-    lazy var portProbe: PortProbe = PortProbe(loop: loop)
     lazy var gpuWatch: GPUWatch = GPUWatch(loop: loop, options: options)
     lazy var usage: UsageController = UsageController(loop: loop, directory: directory) { [pods] in
         pods.runtime?.usageSources ?? []
@@ -198,11 +197,14 @@ public final class Agent {
             self?.log(.debug, "lost the stream to \(id)\(crashed ? ": its process is gone" : "")")
             self?.input(.peerLost(id, crashed: crashed))
         }
+        peers.onFailure = { [weak self] id in self?.input(.streamFailed(id)) }
         peers.isMember = { [weak self] in self?.core.raft != nil }
         peers.isLeader = { [weak self] id, address in self?.core.follows(id, at: address) ?? false }
         peers.onDouble = { [weak self] reason, member in self?.input(.refusedAsDouble(reason, by: member)) }
         peers.onRefused = { [weak self] id, reason in
             guard let self else { return }
+            // Only a fenced node refuses a stream with this code.
+            if reason.code == .noLeader { input(.peerFenced(id)) }
             self.log(
                 .warning,
                 "the node \(self.core.membership.member(id)?.name ?? id.description) refuses streams: \(reason)")
@@ -333,6 +335,7 @@ public final class Agent {
 
     /// Starts to listen, gossip and serve clients.
     public func start() {
+        SmallSegments.areUsed = false
         tellTime()
         socket.start()
         beginJoining()
@@ -350,7 +353,6 @@ public final class Agent {
             self?.followUsage()
             self?.followHandover()
             self?.lookForGPUs()
-            self?.probeNextNode()
             self?.audit.tick()
             self?.tellTime()
             self?.watchJoining()
@@ -485,6 +487,9 @@ public final class Agent {
             queueServer.close()
             clients.withdraw(why)
         case .makeSnapshot(let metadata, let image): storage.makeSnapshot(metadata, image)
+        case .testLink(let test): run(test)
+        case .useSmallSegments(let areNeeded): useSmallSegments(areNeeded)
+        case .detached(let why): turnClientsAway(why)
         case .trimMemory: loop.blocking(trimHeap) { _ in }
         case .sendSnapshot(let send):
             storage.readSnapshot(send) { [weak self] chunk in

@@ -201,7 +201,7 @@ final class ClientServer {
             }
             unauthenticated.insert(number)
             stream.onFirstBytes = { [weak self, weak connection] bytes in
-                let isProbe: Bool = bytes.starts(with: PortProbe.greeting)
+                let isProbe: Bool = bytes.starts(with: LinkTest.greeting)
                 guard isProbe || bytes.starts(with: PodTunnel.preamble) else { return false }
                 if let self, let connection {
                     if !isProbe, let descriptor = connection.link.stream.stream.descriptor {

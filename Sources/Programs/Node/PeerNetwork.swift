@@ -40,6 +40,8 @@ final class PeerNetwork {
     private var stopping = false
 
     var onFrame: ((NodeID, Frame) -> Void)?
+    /// Reports that frames for a peer were lost, because its stream broke or could not be opened.
+    var onFailure: ((NodeID) -> Void)?
     /// Reports a lost stream. `crashed`: the peer refuses connections, so its process is gone.
     var onPeerLost: ((NodeID, _ crashed: Bool) -> Void)?
     /// Reports that a peer refused the hello, for example because the two nodes share no protocol version. Called once
@@ -75,7 +77,15 @@ final class PeerNetwork {
         var doubtful: SocketAddress?
         /// The earliest time for the next attempt, so that a dead peer is not dialled constantly.
         var retryAfter = MonotonicTime.zero
-        init(address: SocketAddress) { self.address = address }
+        var hasSmallSegments: Bool = false
+        /// Whether the last stream broke. Large packets may be the cause, so the next one has small segments.
+        var hasBroken: Bool = false
+        let id: NodeID
+
+        init(_ id: NodeID, address: SocketAddress) {
+            self.id = id
+            self.address = address
+        }
     }
 
     private struct Incoming {
@@ -99,7 +109,7 @@ final class PeerNetwork {
             peer = known
             if known.address != address { follow(known, to: address) }
         } else {
-            peer = Outgoing(address: address)
+            peer = Outgoing(id, address: address)
             outgoing[id] = peer
         }
         if peer.ready, let link = peer.link {
@@ -113,6 +123,7 @@ final class PeerNetwork {
         }
         if peer.link == nil && loop.now < peer.retryAfter {
             dropped += 1
+            onFailure?(id)
             return
         }
         guard peer.waitingBytes + frame.payload.count < PeerNetwork.queueLimit else {
@@ -150,7 +161,10 @@ final class PeerNetwork {
     private func dial(_ id: NodeID, _ peer: Outgoing) {
         guard dialling.insert(id).inserted else { return }
         let address = peer.address
-        ByteStream.connect(loop: loop, to: address, timeout: PeerNetwork.dialTimeout) { [weak self] result in
+        peer.hasSmallSegments = peer.hasBroken || SmallSegments.areUsed
+        ByteStream.connect(
+            loop: loop, toNode: address, inSmallSegments: peer.hasSmallSegments, timeout: PeerNetwork.dialTimeout
+        ) { [weak self] result in
             guard let self else { return }
             self.dialling.remove(id)
             guard !self.stopping, let peer = self.outgoing[id] else {
@@ -160,6 +174,7 @@ final class PeerNetwork {
             switch result {
             case .failure(let error):
                 self.forget(peer, retry: .milliseconds(100))
+                peer.hasBroken = false
                 if error.name == "ECONNREFUSED" { self.onPeerLost?(id, true) }
             case .success(let stream):
                 stream.limitSilence(PeerNetwork.silenceLimit)
@@ -238,6 +253,7 @@ final class PeerNetwork {
             // next key.
             if error?.code == .notAllowed { peer.refusedKeys += 1 }
             let orderly = peer.saidGoodbye
+            peer.hasBroken = !orderly
             peer.link = nil
             self.forget(peer, retry: .milliseconds(50))
             if wasReady && !orderly { self.confirmDeath(of: id, at: peer.address) }
@@ -305,7 +321,7 @@ final class PeerNetwork {
     /// Opens a stream to `id` in advance, so that urgent frames need not wait for a handshake.
     func keepStream(to id: NodeID, at address: SocketAddress) {
         guard !stopping, outgoing[id]?.link == nil || outgoing[id]?.address != address else { return }
-        let peer = outgoing[id] ?? Outgoing(address: address)
+        let peer = outgoing[id] ?? Outgoing(id, address: address)
         outgoing[id] = peer
         guard loop.now >= peer.retryAfter, peer.address == address else { return }
         dial(id, peer)
@@ -320,6 +336,15 @@ final class PeerNetwork {
         peer.process = nil
         peer.doubtful = nil
         peer.retryAfter = loop.now + retry
+        onFailure?(peer.id)
+    }
+
+    /// The next frame opens such a stream again, with small segments.
+    func closeStreamsWithFullSegments() {
+        for peer in outgoing.values where peer.link != nil && !peer.hasSmallSegments {
+            peer.link?.close()
+            forget(peer, retry: .zero)
+        }
     }
 
     // MARK: - Doubles

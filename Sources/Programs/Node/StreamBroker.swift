@@ -308,7 +308,7 @@ final class StreamBroker {
 
     private func goOn(_ number: UInt64, _ dial: Dial, to address: SocketAddress) {
         dial.timer.start(at: dial.deadline) { [weak self] in self?.giveUp(number) }
-        ByteStream.connect(loop: loop, to: address, timeout: .seconds(2)) { [weak self] result in
+        ByteStream.connect(loop: loop, toNode: address, timeout: .seconds(2)) { [weak self] result in
             guard let self, let dial = self.dials[number] else {
                 if case .success(let stream) = result { stream.close() }
                 return

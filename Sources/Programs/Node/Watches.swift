@@ -37,6 +37,20 @@ final class Watches {
         case logs(stop: () -> Void)
     }
 
+    /// Set while this node cannot follow the log. Watches of its state would fall silent, so they end with this error.
+    var refusal: CoterieError? {
+        didSet {
+            for case (let id, .document(let query, _, _)) in active where active[id] != nil {
+                if let error = refusal(of: query) { end(id, error) }
+            }
+        }
+    }
+
+    /// The Service proxy has no other node to ask, and the other three documents need no log.
+    private func refusal(of query: Query) -> CoterieError? {
+        [.services, .status, .members, .leader].contains(query) ? nil : refusal
+    }
+
     var count: Int { active.count }
 
     init(loop: EventLoop, node: String, key: ClusterKey) {
@@ -108,6 +122,7 @@ final class Watches {
     }
 
     private func startDocument(_ id: RequestID, _ query: Query, _ topics: Set<ChangeTopic>, _ authority: Authority) {
+        if let error = refusal(of: query) { return end(id, error) }
         add(id, .document(query, topics: topics, last: []), authority)
         send(id, query, topics: topics, last: [], current(query))
     }

@@ -47,6 +47,8 @@ public enum LastingFault: String, Sendable, CaseIterable {
 struct LastingFaults {
     /// When the faults began; nil before that, and after their repair.
     var since: MonotonicTime?
+    /// Whether the faults wait for the cluster to form. Clients and other faults pause meanwhile.
+    var isOverdue: Bool = false
 
     /// By ``World/link(_:_:)``.
     var links: [Int: LinkLimits] = [:]
@@ -57,5 +59,8 @@ struct LastingFaults {
     /// The leader's term, and since when.
     var leadership: (term: UInt64, since: MonotonicTime)?
 
-    func isSound(_ host: Int) -> Bool { !suspects.contains { $0.contains(host) } }
+    /// The node without datagrams. It keeps working, but cannot join again once it has restarted or was declared dead.
+    var withoutDatagrams: Int?
+
+    func isSound(_ host: Int) -> Bool { host != withoutDatagrams && !suspects.contains { $0.contains(host) } }
 }

@@ -179,7 +179,7 @@ extension World {
             if error.code == .noLeader { operation.unresolvedSends -= 1 }
             operation.channel = nil
             // Sometimes switch to another node, which may know a leader.
-            if hosts.count > 1, client.generator.chance(0.5) { drop(client) }
+            if hosts.count > 1, client.home == nil, client.generator.chance(0.5) { drop(client) }
             schedule(after: client.random(30_000..<200_000), .resend(client: client.index, number: operation.number))
         }
     }

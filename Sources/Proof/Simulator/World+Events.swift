@@ -113,7 +113,7 @@ extension World {
         case .restartIfFailed(let i): if hosts[i].storage?.hasFailed ?? false { restart(i) }
         case .fault:
             guard !isPeaceful else { return }
-            try inject()
+            if !lasting.isOverdue { try inject() }
             schedule(after: random(20_000..<settings.faultPause.nanoseconds / 1_000), .fault)
         case .peace: beginPeace()
         case .poll: try poll()

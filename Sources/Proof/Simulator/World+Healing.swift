@@ -107,7 +107,9 @@ extension World {
     }
 
     func probeTurn(_ client: SimulatedClient) {
-        guard stage == .probing, !probe.isBusy, client.active == 0, client.jobsInHand == 0 else { return }
+        guard stage == .probing, hasHadTimeToAdapt, !probe.isBusy, client.active == 0, client.jobsInHand == 0 else {
+            return
+        }
         switch probe.step {
         case 0:
             probe.isBusy = true

@@ -12,6 +12,7 @@ extension World {
     private static let workloadTime: TimeSpan = .seconds(30)
     /// How long a client of the queue protocol waits for a faulty node.
     private static let localTimeout: TimeSpan = .seconds(5)
+    private static let adaptationTime: TimeSpan = .seconds(15)
 
     func limits(_ from: Int, _ to: Int) -> LinkLimits { lasting.links[link(from, to)] ?? LinkLimits() }
 
@@ -36,13 +37,15 @@ extension World {
     // MARK: - The beginning
 
     /// Plants the faults as soon as the cluster has all its voters, because only then are the victims a minority.
-    func strike() {
+    func strike() throws {
         let hasFormed: Bool = hosts.allSatisfy {
             $0.configuration?.voters.count == expectedVoters && $0.configuration?.isJoint == false
         }
         guard hasFormed, let leader, oracle.replica.level == FeatureLevel.highest else {
+            guard now - .zero < settings.timeout else { throw Violation("the cluster does not form") }
+            lasting.isOverdue = true
             heal()
-            return schedule(after: .milliseconds(200), .later { [weak self] in self?.strike() })
+            return schedule(after: .milliseconds(200), .later { [weak self] in try self?.strike() })
         }
         let busy: Int? = scatter.roots.last?.place.host ?? hosts.first { $0.pods?.running.isEmpty == false }?.index
         var others: [Int] = hosts.indices.shuffled(using: &generator)
@@ -50,6 +53,7 @@ extension World {
         others = others.filter { $0 != first } + [first]
         for fault in settings.lastingFaults { plant(fault, at: others.removeLast(), partner: others.removeLast()) }
         lasting.since = now
+        lasting.isOverdue = false
         schedule(after: settings.chaos / 2, .peace)
     }
 
@@ -65,7 +69,9 @@ extension World {
         case .linkWithoutStreams: limit(pair, to: LinkLimits(carriesStreams: false))
         case .noStreams: limit(all, to: LinkLimits(carriesStreams: false))
         case .closedPort: limit(inbound, to: LinkLimits(takesConnections: false))
-        case .noDatagrams: limit(all, to: LinkLimits(carriesDatagrams: false))
+        case .noDatagrams:
+            lasting.withoutDatagrams = victim
+            limit(all, to: LinkLimits(carriesDatagrams: false))
         case .smallPackets: limit(chance(0.5) ? all : inbound, to: LinkLimits(largestPacket: 1_280))
         case .smallPacketsEverywhere:
             limit(links.indices.filter { $0 % (hosts.count + 1) != 0 }, to: LinkLimits(largestPacket: 1_280))
@@ -80,6 +86,9 @@ extension World {
     }
 
     // MARK: - Meanwhile
+
+    /// Whether a put through a sound node must succeed at the first attempt by now.
+    var hasHadTimeToAdapt: Bool { lasting.since == nil || now - peaceSince >= World.adaptationTime }
 
     func endCallsAtFaultyNodes() throws {
         guard now - peaceSince >= World.localTimeout else { return }
@@ -104,7 +113,9 @@ extension World {
         guard let leader, let term = hosts[leader].core?.outline().term else { return "there is no leader" }
         if lasting.leadership?.term != term { lasting.leadership = (term, now) }
         guard now - (lasting.leadership?.since ?? now) >= World.settledTerm else { return "leadership does not settle" }
-        guard lasting.isSound(leader) || lasting.suspects.count > 1 else { return "the faulty node \(leader) leads" }
+        guard !lasting.suspects.joined().contains(leader) || lasting.suspects.count > 1 else {
+            return "the faulty node \(leader) leads"
+        }
         let givenUp: Set<Int> = Set(hosts.indices.filter { isGivenUp($0, by: leader) })
         guard !givenUp.contains(where: lasting.isSound),
             lasting.suspects.allSatisfy({ $0.intersection(givenUp).count == 1 })

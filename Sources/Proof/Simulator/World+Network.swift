@@ -2,6 +2,7 @@
 // as with `Node/PeerNetwork` over TCP.
 import Consensus
 import Model
+import NodeCore
 import Protocol
 import Wire
 
@@ -84,6 +85,7 @@ extension World {
         let at = link(from, to)
         guard !links[at].isOpen, !links[at].isDialling, now >= links[at].retryAfter else { return }
         links[at].isDialling = true
+        if hosts[from].usesSmallSegments { links[at].hasSmallSegments = true }
         schedule(after: latency() + latency(), .dialled(from: from, to: to, epoch: links[at].epoch, attempt: 0))
     }
 
@@ -137,7 +139,8 @@ extension World {
             if attempt == 0 {
                 return schedule(after: .seconds(1), .dialled(from: from, to: to, epoch: epoch, attempt: 1))
             }
-            return reset(at, retry: .milliseconds(100))
+            reset(at, retry: .milliseconds(100))
+            return feed(from, .streamFailed(hosts[to].id))
         }
         guard hosts[to].isUp else {
             reset(at, retry: .milliseconds(100))
@@ -170,6 +173,7 @@ extension World {
 
     func breakLink(from: Int, to: Int, confirm: Bool) {
         reset(link(from, to), retry: .milliseconds(50))
+        links[link(from, to)].hasSmallSegments = confirm
         guard confirm, hosts[from].isUp else { return }
         schedule(after: latency() + latency(), .confirmDeath(seenBy: from, life: hosts[from].life, of: to))
     }
@@ -182,6 +186,19 @@ extension World {
             10, UInt64(dead), UInt64(witness), isRefused ? 1 : 0,
             text: "lost \(dead) seen by \(witness) crashed \(isRefused)")
         feed(witness, .peerLost(hosts[dead].id, crashed: isRefused))
+    }
+
+    /// Carries out a test connection, which the peer's kernel answers.
+    func run(_ test: LinkTest, from: Int) {
+        var outcome: LinkTest.Outcome = .notConnected
+        if let to = hosts.firstIndex(where: { $0.address == test.address }), hosts[to].isUp, connects(from, to) {
+            outcome =
+                streams(LinkLimits.fullPacket, from: from, to: to, inSmallSegments: test.hasSmallSegments)
+                ? .delivered : .stalled
+        }
+        onMachine(from, after: outcome == .delivered ? .milliseconds(1) : test.timeout) { [life = hosts[from].life] in
+            if $0.hosts[from].life == life { $0.feed(from, .linkTested(test, outcome)) }
+        }
     }
 
     /// Ends all streams of a process that is gone.
@@ -214,6 +231,7 @@ extension World {
     }
 
     func clientReaches(_ client: Int, _ host: Int) -> Bool {
-        clients[client].home.map { $0 == host } ?? (clientSides[client] == sides[host])
+        if clients[client].role == .probe, !lasting.isSound(host) { return false }
+        return clients[client].home.map { $0 == host } ?? (clientSides[client] == sides[host])
     }
 }

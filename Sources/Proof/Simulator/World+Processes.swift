@@ -64,7 +64,7 @@ extension World {
         var known = [0, Int(generator.next() % UInt64(hosts.count))]
         // If nodes die for good, every node knows all others, so that the remaining ones can always find each other.
         // A copy that knew only its original's address would find nobody.
-        if settings.losses > 0 || host.isCopy { known = Array(hosts.indices) }
+        if settings.losses > 0 || host.isCopy || !settings.lastingFaults.isEmpty { known = Array(hosts.indices) }
         var seeds = known.filter { $0 != i }.map { hosts[$0].address }
         if settings.reflections > 0 { seeds.append(World.mirror) }
         feed(i, .join(seeds))
@@ -163,7 +163,9 @@ extension World {
             host.pods?.assigned(records, now: host.localTime(now))
             try checkPods()
         case .changed(let topics): if !topics.isDisjoint(with: [.members, .leader]) { keepStreams(of: host) }
-        case .event, .audit, .trimMemory: break
+        case .testLink(let test): run(test, from: i)
+        case .useSmallSegments(let areNeeded): host.usesSmallSegments = areNeeded
+        case .event, .audit, .trimMemory, .detached: break
         case .log(let level, let text):
             note(8, UInt64(i), text: "log \(i) \(level.rawValue) \(text)")
             // Nodes log errors only for things that cannot happen between healthy nodes. The exception is a failing

@@ -17,6 +17,7 @@ extension World {
         guard !client.isDone else { return }
         if client.role != .probe, isPeaceful, isOver(client) { return endSessions(of: client) }
         switch client.role {
+        case _ where lasting.isOverdue: break
         case .producer: produce(client)
         case .worker: reserve(client)
         case .elector: run(client)

@@ -123,7 +123,7 @@ public final class World {
         if settings.lastingFaults.isEmpty {
             schedule(after: settings.chaos, .peace)
         } else {
-            schedule(after: settings.chaos, .later { [weak self] in self?.strike() })
+            schedule(after: settings.chaos, .later { [weak self] in try self?.strike() })
         }
         planLosses()
         planFences()

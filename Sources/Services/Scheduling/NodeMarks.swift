@@ -11,7 +11,7 @@ public enum NodeMark: UInt8, CaseIterable, Sendable {
     case emptying = 2
     /// The node's pods get no further queue jobs. The node is cordoned.
     case finishing = 4
-    /// The node answers gossip, but the leader cannot replicate its Raft log to it.
+    /// The node answers gossip, but cannot use the Raft log or does not reach other nodes.
     case unreached = 8
 
     /// Whether an operator sets this mark. Such a mark is cleared when the node is uncordoned. The leader sets the

@@ -8,7 +8,15 @@ extension SchedulingMachine {
     public typealias NodeNames = (NodeID) -> (name: String, hostIP: String)?
 
     /// `{"apiVersion":"v1","kind":"Pod","metadata":…,"spec":…,"status":…}`.
-    public func podDocument(_ record: PodRecord, lastLegacyUID: UInt64 = 0, node: NodeNames) -> JSONValue {
+    /// - Parameter silent: the nodes that cannot report on their pods, each with the reason.
+    public func podDocument(
+        _ record: PodRecord, lastLegacyUID: UInt64 = 0, silent: [NodeID: String] = [:], node: NodeNames
+    ) -> JSONValue {
+        var record: PodRecord = record
+        if let why = record.node.flatMap({ silent[$0] }), !record.status.phase.isTerminal, !record.isDoubted {
+            record.status.reason = PodRecord.notReporting
+            record.status.message = "its node cannot report, so this state may be outdated: \(why)"
+        }
         var metadata: JSONMembers = .pairs([
             "name": .string(record.name), "uid": .string(String(record.uid)), "labels": JSONValue(record.spec.labels),
             "annotations": JSONValue(record.spec.annotations), "generation": JSONValue(record.generation),
@@ -32,10 +40,11 @@ extension SchedulingMachine {
     }
 
     /// `{"apiVersion":"v1","kind":"PodList","items":[…]}`.
-    public func podListDocument(lastLegacyUID: UInt64 = 0, node: NodeNames) -> JSONValue {
+    public func podListDocument(lastLegacyUID: UInt64 = 0, silent: [NodeID: String] = [:], node: NodeNames) -> JSONValue
+    {
         [
             "apiVersion": "v1", "kind": "PodList",
-            "items": .array(pods.map { podDocument($0, lastLegacyUID: lastLegacyUID, node: node) }),
+            "items": .array(pods.map { podDocument($0, lastLegacyUID: lastLegacyUID, silent: silent, node: node) }),
         ]
     }
 
@@ -176,6 +185,11 @@ extension SchedulingMachine {
     private static func timeDocument(_ milliseconds: UInt64) -> JSONValue {
         .string(LogTime.seconds(milliseconds: milliseconds))
     }
+}
+
+extension PodRecord {
+    /// The status reason that documents show while the pod's node cannot report. It is not stored.
+    static let notReporting: String = "NodeNotReporting"
 }
 
 extension PodStatus {

@@ -111,10 +111,10 @@ import Wire
         #expect(FlowAccount(document: .object(account.members)) == nil)
     }
 
-    @Test(arguments: [nil, NodeID(high: 1, low: 2)])
-    func gossipCarriesTheFlagBesideAClosedNode(closed: NodeID?) {
+    @Test(arguments: [false, true])
+    func gossipCarriesTheFlagBesideFindings(hasFindings: Bool) {
         var meta = GossipMeta(state: .member, expect: 3)
-        meta.closedNode = closed
+        if hasFindings { (meta.findings, meta.clockError) = ([PeerFinding(peer: 1, kind: .noData)], -7) }
         for hasTrouble in [false, true] {
             meta.hasTroubledFlows = hasTrouble
             #expect(GossipMeta(decoding: meta.encoded) == meta)

@@ -46,6 +46,20 @@ import Testing
         setClocks(&trio, error: clockError)
     }
 
+    @Test(arguments: 0..<3, [18_000_000, -18_000_000]) func oneWrongClockIsOverruledAndListed(wrong: Int, error: Int64)
+        throws
+    {
+        var (trio, due) = try trio()
+        try restartAll(&trio, after: .seconds(1))
+        let wall = 1_800_000_000_000 + (trio.now - .zero).milliseconds
+        trio.cores[wrong].handle(.wallClock(UInt64(wall + error)), now: trio.now)
+        trio.cores[wrong].handle(.minute(UInt64(wall + error) / 60_000), now: trio.now)
+        try expectReady(at: due, &trio)
+        #expect(trio.cores[wrong].clocks.minute(now: trio.now) == UInt64(wall) / 60_000)
+        let problems = try trio.nodeProblems(at: (wrong + 1) % 3)
+        #expect(problems.count == 1 && problems.first?.hasPrefix("wrongClock: n\(wrong): ") == true)
+    }
+
     @Test func agesAdvanceWhileIdle() throws {
         var (trio, _) = try trio()
         trio.run(.milliseconds(4_500))

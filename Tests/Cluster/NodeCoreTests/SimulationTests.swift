@@ -232,6 +232,12 @@ import Testing
         #expect(total.recoveries > 0, "\(total)")
     }
 
+    /// Each kind of lasting fault once. The soak tries each with every kind of work.
+    @Test func aLastingFaultCostsAtMostOneNode() {
+        let total = statistics(of: .lasting, 0..<13)
+        #expect(total.givenUpNodes >= 9 && total.committedShards > 0, "\(total)")
+    }
+
     @Test func slowDisksStillElectLeaders() {
         let total = statistics(of: .slowDisks, 0..<6)
         #expect(total.leaders > 6 && total.reservations > 6, "\(total)")

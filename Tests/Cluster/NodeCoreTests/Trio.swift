@@ -20,6 +20,10 @@ struct Trio {
     var following: (NodeCore) -> NodeInput? = { _ in nil }
     /// The way between the nodes that carries no Raft messages.
     var blocked = Way.none
+    /// Whether no TCP connection opens or lasts between two nodes.
+    var lacksStreams: (Int, Int) -> Bool = { _, _ in false }
+    /// Nodes whose writes never end.
+    var hungDisks: Set<Int> = []
     enum Way { case none, streams, datagrams }
     /// The entries of each write to disk, by kind.
     var batches: [[LogEntry.Kind]] = []
@@ -131,6 +135,13 @@ struct Trio {
         case .found(let request):
             disks[node].write(request)
             arrivals.append((node, .founded))
+        case .testLink(let test):
+            let peer = Int(test.address.port) - 1
+            arrivals.append(
+                (node, .linkTested(test, down.contains(peer) || lacksStreams(node, peer) ? .notConnected : .delivered)))
+        case .peerFrame(_, _, let to, let address) where lacksStreams(node, Int(address.port) - 1):
+            arrivals.append((node, .streamFailed(to)))
+        case .persist where hungDisks.contains(node): break
         case .persist(let request):
             batches.append(request.entries.map(\.kind))
             disks[node].write(request)

@@ -47,7 +47,7 @@ struct CommandRouter: Sendable {
         /// Whether clients may have seen results of entries that are not applied here yet. That can happen even on the
         /// leader, because a follower may learn of a commit first.
         var isBehindAnswers: Bool
-        /// The error with which new commands are refused, because the disk is full.
+        /// The error with which new commands are refused, because the disk is full or the log is out of reach.
         var refusal: CoterieError?
         /// How many bytes of jobs the cluster has memory for; nil for no limit.
         var queueMemory: Int?
@@ -347,7 +347,10 @@ struct CommandRouter: Sendable {
 
     // MARK: - Reads
 
-    mutating func read(_ reader: LinearizableReads.Reader, isLeading: Bool, now: MonotonicTime) {
+    mutating func read(
+        _ reader: LinearizableReads.Reader, isLeading: Bool, refusal: CoterieError? = nil, now: MonotonicTime
+    ) {
+        if let refusal { return effects.append(.serve(reader, refusal)) }
         perform(reads.begin(takeID(), reader, isLeading: isLeading, now: now))
     }
 

@@ -6,17 +6,20 @@ import Wire
 struct Problem: Sendable {
     /// The kinds are declared in the order in which problems are listed: a cause comes before its possible effects.
     enum Kind: String, CaseIterable, Sendable {
-        case nodeDown, nodeUnreachable, nodeUnhealthy, noNftables, lostClaim, lostData, fewCopies
+        case nodeDown, nodeUnreachable, nodeUnhealthy, wrongClock, noNftables, lostClaim, lostData, fewCopies
         case outOfMemory, crashLoop, failingRequests, failingProbe, cannotStart, podFailed, jobFailed, cannotShip
         case unsentLogs, cannotConvert, noMaster, cannotCampaign, notDelivering, losingInput, emptyService
         case outdatedImage
         case scatterFailed, scatterWaiting, cannotWork, noWorkers, failingJobs, buriedJobs
+        case smallPackets, slowDisk, catchingUp
         case throttled, partialAnswers, slowShard, slowJob, queueBehind, growingBacklog, skippedRuns
 
         /// Whether the kind is only a notice: the work is merely slow, which its owner may have intended.
         var isNotice: Bool {
-            [.throttled, .partialAnswers, .slowShard, .slowJob, .queueBehind, .growingBacklog, .skippedRuns].contains(
-                self)
+            [
+                .smallPackets, .slowDisk, .catchingUp, .throttled, .partialAnswers, .slowShard, .slowJob, .queueBehind,
+                .growingBacklog, .skippedRuns,
+            ].contains(self)
         }
     }
 

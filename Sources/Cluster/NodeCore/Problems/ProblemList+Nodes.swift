@@ -1,72 +1,7 @@
 // The problems of nodes.
-import Membership
 import Model
 import Scheduling
 import Wire
-
-/// What gossip says is wrong with a node.
-struct NodeFault: Sendable {
-    enum Cause: Hashable, Sendable {
-        case down
-        case ailment(Ailment)
-        case noNftables
-        case unreached(SocketAddress)
-    }
-
-    var id: NodeID
-    var name: String
-    var cause: Cause
-    /// When the fault began, in milliseconds since 1970.
-    var since: UInt64
-}
-
-/// When this node first heard of each fault of a member.
-struct NodeFaultTimes: Sendable {
-    private var times: [NodeID: [NodeFault.Cause: MonotonicTime]] = [:]
-    private var nextLook: MonotonicTime = .zero
-
-    func start(of cause: NodeFault.Cause, on node: NodeID) -> MonotonicTime? { times[node]?[cause] }
-
-    mutating func follow(_ membership: Membership, _ scheduling: SchedulingMachine, now: MonotonicTime) {
-        guard now >= nextLook else { return }
-        nextLook = now + .seconds(1)
-        let earlier: [NodeID: [NodeFault.Cause: MonotonicTime]] = times
-        times = [:]
-        for member in membership.members {
-            for cause in member.faults(scheduling) {
-                times[member.id, default: [:]][cause] = earlier[member.id]?[cause] ?? now
-            }
-        }
-    }
-}
-
-extension Member {
-    fileprivate func faults(_ scheduling: SchedulingMachine) -> [NodeFault.Cause] {
-        // Check the gossiped role too, because the log forgets an absent worker node long before gossip does.
-        let isWorker: Bool = scheduling.has(.worker, id) || GossipMeta(decoding: meta)?.role == .worker
-        if state == .dead { return isWorker ? [] : [.down] }
-        if state.isPresent, scheduling.has(.unreached, id) { return [.unreached(address)] }
-        guard state.isPresent, let meta = GossipMeta(decoding: meta) else { return [] }
-        return (meta.ailment.map { [.ailment($0)] } ?? []) + (meta.lacksNftables ? [.noNftables] : [])
-    }
-}
-
-extension NodeCore {
-    /// The faults of all members. Leaves out a dead node that was removed, or whose name a live node has taken.
-    func nodeFaults(_ time: ProblemList.Time) -> [NodeFault] {
-        let members: [Member] = membership.members
-        let present = Set(members.filter(\.state.isPresent).map(\.name))
-        return members.flatMap { member -> [NodeFault] in
-            guard member.state.isPresent || !present.contains(member.name) && !state.scheduling.isRetired(member.id)
-            else { return [] }
-            return member.faults(state.scheduling).map { cause in
-                let age: TimeSpan = now - (health.faultTimes.start(of: cause, on: member.id) ?? now)
-                let since: UInt64 = time.wall(ago: UInt64(clamping: age.milliseconds))
-                return NodeFault(id: member.id, name: member.name, cause: cause, since: since)
-            }
-        }
-    }
-}
 
 extension ProblemList {
     var claimProblems: [Problem] {
@@ -94,6 +29,7 @@ extension ProblemList {
                     kind: kind, object: ("Node", node.name), source: .status, message: "node \(node.name) \(what)",
                     since: node.since, lastError: error, remedy: remedy, command: command)
             }
+            let describe: [String] = ["describe", "node", node.name]
             switch node.cause {
             case .down:
                 let cluster: String? = state.listedNode(node.name).flatMap { _ in
@@ -104,13 +40,53 @@ extension ProblemList {
                 return problem(
                     .nodeDown, "is down", "it does not answer",
                     "\(start), or if it is lost for good: coterie remove \(shellQuoted(node.name))",
-                    ["describe", "node", node.name])
+                    describe)
+            case .fenced:
+                return problem(
+                    .nodeDown, "is down", "it is fenced: it holds committed entries that the cluster lacks",
+                    "run coterie status on that host, which names the choices; removing the node loses those entries",
+                    describe)
+            case .frozen:
+                return problem(
+                    .nodeDown, "is down",
+                    "it does not answer, although its port is open: its agent is paused, or its disk hangs",
+                    "look at the agent's process and at its disk", describe)
             case .unreached(let address):
                 return problem(
                     .nodeUnreachable, "cannot be reached at \(address)",
-                    "it answers gossip, but takes no connections",
-                    "open TCP port \(address.port) there for the other nodes, or correct its --advertise",
-                    ["describe", "node", node.name])
+                    "it answers gossip, but accepts no entries of the log",
+                    "check its disk, that TCP port \(address.port) is open there for the other nodes, and its --advertise",
+                    describe)
+            case .badLinks(let address, let links):
+                return problem(
+                    .nodeUnreachable, "cannot be reached at \(address)", links,
+                    "open TCP port \(address.port) in both directions and check the route, or correct its --advertise",
+                    describe)
+            case .narrowLinks(let ends):
+                var notice: Problem = problem(
+                    .smallPackets, "",
+                    "packets of the interface's full size do not arrive, so all nodes send segments of 1,024 bytes",
+                    "lower the MTU of these hosts' interfaces to what the path carries", describe)
+                notice.message = "large packets are dropped \(ends)"
+                return notice
+            case .slowDisk:
+                return problem(
+                    .slowDisk, "has a slow disk", "writes of its log take more than 2 s",
+                    "reduce other writes to that disk, or move the node's data to a faster one", describe)
+            case .catchingUp:
+                return problem(
+                    .catchingUp, "is catching up with the log", "the leader is sending it what it has missed",
+                    "wait; if this lasts, its link or disk is too slow for the cluster's writes", describe)
+            case .wrongClock(let seconds):
+                let span: TimeSpan = .seconds(Int64(min(seconds.magnitude, 1 << 32)))
+                return problem(
+                    .wrongClock, "has a wrong clock",
+                    "it is \(span) \(seconds > 0 ? "ahead of" : "behind") the other voters, whose time counts",
+                    "set its clock, and keep it right with NTP", describe)
+            case .ailment(.diskHung):
+                return problem(
+                    .nodeUnhealthy, "is unhealthy", Ailment.diskHung.text,
+                    "check the device or mount of its data directory; the node returns when the write ends", describe)
             case .ailment(.diskFull):
                 return problem(
                     .nodeUnhealthy, "is unhealthy", Ailment.diskFull.text,

@@ -19,7 +19,7 @@ struct PodTunnels {
         done: @escaping (Result<ServiceConnection, CoterieError>) -> Void
     ) {
         let (loop, key, deadline) = (loop, key, loop.now + timeout)
-        ByteStream.connect(loop: loop, to: address, timeout: timeout) { result in
+        ByteStream.connect(loop: loop, toNode: address, timeout: timeout) { result in
             switch result {
             case .failure(let error):
                 done(.failure(CoterieError(.unavailable, "the node \(address) does not answer: \(error)")))

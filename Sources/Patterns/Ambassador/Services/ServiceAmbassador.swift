@@ -231,6 +231,7 @@ public final class ServiceAmbassador: SuppliedContainer {
     private func update(_ document: JSONValue) {
         guard !isRetired else { return }
         table = ServiceTable(document)
+        SmallSegments.areUsed = document["smallSegments"] == true
         self.document = document
         flows.follow(document)
         zone = nil
@@ -489,6 +490,8 @@ public final class ServiceAmbassador: SuppliedContainer {
                 left = all
             }
             let now = owner.loop.now
+            let near = left.filter { !owner.table.isOutOfReach($0.pod) }
+            if !near.isEmpty { left = near }
             let sure = left.filter { owner.doubted[$0.pod.name].map { $0 <= now } ?? true }
             if !sure.isEmpty { left = sure }
             // Break ties at random, so that several nodes do not all choose the same pod.

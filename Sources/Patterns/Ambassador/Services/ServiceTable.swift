@@ -31,7 +31,7 @@ struct ServiceTable {
     private(set) var addressedPods: Set<String> = []
 
     private(set) var podNetwork: CIDR?
-    /// The nodes that are down, each with the pods that still wait for it.
+    /// The nodes that are down or out of reach, each with the pods that still wait for it.
     private var downNodes: [SocketAddress: Set<String>] = [:]
 
     init() {}
@@ -85,6 +85,8 @@ struct ServiceTable {
     /// Whether the cluster has taken the pod from its node, which is down. A pod that ends on a living node does not
     /// count: its connections end by themselves, after their last bytes.
     func hasGivenUp(_ pod: String, on node: SocketAddress) -> Bool { downNodes[node]?.contains(pod) == false }
+
+    func isOutOfReach(_ pod: Pod) -> Bool { pod.node.map { downNodes[$0] != nil } ?? false }
 
     /// Whether a connection to this port of a Service has a pod to go to.
     func isOpen(_ address: String, _ port: UInt16) -> Bool { targets(address, port)?.isEmpty == false }

@@ -27,6 +27,8 @@ final class ScatterHost {
     /// Whether this node has caught up with the cluster's list of jobs since it started. Only then can the content
     /// store conclude that an unknown job was deleted.
     var hasSeenJobs: Bool = false
+    /// The answer to streams for a job's data while this node cannot follow the log.
+    var refusal: CoterieError?
 
     func stop() {
         earlyStreams.stop()
@@ -61,7 +63,7 @@ extension Agent {
             try serveContent(link, authority, .replicas, job: nil)
         } else if service.hasPrefix(ContentService.jobPrefix) {
             let id = String(service.dropFirst(ContentService.jobPrefix.count))
-            if core.scatterJobs[id] == nil, holdUntilKnown(id, link, authority) { return true }
+            if core.scatterJobs[id] == nil, scatter.refusal == nil, holdUntilKnown(id, link, authority) { return true }
             try serveContent(link, authority, .content(gather: id), job: id)
         } else {
             return false
@@ -86,6 +88,7 @@ extension Agent {
         {
             throw refusal
         }
+        if id != nil, let refusal = scatter.refusal { throw refusal }
         let job = id.flatMap { core.scatterJobs[$0] }
         // The job may be newer than this node's state. The client dials again.
         if let id, job == nil { throw CoterieError(.unavailable, "this node does not know gather \(id)") }
