@@ -99,7 +99,9 @@ public struct SilentLeaves: Sendable {
         }
         self.leases = leases
         func isDead(_ pod: String, on node: String, silentSince since: MonotonicTime) -> Bool {
-            guard let leaf = leases.leaves[pod], leaf.node == node else { return since <= askedAt }
+            guard let leaf = leases.leaves[pod] else { return since <= askedAt }
+            // An agent that has just started gives a node's id until gossip brings its name. That is not a move.
+            if leaf.node != node, NodeID(text: leaf.node) == nil, NodeID(text: node) == nil { return since <= askedAt }
             return leaf.isMovable && now - since >= leases.timeout * SilentLeaves.unreachableFactor
         }
         let known: [String: String] = inherited ?? leases.leaves.filter { !answered.contains($0.key) }.mapValues(\.node)

@@ -204,6 +204,21 @@ private final class Bench {
         #expect(bench.root.plan.progress(now: bench.now).pending == 1)
     }
 
+    @Test func `a new root awaits a leaf in a shared directory whose node gets its name late`() {
+        let bench = Bench(.claimed(shards: 1, roots: 2) { $0.here = "/d" })
+        bench.say(.ask)
+        for node in [NodeID(high: 1, low: 2).description, "m", "m"] {
+            let leaf = LeafLeases.Leaf(node: node, isRenewed: true, isMovable: true)
+            let leases = LeafLeases(leaves: ["gather-j-leaf-1": leaf], grace: .seconds(60))
+            let placement = PodPlacement(
+                podNodes: [:], wantedPods: nil, grace: leases.grace, leases: leases, places: [])
+            bench.change { $0.placementRead(placement, now: $1) }
+            bench.now = bench.now + SilentLeaves.pollInterval
+            bench.change { $0.woke(now: $1) }
+        }
+        #expect(bench.root.phase == .awaitingLeaves && bench.orders.isEmpty)
+    }
+
     @Test(arguments: [true, false]) func `a failed setup counts only while its pod is wanted`(isWanted: Bool) {
         let job = ScatterJob.claimed(shards: 1)
         let bench = Bench(job, isPlacedByLeader: true)
