@@ -96,7 +96,8 @@ extension NodeCore {
             return .success(["revision": state.scatter[id].map { JSONValue($0.revision) } ?? .null])
         case .scatterRecord(let id, let segments, let batches):
             return found(scatterRecord(id, segments: segments, batches: batches), "gather \(id)")
-        case .credentials: return .success(state.credentials.listDocument(at: (clocks.ownMinute ?? 0) * 60))
+        case .credentials:
+            return .success(state.credentials.listDocument(at: (clocks.minute(now: now) ?? clocks.ownMinute ?? 0) * 60))
         case .keys:
             let keys = keyRegister.revision > 0 ? keyRegister : options.keys
             return .success(keys?.document ?? ["keys": []])

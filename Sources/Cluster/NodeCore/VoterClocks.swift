@@ -67,7 +67,8 @@ struct VoterClocks: Sendable {
         isUndecided =
             support * 2 <= voters.count + 1 && answering.contains { others[$0] == nil }
             && now < waitsUntil ?? .distantFuture
-        let pause: TimeSpan = isUndecided ? VoterClocks.retryInterval : VoterClocks.interval
+        // An overruled clock asks often too, because the others may be about to notice the same step.
+        let pause: TimeSpan = isUndecided || agreed != lead ? VoterClocks.retryInterval : VoterClocks.interval
         let due: [NodeID] = answering.filter { id in askedAt[id].map { now - $0 >= pause } ?? true }
         for id in due { askedAt[id] = now }
         return due
@@ -96,6 +97,9 @@ struct VoterClocks: Sendable {
 }
 
 extension NodeCore {
+    /// By how many seconds this host's wall clock is ahead of the one that the voters agree on.
+    public var wallClockError: Int64 { clocks.error(now: now) }
+
     mutating func compareClocks() {
         let voters: [NodeID] = raft?.isVoter == true ? raft?.configuration.voters.filter { $0 != options.id } ?? [] : []
         let answering: [NodeID] = voters.filter { id in

@@ -140,7 +140,8 @@ extension Agent {
 
     // MARK: - Keys and credentials
 
-    var seconds: UInt64 { UInt64(max(0, time(nil))) }
+    /// The time by which credentials are issued and expire.
+    var seconds: UInt64 { UInt64(clamping: Int64(time(nil)) - core.wallClockError) }
 
     /// Generates a new cluster key or credential-issuing key. The answer is a command that contains the encrypted key;
     /// the client then submits that command to the Raft log.

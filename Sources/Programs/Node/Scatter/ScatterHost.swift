@@ -117,7 +117,7 @@ extension Agent {
             return
         }
         try? contentHost().follow(core.contentView, key: broker.key) {
-            core.refusal(of: $0, seconds: UInt64(max(0, time(nil)))) != nil
+            core.refusal(of: $0, seconds: seconds) != nil
         }
         scatter.slots.update(
             slots: core.scatterSlots, limits: scatter.slots.hasLeaves ? core.leafLimits : [:], on: loop)
