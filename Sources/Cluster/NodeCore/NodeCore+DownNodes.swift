@@ -18,6 +18,16 @@ extension NodeCore {
         return nodes
     }
 
+    /// Why this node cannot relay a client to the pod's node; nil if it can try.
+    public func relayRefusal(toPod pod: String) -> CoterieError? {
+        guard let node = podNode(pod),
+            fitness.verdict.badLinks.contains(where: { $0.from == options.id && $0.to == node })
+        else { return nil }
+        return CoterieError(
+            .unavailable, "node \(options.name) cannot connect to node \(displayName(node)), which runs the pod \(pod)",
+            hint: "give --address with a node that can, and see: coterie status")
+    }
+
     private func isOutOfReach(_ id: NodeID) -> Bool { fitness.verdict.hasBadLink(between: options.id, and: id) }
 
     /// Adds ``downNodes`` and the size of segments to the list of Services, which the Service proxy follows.

@@ -224,6 +224,8 @@ public final class Agent {
             self?.broker.handle(link, kind, frame, authority)
         }
         broker.locate = { [weak self] pod in self?.locate(pod) }
+        broker.relayRefusal = { [weak self] in self?.core.relayRefusal(toPod: $0) }
+        watches.relayRefusal = broker.relayRefusal
         broker.downNodes = { [weak self] in self?.core.downNodes ?? [:] }
         broker.refusal = { [weak self] request, authority, link in
             guard let self else { return CoterieError(.unavailable, "the node is stopping") }

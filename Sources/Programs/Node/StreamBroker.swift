@@ -27,6 +27,7 @@ final class StreamBroker {
 
     /// The node on which a pod runs; nil if it runs nowhere.
     var locate: ((String) -> Location?)?
+    var relayRefusal: ((_ pod: String) -> CoterieError?)?
     /// The nodes that are down, each with the pods that still wait for it.
     var downNodes: (() -> [SocketAddress: [String]])?
     /// Why the client may not do this; nil if it may.
@@ -241,7 +242,7 @@ final class StreamBroker {
     private func advance(_ number: UInt64) {
         guard let dial = dials[number], dial.token == nil, dial.onward == nil else { return }
         let pod = String(dial.service.prefix { $0 != "/" })
-        if let error = laterRefusal?(dial.request, dial.authority) {
+        if let error = laterRefusal?(dial.request, dial.authority) ?? relayRefusal?(pod) {
             forget(number)
             return refuse(dial.link, error)
         }

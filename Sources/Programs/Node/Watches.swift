@@ -28,6 +28,7 @@ final class Watches {
     var respondItem: ((RequestID, [UInt8]) -> Void)?
     var respondEnd: ((RequestID, CoterieError?) -> Void)?
     var locate: ((String) -> StreamBroker.Location?)?
+    var relayRefusal: ((_ pod: String) -> CoterieError?)?
     /// Starts reading local logs. The returned closure stops it.
     var localLogs: ((LogRequest) -> (() -> Void)?)?
 
@@ -170,6 +171,7 @@ final class Watches {
             guard !log.isForwarded else {
                 return end(id, CoterieError(.notFound, "the pod \(pod) is being moved", hint: "try again"))
             }
+            if let error = relayRefusal?(pod) { return end(id, error) }
             let client = ClusterClient(
                 loop: loop, endpoints: [address], key: key, origin: "the pod's node", timeout: .seconds(10))
             client.stayWithGivenNodes()
