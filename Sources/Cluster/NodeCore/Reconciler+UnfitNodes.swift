@@ -31,8 +31,7 @@ extension Reconciler {
         let isDue: Bool =
             switch cause {
             case .disk, .link: view.now - times.cause >= Reconciler.evictionDelay
-            case .stalled: isGraceOver
-            case .snapshot: false
+            case .stalled, .catchingUp: isGraceOver
             }
         var pods: [PodRecord] = view.scheduling.pods(on: id).filter {
             $0.deleting ? isDetached : !$0.status.phase.isTerminal
@@ -49,6 +48,8 @@ extension Reconciler {
             }
             pods.removeAll { $0.isLiveSingleton || holdsLeafLease($0, on: id, view) }
         }
+        // A node that is catching up keeps its other pods, but jobs do not wait for it.
+        if cause == .catchingUp { pods.removeAll { if case .gather = $0.owner { false } else { true } } }
         var stopped: [String] = []
         if isDue {
             let kept: Set<UInt64> = Set(

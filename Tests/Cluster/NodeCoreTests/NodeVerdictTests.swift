@@ -3,6 +3,7 @@ import Membership
 import Model
 import Testing
 
+@testable import Consensus
 @testable import NodeCore
 
 @Suite struct NodeVerdictTests {
@@ -51,6 +52,17 @@ import Testing
         let kinds = (0...UInt8.max).compactMap(PeerFinding.Kind.init)
         meta.findings = kinds.flatMap { kind in (0..<50).map { PeerFinding(peer: $0, kind: kind) } }.limited
         #expect(meta.encoded.count <= Membership.metaBytes && GossipMeta(decoding: meta.encoded) == meta)
+    }
+
+    @Test func aNodeBehindASlowLinkReturnsOnlyWhenItHasCaughtUp() {
+        var watch = LogWatch()
+        let kinds = [(0, 0), (5, 0), (20, 10), (26, 10), (40, 100), (41, 140)].map { (second: Int64, match: UInt64) in
+            let state = ReplicationState(match: match, sent: 100, receivesSnapshot: false)
+            let laggard = LogWatch.Laggard(id: Trio.id(1), state: state, isAlive: true, wasGivenUp: false)
+            watch.review([laggard], commitIndex: 100 + UInt64(second), now: .zero + .seconds(second))
+            return watch.findings.first?.kind
+        }
+        #expect(kinds == [nil, .stalled, .catchingUp, .catchingUp, .catchingUp, nil])
     }
 
     private struct Link {

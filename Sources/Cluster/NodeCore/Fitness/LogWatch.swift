@@ -6,6 +6,8 @@ struct LogWatch: Sendable {
     /// How long a member may lack a committed entry, and accept nothing, before it counts as stalled.
     private static let stallLimit: TimeSpan = .seconds(5)
     private static let lagLimit: TimeSpan = .seconds(10)
+    /// For this long after a step forward, a member that has stalled counts as catching up.
+    private static let slowStep: TimeSpan = .seconds(30)
 
     /// A running member that lacks committed entries.
     struct Laggard {
@@ -21,7 +23,9 @@ struct LogWatch: Sendable {
         var match: (index: UInt64, since: MonotonicTime)
         /// A commit index that the member has not reached.
         var goal: (index: UInt64, since: MonotonicTime)
+        /// Set by a stall, until the member reaches a recent goal. A slow link would otherwise make it fit with each message.
         var isStalled: Bool
+        var advancedAt: MonotonicTime?
     }
 
     private var lags: [NodeID: Lag] = [:]
@@ -37,14 +41,17 @@ struct LogWatch: Sendable {
             var lag: Lag =
                 earlier[member.id]
                 ?? Lag(match: (match, now), goal: (commitIndex, now), isStalled: member.wasGivenUp && !hasReviewed)
-            if match != lag.match.index { lag.isStalled = false }
+            if lag.isStalled, match > lag.match.index { lag.advancedAt = now }
+            if match >= lag.goal.index, now - lag.goal.since < LogWatch.stallLimit { lag.isStalled = false }
             if match != lag.match.index || !member.isAlive { lag.match = (match, now) }
             if match >= lag.goal.index || !member.isAlive { lag.goal = (commitIndex, now) }
             if now - lag.match.since >= LogWatch.stallLimit { lag.isStalled = true }
             lags[member.id] = lag
             guard lag.isStalled || now - lag.goal.since >= LogWatch.lagLimit else { continue }
+            let isAdvancing: Bool =
+                member.state.receivesSnapshot || lag.advancedAt.map { now - $0 < LogWatch.slowStep } == true
             let kind: PeerFinding.Kind =
-                !lag.isStalled ? .lagging : member.state.receivesSnapshot ? .inSnapshot : .stalled
+                !lag.isStalled ? .lagging : isAdvancing ? .catchingUp : .stalled
             findings.append(PeerFinding(peer: member.id.short, kind: kind))
         }
         hasReviewed = true

@@ -10,7 +10,7 @@ extension NodeVerdict {
         switch unfit[member.id] {
         case .disk(let ailment): ailment.text
         case .link: "\(linkText(of: member.id, name: name)) (TCP port \(member.address.port))"
-        case .snapshot: "it is catching up with the log"
+        case .catchingUp: "it is catching up with the log"
         case .stalled, nil: member.unreachedText
         }
     }

@@ -20,7 +20,7 @@ struct NodeVerdict: Equatable, Sendable {
     enum Cause: Hashable, Sendable {
         case disk(Ailment)
         case link
-        case snapshot
+        case catchingUp
         /// The node accepts no entries, and nothing explains it.
         case stalled
     }
@@ -83,11 +83,11 @@ struct NodeVerdict: Equatable, Sendable {
         case .noLargePackets: narrowLinks.append(Link(from: reporter, to: peer.id, kind: kind))
         case .fenced: break
         case .lagging: lagging.insert(peer.id)
-        case .stalled, .inSnapshot:
+        case .stalled, .catchingUp:
             // A former leader's findings may still be in gossip.
             guard leader == nil || reporter == leader else { return }
             let disk: Cause? = peer.ailment.flatMap { $0 == .noSandbox ? nil : .disk($0) }
-            unfit[peer.id] = disk ?? (kind == .inSnapshot ? .snapshot : .stalled)
+            unfit[peer.id] = disk ?? (kind == .catchingUp ? .catchingUp : .stalled)
         }
     }
 

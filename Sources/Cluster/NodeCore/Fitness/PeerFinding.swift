@@ -9,9 +9,9 @@ struct PeerFinding: Hashable, Sendable {
         /// Only small segments arrive.
         case noLargePackets = 3
         case fenced = 4
-        /// The leader's findings: the peer accepts no entries, waits for a snapshot, or advances but is far behind.
+        /// The leader's findings: the peer accepts no entries, is catching up after that, or is merely far behind.
         case stalled = 5
-        case inSnapshot = 6
+        case catchingUp = 6
         case lagging = 7
 
         var blocksStreams: Bool { self == .noConnection || self == .noData }

@@ -75,7 +75,7 @@ extension NodeCore {
         if verdict.blamed.contains(member.id) {
             return .badLinks(member.address, verdict.linkText(of: member.id, name: displayName))
         }
-        if verdict.unfit[member.id] == .snapshot || verdict.lagging.contains(member.id) { return .catchingUp }
+        if verdict.unfit[member.id] == .catchingUp || verdict.lagging.contains(member.id) { return .catchingUp }
         let isExplained: Bool = (member.ailment ?? .noSandbox) != .noSandbox
         return isExplained || unfitReason(of: member) == nil ? nil : .unreached(member.address)
     }

@@ -55,7 +55,7 @@ extension ProblemList {
                 return problem(
                     .nodeUnreachable, "cannot be reached at \(address)",
                     "it answers gossip, but accepts no entries of the log",
-                    "check its disk, that TCP port \(address.port) is open there for the other nodes, and its --advertise",
+                    "check its disk, the speed of its link, that TCP port \(address.port) is open there for the other nodes, and its --advertise",
                     describe)
             case .badLinks(let address, let links):
                 return problem(
