@@ -1,5 +1,6 @@
 // Carries out what the core decides about this node's connections.
 import EventLoop
+import Membership
 import Model
 import NodeCore
 import Transport
@@ -30,6 +31,12 @@ extension Agent {
         guard why != nil else { return }
         scatter.earlyStreams.resume { _ in true }
         scatter.content?.closeJobStreams()
+    }
+
+    /// Whether the node may never learn that its pods have moved. A replaced root there would keep its leaves for ever.
+    func isLost(nodeAt address: SocketAddress) -> Bool {
+        core.downNodes[address] != nil
+            || core.membership.members.contains { $0.address == address && core.isUnreached($0.id) }
     }
 
     func useSmallSegments(_ areNeeded: Bool) {

@@ -187,7 +187,10 @@ public final class Agent {
     private func wire(_ bound: BoundListeners) {
         socket.onDatagram = { [weak self] bytes, from in self?.received(bytes, from: from) }
         socket.onRefused = { [weak self] address in self?.input(.refusedDatagram(address)) }
-        storage.onInput = { [weak self] input in self?.input(input) }
+        storage.onInput = { [weak self] input in
+            self?.input(input)
+            if case .storageFailed = input { self?.stopJobPods() }
+        }
         storage.onLog = { [weak self] level, text in self?.log(level, text) }
         peers.onFrame = { [weak self] id, frame in
             guard let kind = FrameKind(rawValue: frame.kind) else { return }
@@ -226,7 +229,7 @@ public final class Agent {
         broker.locate = { [weak self] pod in self?.locate(pod) }
         broker.relayRefusal = { [weak self] in self?.core.relayRefusal(toPod: $0) }
         watches.relayRefusal = broker.relayRefusal
-        broker.downNodes = { [weak self] in self?.core.downNodes ?? [:] }
+        broker.isLost = { [weak self] in self?.isLost(nodeAt: $0) ?? false }
         broker.refusal = { [weak self] request, authority, link in
             guard let self else { return CoterieError(.unavailable, "the node is stopping") }
             return decide(request, authority, from: .stream(link.stream.stream.peerText))

@@ -28,8 +28,8 @@ final class StreamBroker {
     /// The node on which a pod runs; nil if it runs nowhere.
     var locate: ((String) -> Location?)?
     var relayRefusal: ((_ pod: String) -> CoterieError?)?
-    /// The nodes that are down, each with the pods that still wait for it.
-    var downNodes: (() -> [SocketAddress: [String]])?
+    /// Whether the node at this address is down or given up.
+    var isLost: ((SocketAddress) -> Bool)?
     /// Why the client may not do this; nil if it may.
     var refusal: ((AccessRequest, Authority, FrameLink) -> CoterieError?)?
     /// Checks the permission of a waiting dial again, each time that the dial looks for its pod. Returns the reason for
@@ -177,7 +177,7 @@ final class StreamBroker {
 
     /// Whether the cluster has taken the pod from the node at `address`, which is down.
     private func hasGivenUp(_ pod: String, at address: SocketAddress) -> Bool {
-        locate?(pod) != .node(address) && downNodes?()[address] != nil
+        locate?(pod) != .node(address) && isLost?(address) == true
     }
 
     // MARK: - Dialling

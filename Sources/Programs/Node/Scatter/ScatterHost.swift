@@ -123,6 +123,15 @@ extension Agent {
             slots: core.scatterSlots, limits: scatter.slots.hasLeaves ? core.leafLimits : [:], on: loop)
     }
 
+    /// After the disk has failed, leaves would fail sound shards until their retries are used up. The log cannot tell
+    /// this node to stop them any more.
+    func stopJobPods() {
+        guard scatter.pool == nil, case let others = core.ownPods.filter({ core.scatterJob(ofPod: $0.name) == nil }),
+            others.count < core.ownPods.count
+        else { return }
+        pods.assigned(others)
+    }
+
     /// The group to which a scatter job's pod belongs when pods take turns to start. Each job's leaves form a group.
     /// The roots of one owner's jobs form a separate group, so that they do not wait behind leaves, which can do
     /// nothing until their root runs.
