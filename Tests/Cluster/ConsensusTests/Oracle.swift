@@ -197,7 +197,10 @@ struct Oracle {
             }
             throw OracleFailure("no leader at the end: \(states)")
         }
-        if leader.commitIndex < highestCommitted { throw OracleFailure("committed entries are gone") }
+        // Clients are still writing, and a follower may learn of a commit just before its leader does.
+        if max(leader.commitIndex, leader.possiblyCommitted) < highestCommitted {
+            throw OracleFailure("committed entries are gone")
+        }
         for node in world.nodes where leader.configuration.members.contains(node.id) {
             guard let raft = node.raft else { throw OracleFailure("node \(node.index) is down at the end") }
             if let recovery = raft.recovery {
