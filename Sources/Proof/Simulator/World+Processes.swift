@@ -165,7 +165,8 @@ extension World {
         case .changed(let topics): if !topics.isDisjoint(with: [.members, .leader]) { keepStreams(of: host) }
         case .testLink(let test): run(test, from: i)
         case .useSmallSegments(let areNeeded): host.usesSmallSegments = areNeeded
-        case .event, .audit, .trimMemory, .detached: break
+        case .detached(let why): host.isDetached = why != nil
+        case .event, .audit, .trimMemory: break
         case .log(let level, let text):
             note(8, UInt64(i), text: "log \(i) \(level.rawValue) \(text)")
             // Nodes log errors only for things that cannot happen between healthy nodes. The exception is a failing

@@ -93,8 +93,15 @@ extension Agent {
         // The job may be newer than this node's state. The client dials again.
         if let id, job == nil { throw CoterieError(.unavailable, "this node does not know gather \(id)") }
         let content: ContentHost = try contentHost()
-        content.follow(core.contentView, key: broker.key)
+        content.follow(contentView, key: broker.key)
         content.serve(link, by: authority, job: job.map { ($0.id, $0.key) })
+    }
+
+    /// A node that hears only heartbeats seems up to date, and would take the data of newer jobs for garbage.
+    private var contentView: ContentView {
+        var view: ContentView = core.contentView
+        if scatter.refusal != nil { view.isCurrent = false }
+        return view
     }
 
     private func contentHost() throws(CoterieError) -> ContentHost {
@@ -104,7 +111,7 @@ extension Agent {
         let settings = ContentHost.Settings(
             node: directory.id, name: options.name, directory: directory.contentPath, budget: options.jobStorage,
             socket: directory.socketPath, log: { logger.write(.warning, $0) })
-        let content = try ContentHost(loop: loop, settings: settings, view: core.contentView, key: broker.key)
+        let content = try ContentHost(loop: loop, settings: settings, view: contentView, key: broker.key)
         scatter.content = content
         return content
     }
@@ -116,7 +123,7 @@ extension Agent {
         guard scatter.content != nil || !core.scatterJobs.isEmpty || access(directory.contentPath, F_OK) == 0 else {
             return
         }
-        try? contentHost().follow(core.contentView, key: broker.key) {
+        try? contentHost().follow(contentView, key: broker.key) {
             core.refusal(of: $0, seconds: seconds) != nil
         }
         scatter.slots.update(

@@ -17,6 +17,8 @@ final class SimulatedContent {
     static let newcomerParts: Int = 128
     /// A refused write counts as waiting for disk space for this long after its last attempt.
     static let refusalLifetime: TimeSpan = .milliseconds(500)
+    /// Like a real store's ten minutes, this is longer than a node needs to notice that it is cut off.
+    static let oldAgeUnderLastingFaults: TimeSpan = .seconds(25)
 
     /// The stored blobs, by the key of their job and then by file name.
     private(set) var files: [UInt64: [String: (size: Int, writtenAt: MonotonicTime)]] = [:]
@@ -181,14 +183,15 @@ extension World {
             store.indexes = [:]
         }
         for peer in view.peers where peer.isAlive || store.lastAlive[peer.id] == nil { store.lastAlive[peer.id] = now }
-        guard view.isCurrent else { return }
+        guard view.isCurrent, !host.isDetached else { return }
         view.jobs.checkInvariants()
         let living = view.peers.map(\.id).filter { now - (store.lastAlive[$0] ?? now) < SimulatedContent.grace }
         // A real agent removes an unreferenced file only when it is old, which means ten minutes. That is longer than
         // all faults of a simulation last, so here files count as old only after the faults are over.
+        let oldAge: TimeSpan = lasting.since == nil ? World.stragglers : SimulatedContent.oldAgeUnderLastingFaults
         let stored = store.files.mapValues { files in
             files.mapValues {
-                ContentPlan.Stored(size: $0.size, isOld: stragglersAreIn && now - $0.writtenAt >= World.stragglers)
+                ContentPlan.Stored(size: $0.size, isOld: stragglersAreIn && now - $0.writtenAt >= oldAge)
             }
         }
         let plan = ContentPlan(

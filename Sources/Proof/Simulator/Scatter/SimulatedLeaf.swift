@@ -116,6 +116,7 @@ extension World {
         }
         if !isCalm, chance(0.002) { try disconnect(leaf) }
         if !isCalm, leaf.slots != nil, chance(0.001) { try loseSlots(of: leaf) }
+        if hasReplacedRoot(leaf) { try disconnect(leaf) }
         if leaf.root == nil { try dialRoot(for: leaf) }
         let time: MonotonicTime = hosts[leaf.place.host].localTime(now)
         if let wakeAt = leaf.wakeAt, wakeAt <= time {
@@ -249,6 +250,14 @@ extension World {
     }
 
     // MARK: - The root
+
+    /// An agent cuts its streams to a pod that has moved off a node that was given up.
+    private func hasReplacedRoot(_ leaf: SimulatedLeaf) -> Bool {
+        guard lasting.since != nil, let there = leaf.root?.out.to, there != leaf.place.host,
+            let core = hosts[leaf.place.host].core
+        else { return false }
+        return core.isUnreached(hosts[there].id) && core.podNode(ScatterPods.rootName(leaf.jobID)) != hosts[there].id
+    }
 
     /// Connects the leaf to a root of its job. Sometimes picks a deposed root, because the leaf's node may not know the
     /// new root yet.

@@ -143,6 +143,8 @@ extension World {
         guard isWorking(i), case let node = slots(of: i), !node.seats.isEmpty else { return }
         for (_, seat) in node.seats.sorted(by: { $0.key < $1.key })
         where seat.state == .holding && seat.leaf.running.isEmpty {
+            // A short pause can end a suspension before the host's clock runs again, and timers need that clock.
+            guard hosts[i].localTime(now + .milliseconds(1)) > hosts[i].localTime(now) else { continue }
             seat.leaf.idleInSlot = seat.leaf.idleInSlot + elapsed
             guard seat.leaf.idleInSlot > SimulatedSlots.longestIdleHold else { continue }
             throw Violation("\(seat.leaf.pod) has leaked a slot of node \(i): it holds one and runs nothing")
