@@ -28,6 +28,7 @@ extension Agent {
     func turnClientsAway(_ why: CoterieError?) {
         watches.refusal = why
         scatter.refusal = why
+        broker.relaysEnd = why == nil ? .distantFuture : min(broker.relaysEnd, loop.now + options.silentNodeGrace)
         guard why != nil else { return }
         scatter.earlyStreams.resume { _ in true }
         scatter.content?.closeJobStreams()

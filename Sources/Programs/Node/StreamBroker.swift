@@ -30,6 +30,9 @@ final class StreamBroker {
     var relayRefusal: ((_ pod: String) -> CoterieError?)?
     /// Whether the node at this address is down or given up.
     var isLost: ((SocketAddress) -> Bool)?
+    /// While this node cannot follow the log: when its grace period ends. The cluster then gives up its leaves, which
+    /// cannot learn of that, and would keep their shards for as long as they reach their roots.
+    var relaysEnd: MonotonicTime = .distantFuture
     /// Why the client may not do this; nil if it may.
     var refusal: ((AccessRequest, Authority, FrameLink) -> CoterieError?)?
     /// Checks the permission of a waiting dial again, each time that the dial looks for its pod. Returns the reason for
@@ -177,7 +180,7 @@ final class StreamBroker {
 
     /// Whether the cluster has taken the pod from the node at `address`, which is down.
     private func hasGivenUp(_ pod: String, at address: SocketAddress) -> Bool {
-        locate?(pod) != .node(address) && isLost?(address) == true
+        loop.now >= relaysEnd || locate?(pod) != .node(address) && isLost?(address) == true
     }
 
     // MARK: - Dialling
@@ -259,7 +262,9 @@ final class StreamBroker {
         }
         if let service = dial.ofNode, locate?(pod) == .here { return serve(service, of: pod, number, dial) }
         guard loop.now < dial.deadline else { return giveUp(number) }
-        if !dial.isSentOn, case .node(let address) = locate?(pod) { return goOn(number, dial, to: address) }
+        if !dial.isSentOn, loop.now < relaysEnd, case .node(let address) = locate?(pod) {
+            return goOn(number, dial, to: address)
+        }
         waitALittle(number, dial)
     }
 

@@ -90,8 +90,8 @@ final class SimulatedHost {
     var isFlushScheduled = false
     /// Whether the process opens its connections with small segments.
     var usesSmallSegments: Bool = false
-    /// Whether the node has found that it cannot follow the log.
-    var isDetached: Bool = false
+    /// Since when the node has known that it cannot follow the log.
+    var detachedSince: MonotonicTime?
     /// If set, the process is to crash during its next write to the Raft log. `life` identifies the process run, and
     /// `powered` says whether its machine stays on.
     var doom: (life: Int, powered: Bool)?
@@ -180,7 +180,7 @@ final class SimulatedHost {
         life += 1
         level = installedLevel
         usesSmallSegments = false
-        isDetached = false
+        detachedSince = nil
         isPowered = true
         isStopping = false
         timerAt = nil

@@ -165,7 +165,7 @@ extension World {
         case .changed(let topics): if !topics.isDisjoint(with: [.members, .leader]) { keepStreams(of: host) }
         case .testLink(let test): run(test, from: i)
         case .useSmallSegments(let areNeeded): host.usesSmallSegments = areNeeded
-        case .detached(let why): host.isDetached = why != nil
+        case .detached(let why): host.detachedSince = why == nil ? nil : host.detachedSince ?? now
         case .event, .audit, .trimMemory: break
         case .log(let level, let text):
             note(8, UInt64(i), text: "log \(i) \(level.rawValue) \(text)")

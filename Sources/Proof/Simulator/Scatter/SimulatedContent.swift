@@ -183,7 +183,7 @@ extension World {
             store.indexes = [:]
         }
         for peer in view.peers where peer.isAlive || store.lastAlive[peer.id] == nil { store.lastAlive[peer.id] = now }
-        guard view.isCurrent, !host.isDetached else { return }
+        guard view.isCurrent, host.detachedSince == nil else { return }
         view.jobs.checkInvariants()
         let living = view.peers.map(\.id).filter { now - (store.lastAlive[$0] ?? now) < SimulatedContent.grace }
         // A real agent removes an unreferenced file only when it is old, which means ten minutes. That is longer than

@@ -116,8 +116,10 @@ extension World {
         }
         if !isCalm, chance(0.002) { try disconnect(leaf) }
         if !isCalm, leaf.slots != nil, chance(0.001) { try loseSlots(of: leaf) }
-        if hasReplacedRoot(leaf) { try disconnect(leaf) }
-        if leaf.root == nil { try dialRoot(for: leaf) }
+        // An agent that cannot follow the log relays nothing after its grace period.
+        let isCutOff: Bool = now - (hosts[leaf.place.host].detachedSince ?? now) >= SimulatedRoot.silentGrace
+        if leaf.root != nil, isCutOff || hasReplacedRoot(leaf) { try disconnect(leaf) }
+        if leaf.root == nil, !isCutOff { try dialRoot(for: leaf) }
         let time: MonotonicTime = hosts[leaf.place.host].localTime(now)
         if let wakeAt = leaf.wakeAt, wakeAt <= time {
             leaf.wakeAt = nil
