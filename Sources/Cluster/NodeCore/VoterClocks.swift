@@ -14,7 +14,7 @@ struct VoterClocks: Sendable {
     /// A slower answer is too inexact.
     private static let longestRoundTrip: TimeSpan = .seconds(2)
     /// How long a node waits for missing readings once it leads.
-    private static let patience: TimeSpan = .seconds(2)
+    private static let readingTimeout: TimeSpan = .seconds(2)
 
     /// Each clock is kept as its lead over the monotonic clock, in milliseconds.
     private var own: Int64?
@@ -61,7 +61,7 @@ struct VoterClocks: Sendable {
         others = others.filter { voters.contains($0.key) }
         askedAt = askedAt.filter { voters.contains($0.key) }
         guard let lead = ownLead(now: now) else { return [] }
-        if isLeader, !voters.isEmpty { waitsUntil = waitsUntil ?? now + VoterClocks.patience }
+        if isLeader, !voters.isEmpty { waitsUntil = waitsUntil ?? now + VoterClocks.readingTimeout }
         let agreed: Int64 = correction(now: now) ?? lead
         let support: Int = ([lead] + others.values).count { abs($0 - agreed) <= VoterClocks.tolerance }
         isUndecided =
