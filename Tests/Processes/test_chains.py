@@ -128,13 +128,13 @@ def test_references_store_nothing_and_outlast_their_source(new_cluster):
 def test_rows_outlast_their_input(new_cluster):
     with new_cluster(1, "--job-storage", "32MiB") as cluster:
         client = cluster.client()
-        # Each file alone must make the node short of room, or the second may stay after the first has gone.
+        # Each file alone must exceed 30 % of the budget (10.1 MB), or the second may stay after the first has gone.
         for name in "ab":
-            (cluster.directory / name).write_bytes(random.randbytes(9_000_000))
+            (cluster.directory / name).write_bytes(random.randbytes(11_000_000))
         client.run("scatter", "--detach", "--name", "first", "--rows", "-", "--file-column", "data", "--leaf", 'wc -c < "$data"', stdin="data,x\nb,1\na,2\n")
         client.run("gather", "wait", "first")
         until("the input is removed", lambda: stored(cluster.nodes[0]) < 1_000_000)
-        assert client.run("scatter", "--each", "first", "--leaf", "echo $data $x; cat").split() == ["b", "1", "9000000", "a", "2", "9000000"]
+        assert client.run("scatter", "--each", "first", "--leaf", "echo $data $x; cat").split() == ["b", "1", "11000000", "a", "2", "11000000"]
 
 
 def test_three_stages_equal_a_serial_run(new_cluster):
