@@ -32,6 +32,10 @@ extension Integration {
                 #expect(first.code == 7 && first.stderr.contains("finished shards are kept"), "\(first.stderr)")
                 // The node has reclaimed what it can once a later, collected job is gone.
                 try await cluster.ok(["scatter", "--name", "probe", "--index", "1", "--leaf", "echo"])
+                // Results go only for a write that needs their room.
+                let stream = try await cluster.shell(
+                    "coterie scatter --index 12 --leaf 'head -c 2000000 /dev/zero' | wc -c")
+                #expect(stream.stdout == "24000000\n", "\(stream)")
                 try await eventually("the collected job is released", within: 60) {
                     try await cluster.coterie(["gather", "result", "probe"]).code == 4
                 }

@@ -89,8 +89,9 @@ extension Integration {
                 #"""
                 large() { ran --grid n=1..3 --out $1 --leaf "head -c 4000000 /dev/urandom > \$COTERIE_OUT/\$n; $token"; }
                 large one
-                coterie scatter --name plain --index 1 --leaf true
-                until coterie gather show plain --json | grep -q resultsRemoved; do sleep 0.2; done
+                seq 9999 | coterie scatter --name plain --shards 1 --leaf 'wc -l' > count
+                until coterie gather show plain | grep -qE '^storedBytes: [0-9]{1,3}$'; do sleep 0.2; done
+                coterie gather result plain | cmp - count
                 large two; diff -r one two
                 coterie scatter --name full --index 1 --leaf 'head -c 28000000 /dev/urandom' | wc -c
                 large three

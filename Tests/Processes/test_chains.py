@@ -5,6 +5,7 @@ import json
 import os
 import random
 import subprocess
+import sys
 from pathlib import Path
 
 import hosts
@@ -245,6 +246,8 @@ def test_a_source_survives_the_budget(new_cluster):
         output = make("source", 3_000_000)
         client.run("scatter", "--detach", "--name", "user", "--from", "source", "--file-from", "held", "--leaf", "cat", "--bytes", "1MiB")
         make("other", 9_000_000)
+        assert "resultsRemoved" not in client.json("gather", "show", "other")
+        make("later", 12_000_000)
         until("results are removed", lambda: client.json("gather", "show", "other").get("resultsRemoved"))
         refused = client.attempt("scatter", "--from", "other", "--leaf", "cat")
         assert refused.returncode == 1 and "no longer has its results" in refused.stderr, refused
@@ -435,3 +438,23 @@ def test_generated_chains_survive_an_upgrade(programs, earlier_releases):
     """The differential test, with sources that the last release has stored."""
     words = ["differential", "--chains", "30", "--earlier", earlier_releases[-1], "--programs", programs]
     subprocess.run([REPOSITORY / "scripts/check", *words], stdin=subprocess.DEVNULL, timeout=20 * TIMEOUT, check=True)
+
+
+@pytest.mark.long
+@pytest.mark.deadline(releases.BUILD_TIMEOUT)
+def test_the_cache_of_the_previous_python_client_survives_an_upgrade(new_cluster, programs, earlier_releases):
+    with new_cluster(1, programs=earlier_releases[-1], http=True) as cluster:
+        node, client = cluster.nodes[0], cluster.client()
+        token = client.json("credential", "create", "--role", "operator")["key"]
+        (cluster.directory / "project").mkdir()
+        (cluster.directory / "project/draw.py").write_text(
+            "import coterie, os\n"
+            f"cluster = coterie.connect('http://127.0.0.1:{node.http_port}', token='{token}')\n"
+            "print(*cluster.map(lambda n: os.urandom(n).hex(), [8, 9], cache=True).values())\n")
+        command = f"cd project; PYTHONPATH={releases.export(releases.PREVIOUS)}/clients/python/src {sys.executable} draw.py"
+        drawn = shell(client, command)
+        cluster.kill([node.name], with_pods=True)
+        node.programs = programs
+        cluster.start([node.name])
+        cluster.await_level()
+        assert shell(client, command) == drawn and len(drawn.split()) == 2

@@ -90,6 +90,11 @@ public struct ContentRequest: TaggedRecord, Sendable {
         /// From feature level 5: describes the results in `blob`, which is the first of a batch. A root sends it about
         /// the job `source`.
         case outline
+        /// Between nodes, from feature level 6: answers with the node's ``StoreRoom``.
+        case room
+        /// Between nodes, from feature level 6: succeeds if the node has an intact copy of `blob` that it is not about
+        /// to remove.
+        case confirm
 
         public static var absent: Kind { .put }
     }

@@ -108,4 +108,8 @@ public enum FeatureLevel {
 
     /// Voters tell each other their wall clocks.
     public static let clockComparison: Int = 6
+    /// A node that lacks room moves its copies to others, and results go only when a write waits.
+    public static let clusterRoom: Int = 6
+    /// A job may be intermediate, and one with `each` knows the header of its first stage.
+    public static let wholePipelines: Int = 6
 }

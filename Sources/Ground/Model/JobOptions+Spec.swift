@@ -31,6 +31,7 @@ extension JobOptions {
     public func spec(id: String) throws(CoterieError) -> ScatterGatherSpec {
         var spec = ScatterGatherSpec(name: name ?? id, leaf: "", sharder: try sharder() ?? .lines(1))
         copy(into: &spec)
+        spec.hasExplicitKeep = keep != nil
         (spec.sharesSlots, spec.shardsAreFiles) = (parallel == nil, hasFileShards || hasRows)
         if let why = spec.cacheViolation { throw CoterieError(.badInput, why) }
         return spec

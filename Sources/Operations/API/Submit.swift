@@ -197,6 +197,7 @@ extension ClusterAPI {
         definition.client = caller
         definition.skipped = request.skipped
         definition.chain = try await chain(of: request)
+        definition.retention = try await retention(of: request)
         let handle = handle(id, dialsAtOnce: request.dialsAhead)
         do throws(CoterieError) {
             if let key {
@@ -227,6 +228,23 @@ extension ClusterAPI {
             }
         }
         return SubmittedJob(handle: handle, upload: upload)
+    }
+
+    /// Checks the level here, because a node of an older release could not even decode the job.
+    private func retention(of request: SubmitRequest) async throws(CoterieError) -> JobRetention {
+        var retention: JobRetention = .absent
+        // Any other value of `keep` shows by itself that it was given.
+        let keepsDefault: Bool = request.spec.hasExplicitKeep && request.spec.keep == ScatterGatherSpec.absent.keep
+        guard keepsDefault || request.spec.intermediate else { return retention }
+        let level: Int = try await scatterSupport(for: request).level
+        guard !request.spec.intermediate || level >= FeatureLevel.wholePipelines else {
+            throw CoterieError(
+                .conflict,
+                "--intermediate needs feature level \(FeatureLevel.wholePipelines), and the cluster runs \(level)",
+                hint: "run the newest release on every node, and end a hold with: coterie upgrade finish")
+        }
+        retention.hasExplicitKeep = keepsDefault && level >= FeatureLevel.clusterRoom
+        return retention
     }
 
     /// Deletes the new job and throws if the nodes cannot free enough storage for it. Other errors, such as too few

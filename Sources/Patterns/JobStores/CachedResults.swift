@@ -1,4 +1,4 @@
-// Decides when a node deletes cached results to free disk space.
+// Decides when a node deletes job data while the cluster is below ``FeatureLevel/clusterRoom``.
 import Model
 import NodeCore
 import ScatterJobs

@@ -20,6 +20,8 @@ final class ContentController {
     private let copies: ContentCopies
     private let client: ClusterClient
     private let repairer: Repairer
+    private let evictor: Evictor
+    private var isEvicting: Bool = false
     private var known: Set<UInt64> = []
     private var search: ReclaimSearch = ReclaimSearch()
     private var planned: (revision: Int, living: Set<NodeID>, leaving: Set<NodeID>, at: MonotonicTime)?
@@ -31,6 +33,7 @@ final class ContentController {
         log: @escaping @Sendable (String) -> Void
     ) {
         (self.loop, self.copies, self.client, repairer) = (loop, copies, client, Repairer(loop: loop, log: log))
+        evictor = Evictor(copies, client: client, log: log)
         repairer.schedule(every: .milliseconds(250)) { [self] in await turn() }
         repairer.schedule(every: .seconds(1)) {
             cache.restIfIdle()
@@ -70,10 +73,12 @@ final class ContentController {
         let others: [NodeID] = view.peers.map(\.id).filter { !copies.peers.isLost($0, after: ContentController.grace) }
         let living: Set<NodeID> = Set(others + [copies.node])
         let leaving: Set<NodeID> = living.filter { view.stores[$0]?.keepsCopies == false }
-        let wishes: [ScatterJobCommand.Reclaim] = copies.wishes
+        let movesCopies: Bool = view.level >= FeatureLevel.clusterRoom
+        let wishes: [ScatterJobCommand.Reclaim] = movesCopies ? [] : copies.wishes
+        let isShort: Bool = movesCopies ? !evictor.needs.isEmpty : !wishes.isEmpty
         // Planning is rare unless something has changed or room is short.
         let isChanged = planned?.revision != view.jobs.revision || planned?.living != living
-        var pause: TimeSpan = !isChanged ? .seconds(10) : wishes.isEmpty ? .seconds(2) : .zero
+        var pause: TimeSpan = !isChanged ? .seconds(10) : isShort ? .zero : .seconds(2)
         if planned?.leaving != leaving { pause = .zero }
         copies.refused.expire(now: now)
         if !copies.refused.isEmpty { pause = min(pause, .milliseconds(500)) }
@@ -98,14 +103,38 @@ final class ContentController {
         for (key, names) in plan.removals {
             await copies.disk.remove(names, key: key, isJobGone: view.jobs.job(withKey: key) == nil)
         }
-        if !plan.removals.isEmpty {
+        if !plan.removals.isEmpty { planned?.revision = -1 }
+        if movesCopies {
+            if isChanged || isShort || !plan.unsettled.isEmpty { evict(plan, jobs: view.jobs, living: living) }
+        } else if plan.removals.isEmpty {
+            reclaim(wishes, in: view)
+        }
+        repairer.repair(steps(of: plan))
+    }
+
+    /// Starts a round of the evictor, beside the plans, because it waits for other nodes.
+    private func evict(_ plan: ContentPlan, jobs: ScatterJobMachine, living: Set<NodeID>) {
+        guard !isEvicting else {
             planned?.revision = -1
-        } else if let wish = search.first(of: wishes, in: view.jobs, level: view.level) {
+            return
+        }
+        isEvicting = true
+        loop.spawn { [self] in
+            defer { isEvicting = false }
+            if await evictor.run(jobs: jobs, surpluses: plan.surpluses, living: living) {
+                planned?.revision = -1
+            } else if !copies.refused.isEmpty, plan.removals.isEmpty {
+                for command in commandsForRefusedWrites(jobs) { client.command(.scatter(command)) { _ in } }
+            }
+        }
+    }
+
+    private func reclaim(_ wishes: [ScatterJobCommand.Reclaim], in view: ContentView) {
+        if let wish = search.first(of: wishes, in: view.jobs, level: view.level) {
             client.command(.scatter(ScatterJobCommand("", key: 0, .reclaim(wish)))) { _ in }
         } else if !copies.refused.isEmpty {
             for command in commandsForRefusedWrites(view.jobs) { client.command(.scatter(command)) { _ in } }
         }
-        repairer.repair(steps(of: plan))
     }
 
     /// Carries out ``RoomPlan``.
@@ -144,6 +173,9 @@ final class ContentController {
         guard let job = copies.view.jobs[id] else { return }
         let bytes: [UInt8] = try await copies.fetch(blob, for: .init(key: job.key, owner: job.owner))
         if let why = copies.disk.shortages(of: bytes.count, owner: job.owner, as: .next).first?.reason {
+            if copies.deservesRoom(copies.job(job)) {
+                await copies.askForRoom(ContentRequest(.makeRoom, blob, as: .next), on: copies.node, owner: job.owner)
+            }
             throw CoterieError(.tooLarge, why)
         }
         try await copies.disk.write(bytes, blob.digest, key: job.key, owner: job.owner, isRecorded: true)
@@ -161,10 +193,15 @@ final class ContentController {
         }
         defer { record() }
         for repair in repairs where !repairer.isStopped {
+            let roomy: Int = copies.rooms.count {
+                !repair.holders.contains($0.key) && $0.value.canSpare(repair.blob.size, for: job.owner)
+            }
+            guard !repair.isOptional || roomy >= repair.missing else { continue }
             // Reading proves that the file is sound before it is passed on.
             guard let bytes = await copies.disk.read(repair.blob.digest, key: job.key) else { continue }
             let added = try await copies.store(
                 bytes, copies: repair.missing, besides: repair.holders, as: .next, for: copies.job(job), isRepair: true)
+            for id in added.holders { copies.rooms[id]?.add(added.size, for: job.owner) }
             moved.append(repair.repaired(adding: added.holders))
             if moved.count == 64 || loop.now - recordedAt >= .seconds(1) { record() }
         }

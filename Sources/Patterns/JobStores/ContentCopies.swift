@@ -34,8 +34,12 @@ final class ContentCopies {
     private(set) var view: ContentView
     var refused = RefusedWrites()
     var speeds: LinkSpeeds = LinkSpeeds()
+    /// The room of the other nodes, as far as they have answered the last question.
+    var rooms: [NodeID: StoreRoom] = [:]
     let loop: EventLoop
     private let startedAt: MonotonicTime
+    /// Recent advice by the key of its job. It examines all jobs, and writers repeat many times a second.
+    private var advice: [UInt64: (remedies: [String], at: MonotonicTime)] = [:]
 
     init(loop: EventLoop, node: NodeID, name: String, disk: ContentDisk, view: ContentView, key: ClusterKey) {
         self.loop = loop
@@ -77,14 +81,17 @@ final class ContentCopies {
     /// keep their order.
     func ranked(_ nodes: [NodeID], for job: Job) -> [[NodeID]] {
         let slow: Set<NodeID> = speeds.slowNodes(now: loop.now)
+        let own: StoreRoom? = rooms.isEmpty ? nil : disk.room
+        func isCrowded(_ id: NodeID) -> Bool { (id == node ? own : rooms[id])?.canSpare(0, for: job.owner) == false }
         let ranks: [Int: [NodeID]] = Dictionary(grouping: nodes.filter { view.stores[$0] != .worker }) { id in
             switch view.stores[id] ?? .store {
-            case .emptying, .worker: 5
-            case _ where peers.isAvoided(id): 4
-            case .reserve: 3
+            case .emptying, .worker: 8
+            case _ where peers.isAvoided(id): 7
+            case .reserve: 6
             // A node that runs none of the job's leaves is ranked lower, unless it is this node, whose copy costs no
             // transfer.
-            case .store: slow.contains(id) ? 2 : job.unused.contains(id) && id != node ? 1 : 0
+            case .store:
+                (slow.contains(id) ? 2 : job.unused.contains(id) && id != node ? 1 : 0) + (isCrowded(id) ? 3 : 0)
             }
         }
         return ranks.sorted { $0.key < $1.key }.map(\.value)
@@ -96,8 +103,12 @@ final class ContentCopies {
         case .put:
             guard request.relay.isEmpty else { return await passOn(request) }
             let size: Int = request.bytes.count
-            if let shortage = disk.shortages(of: size, owner: request.owner, as: request.contentClass).first {
-                throw CoterieError(.tooLarge, "\(name): \(shortage.reason)").caused(by: shortage.cause)
+            // A new job only asks for room. What could be removed counts as free, and stays until a write needs it.
+            let isQuestion: Bool = size == 0 && view.level >= FeatureLevel.clusterRoom
+            let shortages: [StorageShares.Shortage] = disk.shortages(
+                of: size, owner: request.owner, as: request.contentClass)
+            if let shortage = shortages.first(where: { !isQuestion || !view.jobs.canFree($0, on: node) }) {
+                throw refusal(for: shortage, of: request.contentClass)
             }
             guard !request.bytes.isEmpty else { return [0] }
             let isNew: Bool = try await disk.write(
@@ -131,6 +142,8 @@ final class ContentCopies {
                 .map { $0 ? 1 : 0 }
         case .slices: return try await answer(slicesIn: request)
         case .outline: if let answer = try await outlineLocally(request) { return answer }
+        case .room: return disk.room.encoded
+        case .confirm: if await disk.confirm(request.blob.digest, key: request.key) { return [] }
         case .reuse, .lookUp, .record: break
         }
         throw CoterieError(.notFound, "\(name) does not have this data")
@@ -154,7 +167,7 @@ final class ContentCopies {
         // Name the intended receiver, because another node may have taken over its address.
         request.node = id
         let began: MonotonicTime = loop.now
-        let answer: [UInt8] = try await (request.kind == .offer ? offers : peers).send(
+        let answer: [UInt8] = try await ([.offer, .room].contains(request.kind) ? offers : peers).send(
             request.encoded, attachment: request.bytes, to: id)
         speeds.note(request.bytes.count, to: id, took: loop.now - began, now: loop.now)
         return answer
@@ -163,7 +176,7 @@ final class ContentCopies {
     /// Returns when `copies` nodes, none of them in `holders`, have synced the bytes. Throws `tooLarge` if there is no
     /// room and `unavailable` if there are too few nodes, and then leaves no copy behind.
     /// - Parameters:
-    ///   - holders: the nodes that already have the blob. If there are any, full nodes are not asked to make room.
+    ///   - holders: the nodes that already have the blob.
     ///   - isRepair: if true, nodes that are being emptied of job data get no new copy.
     func store(
         _ bytes: [UInt8], copies: Int, besides holders: [NodeID] = [], as contentClass: ContentClass, for job: Job,
@@ -196,9 +209,11 @@ final class ContentCopies {
             let wish = ContentRequest(.makeRoom, Blob(digest: digest, size: blob.size, holders: []), as: contentClass)
             if holders.isEmpty, !isRepair, view.level >= FeatureLevel.contentSharing {
                 try await announce(wish, to: full.map(\.node), copies: copies, for: job)
+            } else if deservesRoom(job) {
+                for (id, _) in full { await askForRoom(wish, on: id, owner: job.owner) }
             }
             let remedies: [String] =
-                view.jobs.remediesForLackOfRoom(of: job.key) + [StorageShares.remedy(for: refusal.cause)]
+                remedies(for: job) + [StorageShares.remedy(for: refusal.cause)]
             throw CoterieError(
                 .tooLarge, "there is no room for the job's data (\(refusal.message))",
                 hint: remedies.joined(separator: ", or ")
@@ -214,6 +229,32 @@ final class ContentCopies {
                 ? "start a node without --worker, because worker nodes keep no data"
                 : "start another node, or submit the job with --copies \(usable); "
                     + "a host that is often off should be a worker node: coterie join --worker")
+    }
+
+    private func remedies(for job: Job) -> [String] {
+        advice = advice.filter { loop.now - $0.value.at < .seconds(1) }
+        if advice[job.key] == nil { advice[job.key] = (view.jobs.remediesForLackOfRoom(of: job.key), loop.now) }
+        return advice[job.key]?.remedies ?? []
+    }
+
+    private func refusal(for shortage: StorageShares.Shortage, of contentClass: ContentClass) -> CoterieError {
+        var text: String = "\(name): \(shortage.reason)"
+        if shortage.cause == nil, contentClass == .input { text += ", which leaves only the reserve for results" }
+        // After a restart, a node cannot tell a deleted job from one that it has yet to hear of.
+        if case let unknown = disk.bytes(ofJobs: { view.jobs.job(withKey: $0) == nil }) >> 20, unknown > 0 {
+            text += "; \(unknown) MiB of deleted jobs go within \(ContentDisk.timeout)"
+        }
+        return CoterieError(.tooLarge, text).caused(by: shortage.cause)
+    }
+
+    /// Whether other results may go for a further copy of this job's data.
+    func deservesRoom(_ job: Job) -> Bool {
+        view.level >= FeatureLevel.clusterRoom && view.jobs.job(withKey: job.key).map(view.jobs.isUsedUp) == false
+    }
+
+    /// Asks for room for a further copy. The request names no job, because a missing copy must not make one fail.
+    func askForRoom(_ wish: ContentRequest, on id: NodeID, owner: String) async {
+        _ = try? await send(wish, to: id, for: Job(key: 0, owner: owner))
     }
 
     /// Tells the full nodes that a write is waiting for space. Throws if waiting cannot help, because too few members

@@ -25,6 +25,8 @@ final class ContentDisk {
     private struct File {
         var blob: StoredBlob
         var oldAt: MonotonicTime
+        var isLeaving: Bool = false
+
         var size: Int { blob.size }
     }
 
@@ -84,19 +86,18 @@ final class ContentDisk {
 
     // MARK: - Room
 
-    /// The bytes of all jobs, or of one owner's.
-    private func use(by owner: String?) -> Int { owner.map { usage.byOwner[$0] ?? 0 } ?? usage.total }
-
-    private var headroom: Int { DiskSpace.headroom(in: directory) }
+    var room: StoreRoom {
+        StoreRoom(
+            budget: budget, used: usage.total, byOwner: usage.byOwner, headroom: DiskSpace.headroom(in: directory))
+    }
 
     /// The limits that these bytes would exceed, and by how much.
     func shortages(of size: Int, owner: String, as contentClass: ContentClass) -> [StorageShares.Shortage] {
-        let own: Int = use(by: owner)
-        let onDisk: StorageShares.Shortage? = StorageShares.diskShortage(
-            of: size, percent: contentClass.percent, own: own, headroom: headroom)
-        let inBudget: [StorageShares.Shortage] = StorageShares(budget: budget, owner: owner)
-            .shortages(of: size, percent: contentClass.percent, own: own, all: use(by: nil))
-        return (onDisk.map { [$0] } ?? []) + inBudget
+        room.shortages(of: size, owner: owner, percent: contentClass.percent)
+    }
+
+    func bytes(ofJobs isCounted: (UInt64) -> Bool) -> Int {
+        usage.byJob.reduce(0) { $0 + (isCounted($1.key) ? $1.value : 0) }
     }
 
     /// Why `size` more bytes of input would not fit even if the node held only the data that this job still needs; nil
@@ -116,13 +117,32 @@ final class ContentDisk {
     /// space.
     /// - Parameter percent: the part of each limit that may stay in use.
     func wishes(of node: NodeID, above percent: Int) -> [ScatterJobCommand.Reclaim] {
-        let parts: [String?] = [nil] + Set(usage.byOwner.keys).subtracting([""]).sorted()
-        let headroom: Int = headroom
-        return parts.compactMap { owner in
-            let excess: Int = StorageShares(budget: budget, owner: owner ?? "")
-                .surplus(of: use(by: owner), above: percent, headroom: headroom)
-            return excess > 0 ? ScatterJobCommand.Reclaim(node: node, bytes: excess, owner: owner) : nil
+        room.surpluses(above: percent).map { ScatterJobCommand.Reclaim(node: node, bytes: $0.bytes, owner: $0.owner) }
+    }
+
+    // MARK: - Giving up copies
+
+    /// Makes a file old, so that it can go as soon as the record no longer lists it here. A later write renews it.
+    func age(_ digest: ContentDigest, key: UInt64) {
+        files[key]?[digest.digits]?.oldAt = .zero
+    }
+
+    /// Whether another node may rely on this copy.
+    func confirm(_ digest: ContentDigest, key: UInt64) async -> Bool {
+        await read(digest, key: key) != nil && files[key]?[digest.digits]?.isLeaving == false
+    }
+
+    /// Removes an old file if `isReplaced` finds enough other copies. Meanwhile the node confirms this copy to nobody,
+    /// so two nodes never remove theirs in reliance on each other.
+    func giveUp(_ digest: ContentDigest, key: UInt64, if isReplaced: () async -> Bool) async -> Bool {
+        let name: String = digest.digits
+        files[key]?[name]?.isLeaving = true
+        guard await isReplaced(), let file = files[key]?[name], file.isLeaving, file.oldAt <= loop.now else {
+            files[key]?[name]?.isLeaving = false
+            return false
         }
+        await remove([name], key: key)
+        return true
     }
 
     // MARK: - Files

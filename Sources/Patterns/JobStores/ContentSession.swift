@@ -12,6 +12,7 @@ final class ContentSession: StoreSession {
     static let streamLimit = 256
     /// How many blobs `results` must remember at least. This covers the blobs of the largest possible result.
     static let resultLimit = 16_384
+    private static let scriptBytes: Int = 1 << 20
 
     let authority: Authority
     /// The job whose data the client may use; nil if the peer is another node.
@@ -78,7 +79,8 @@ final class ContentSession: StoreSession {
                 bytes = try await copies.complete(request, for: owner)
             }
             let blob = try await copies.store(
-                bytes, copies: count, as: request.contentClass, for: owner, pieces: request.pieces,
+                bytes, copies: count, as: contentClass(of: request, size: bytes.count, for: record), for: owner,
+                pieces: request.pieces,
                 stripe: request.stripe)
             if request.contentClass == .result { remember(blob) }
             return blob.encoded
@@ -105,9 +107,17 @@ final class ContentSession: StoreSession {
             }
             return try await cache.answer(lookup, for: record).encoded
         case .record, .outline: throw CoterieError(.badInput, "the request names no source")
-        case .makeRoom: throw CoterieError(.notAllowed, "only nodes ask each other to make room")
+        case .makeRoom, .room, .confirm: throw CoterieError(.notAllowed, "only nodes ask each other to make room")
         case .link: throw CoterieError(.notAllowed, "only nodes ask each other for reused results")
         }
+    }
+
+    /// A source may fill the room for input by itself. So references to it, and a small script, do not count as input.
+    private func contentClass(of put: ContentRequest, size: Int, for job: ScatterJob) -> ContentClass {
+        let isFromRoot: Bool = authority == .pod(ScatterPods.rootName(job.id))
+        let isExempt: Bool =
+            put.contentClass == .input && job.onlyRefers && (isFromRoot || size < ContentSession.scriptBytes)
+        return isExempt ? .next : put.contentClass
     }
 
     private func requireRoot(of job: ScatterJob) throws(CoterieError) {

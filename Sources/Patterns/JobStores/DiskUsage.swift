@@ -4,7 +4,7 @@ struct DiskUsage {
     private(set) var total: Int = 0
     private(set) var byOwner: [String: Int] = [:]
     private(set) var owners: [UInt64: String] = [:]
-    private var byJob: [UInt64: Int] = [:]
+    private(set) var byJob: [UInt64: Int] = [:]
 
     /// Adds bytes to a job's usage, or subtracts them if negative. Subtracting from a job that was removed does
     /// nothing.

@@ -31,7 +31,8 @@ struct RefusedWrites {
     mutating func note(_ request: ContentRequest, of job: ScatterJob?, now: MonotonicTime) -> Bool {
         expire(now: now)
         let known: Int? = entries.firstIndex {
-            $0.request.key == request.key && $0.request.contentClass == request.contentClass
+            $0.request.key == request.key && $0.request.owner == request.owner
+                && $0.request.contentClass == request.contentClass
         }
         let since: MonotonicTime = known.map { entries.remove(at: $0).since } ?? now
         entries.append(Entry(request: request, since: since, last: now))
@@ -44,6 +45,12 @@ struct RefusedWrites {
     }
 
     mutating func expire(now: MonotonicTime) { entries.removeAll { now - $0.last > RefusedWrites.lifetime } }
+
+    var writes: [StoreRoom.WaitingWrite] {
+        entries.map(\.request).map {
+            StoreRoom.WaitingWrite(key: $0.key, owner: $0.owner, size: $0.blob.size, percent: $0.contentClass.percent)
+        }
+    }
 
     /// The waiting writes that still do not fit, each with its largest shortage.
     /// - Parameter duration: how long they must have been repeated.

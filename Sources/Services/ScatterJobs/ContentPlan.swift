@@ -19,6 +19,8 @@ public struct ContentPlan: Sendable {
         /// The holders that are up and keep their copies, and the number of additional copies that are needed.
         public var holders: [NodeID]
         public var missing: Int
+        /// Whether the copies were given up for lack of room, and so return only to a node with room to spare.
+        public var isOptional: Bool
 
         /// The blob with its new holders. Holders that are down stay listed, in case they return.
         public func repaired(adding added: [NodeID]) -> Blob {
@@ -28,6 +30,15 @@ public struct ContentPlan: Sendable {
         }
     }
 
+    /// A copy that the record does not list on this node, as after a handover. The node may remove it once `needed` of
+    /// the blob's holders have confirmed their copies.
+    public struct Surplus: Sendable {
+        public var key: UInt64
+        public var blob: Blob
+        public var needed: Int
+    }
+
+    public private(set) var surpluses: [Surplus] = []
     /// The blobs that list this node as a holder, but are missing from its store.
     public private(set) var fetches: [(job: String, blob: Blob)] = []
     public private(set) var repairs: [Repair] = []
@@ -59,12 +70,19 @@ public struct ContentPlan: Sendable {
             let planned: Int = fetches.count + repairs.count
             let files = unknown.removeValue(forKey: job.key) ?? [:]
             var (needed, released): (Set<String>, Set<String>) = ([], [])
-            for blob in job.blobs {
+            let blobs: [Blob] = job.blobs
+            let listed: Set<ContentDigest> = Set(blobs.lazy.filter { $0.holders.contains(node) }.map(\.digest))
+            let optional: Set<ContentDigest> = job.retention.lacksCopies ? jobs.removableDigests(of: job) : []
+            for blob in blobs {
                 let name = blob.digest.digits
                 if blob.isReleased {
                     released.insert(name)
                 } else if needed.insert(name).inserted {
-                    examine(blob, of: job, isHere: files[name] != nil, node, stores)
+                    let isOptional: Bool = optional.contains(blob.digest)
+                    examine(blob, of: job, isHere: files[name] != nil, isOptional: isOptional, node, stores)
+                    guard let file = files[name], !listed.contains(blob.digest) else { continue }
+                    unsettled.insert(job.key)
+                    if file.isOld { examine(unlisted: blob, of: job, isOptional: isOptional, stores) }
                 }
             }
             // Keep files that the record does not name yet, because a running job or a retry may still commit them.
@@ -90,7 +108,16 @@ public struct ContentPlan: Sendable {
         var members: Int
     }
 
-    private mutating func examine(_ blob: Blob, of job: ScatterJob, isHere: Bool, _ node: NodeID, _ stores: Stores) {
+    private mutating func examine(unlisted blob: Blob, of job: ScatterJob, isOptional: Bool, _ stores: Stores) {
+        var rest: Blob = blob
+        rest.holders = blob.holders.filter(stores.counting.contains)
+        let needed: Int = isOptional ? 1 : ContentPlan.copies(of: job.spec, members: stores.members)
+        if rest.holders.count >= needed { surpluses.append(Surplus(key: job.key, blob: rest, needed: needed)) }
+    }
+
+    private mutating func examine(
+        _ blob: Blob, of job: ScatterJob, isHere: Bool, isOptional: Bool, _ node: NodeID, _ stores: Stores
+    ) {
         guard isHere else {
             if blob.holders.contains(node), stores.counting.contains(node) { fetches.append((job.id, blob)) }
             return
@@ -102,7 +129,9 @@ public struct ContentPlan: Sendable {
         // Only one node repairs a blob: its first live holder. If all holders are gone, as after a recovery, any node
         // that has the file does so.
         guard holders.count < wanted, holders.first ?? sources.first ?? node == node else { return }
+        let isOptional: Bool = isOptional && !holders.isEmpty && holders == sources
         if holders.isEmpty, stores.counting.contains(node) { holders = [node] }
-        repairs.append(Repair(job: job.id, blob: blob, holders: holders, missing: wanted - holders.count))
+        repairs.append(
+            Repair(job: job.id, blob: blob, holders: holders, missing: wanted - holders.count, isOptional: isOptional))
     }
 }

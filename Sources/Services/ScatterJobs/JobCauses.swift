@@ -93,6 +93,7 @@ extension ScatterJobUpdate {
         plain.job.end.setupOutput = ""
         plain.job.cacheDifference = ""
         plain.job.provenance = nil
+        plain.job.pipelineFields = .absent
         if let error = job.provenance?.labelledError, !error.isEmpty { plain.job.end.failure?.error = error }
         var members: JSONMembers = .pairs(["update": .string(Base64.encode(plain.encoded))])
         if withCauses { members.value("causes", .array(causes)) }
@@ -101,6 +102,7 @@ extension ScatterJobUpdate {
         members.text("setupOutput", unlessEmpty: job.end.setupOutput)
         members.text("cacheDifference", unlessEmpty: job.cacheDifference)
         members.text("provenance", job.provenance.map { Base64.encode($0.encoded) })
+        if job.pipelineFields != .absent { members.text("pipeline", Base64.encode(job.pipelineFields.encoded)) }
         return .object(members)
     }
 
@@ -119,5 +121,7 @@ extension ScatterJobUpdate {
         job.cacheDifference = document["cacheDifference"]?.stringValue ?? ""
         let provenance: [UInt8]? = document["provenance"]?.stringValue.flatMap { Base64.decode($0) }
         job.provenance = provenance.flatMap { try? JobProvenance(encoded: $0) }
+        let pipeline: [UInt8]? = document["pipeline"]?.stringValue.flatMap { Base64.decode($0) }
+        job.pipelineFields = pipeline.flatMap { try? PipelineFields(encoded: $0) } ?? .absent
     }
 }

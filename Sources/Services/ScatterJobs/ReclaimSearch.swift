@@ -16,7 +16,9 @@ public struct ReclaimSearch: Sendable {
         -> ScatterJobCommand.Reclaim?
     {
         let known: [ScatterJobCommand.Reclaim] = level == seenLevel ? useless : []
-        let suspects: [ScatterJob] = known.isEmpty || requests.isEmpty ? [] : changedJobs(in: jobs)
+        let suspects: [ScatterJob] =
+            known.isEmpty || requests.isEmpty
+            ? [] : jobs.changedKeysWithSources(since: seen).compactMap(jobs.job(withKey:))
         useless = []
         seen = jobs
         seenLevel = level
@@ -32,12 +34,12 @@ public struct ReclaimSearch: Sendable {
         }
         return nil
     }
+}
 
-    /// The jobs that have changed since the last search, and the jobs whose results they read, because those results
-    /// may no longer be needed.
-    private func changedJobs(in jobs: ScatterJobMachine) -> [ScatterJob] {
-        let changed: Set<UInt64> = jobs.changedKeys(since: seen)
-        let sources: [UInt64] = changed.flatMap { seen.job(withKey: $0)?.chain.sources.map(\.key) ?? [] }
-        return changed.union(sources).compactMap(jobs.job(withKey:))
+extension ScatterJobMachine {
+    /// The jobs that have changed, and the jobs whose results they read, because those results may no longer be needed.
+    func changedKeysWithSources(since earlier: ScatterJobMachine) -> Set<UInt64> {
+        let changed: Set<UInt64> = changedKeys(since: earlier)
+        return changed.union(changed.flatMap { earlier.job(withKey: $0)?.chain.sources.map(\.key) ?? [] })
     }
 }

@@ -58,27 +58,3 @@ public struct RoomPlan: Sendable {
         if own * 2 >= all { oversized = merges.filter { $0.bytes >= $0.shortage }.map(\.job) }
     }
 }
-
-extension ScatterJobMachine {
-    /// Suggestions to the user for freeing disk space for the job with this key.
-    public func remediesForLackOfRoom(of key: UInt64) -> [String] {
-        func hasOther(isEnded: Bool) -> Bool {
-            table.contains { job in
-                job.key != key && job.state.isTerminal == isEnded && !job.isCollected
-                    && job.blobs.contains { !$0.isReleased }
-            }
-        }
-        var remedies: [String] = []
-        if let job = job(withKey: key), !job.state.isTerminal, job.spec.merge == nil,
-            job.delivered < (job.spec.unordered ? job.results.count : job.done.firstMissing)
-        {
-            remedies.append("read its results with coterie gather attach \(job.id)")
-        }
-        if hasOther(isEnded: true) {
-            remedies.append("fetch or delete finished jobs (coterie gather list)")
-        } else if hasOther(isEnded: false) {
-            remedies.append("wait for the other jobs (coterie gather list)")
-        }
-        return remedies
-    }
-}

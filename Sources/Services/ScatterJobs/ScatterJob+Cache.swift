@@ -45,6 +45,7 @@ struct CacheRecipe: Equatable {
         spec.sharesSlots = false
         spec.copies = plain.copies
         spec.keep = plain.keep
+        spec.intermediate = false
         spec.retries = plain.retries
         spec.hedge = plain.hedge
         spec.minSuccess = plain.minSuccess

@@ -13,6 +13,7 @@ extension ScatterGatherSpec {
         options["here"] = here
         if resources.gpus > 0 { options["gpus"] = "\(resources.gpus)" }
         if strict { options["strict"] = "true" }
+        if intermediate { options["intermediate"] = "true" }
         if unordered { options["unordered"] = "true" }
         return options
     }
@@ -56,6 +57,7 @@ extension ScatterJob {
             "minSuccess": .double(spec.minSuccess), "options": JSONValue(options), "pods": .strings([root] + leaves),
             "durable": true, "roots": JSONValue(epoch - run), "run": JSONValue(run + 1),
             "inputStored": .bool(isSubmitted), "collected": .bool(isCollected), "owner": .string(owner),
+            "storedBytes": JSONValue(storedBytes),
         ])
         members.text("submittedAt", submittedAt)
         members.text("account", unlessEmpty: sharedDirectory?.account ?? "")

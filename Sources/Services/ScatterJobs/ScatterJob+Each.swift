@@ -26,6 +26,20 @@ extension ScatterJob {
         return !rows.isEmpty || hasReferenceShards || isSmall ? rowBlobs : []
     }
 
+    /// The header whose column names may be repeated in the results.
+    public var tableHeader: Blob? { header.first ?? inheritedHeader.first }
+
+    /// Whether an uncertain header in the results is an error under `strict`. It is not if the job has only inherited
+    /// the header, because its results need not be that table any more.
+    public var isStrictAboutHeaders: Bool { inheritedHeader.isEmpty || spec.outputHeader != nil }
+
+    mutating func take(inheritedHeader blobs: [Blob]) -> SchedulingResult {
+        guard inheritedHeader.isEmpty, !isOpen else { return .unchanged }
+        guard chain.isEach, blobs.count == 1, blobs.allSatisfy(\.isValid) else { return invalid("header of a source") }
+        inheritedHeader = blobs
+        return .done
+    }
+
     var hasLostRows: Bool { inputEnded && rowBlobs.contains(where: \.isReleased) }
 
     /// Whether the job's input records shards that had failed in a source. No retry can run those.

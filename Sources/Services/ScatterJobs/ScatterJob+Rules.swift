@@ -42,7 +42,9 @@ extension ScatterJob {
             // shards, and the retry may since have produced results for them.
             guard run == self.run else { return .unchanged }
             let isCollected = self.isCollected || isWhole && state == .succeeded
-            guard position > delivered || isCollected != self.isCollected else { return .unchanged }
+            let isUse: Bool = level >= FeatureLevel.clusterRoom && isWhole && now > lastUse
+            guard position > delivered || isCollected != self.isCollected || isUse else { return .unchanged }
+            if isUse { retention.usedAt = now }
             delivered = max(delivered, position)
             self.isCollected = isCollected
             return .done
@@ -59,7 +61,7 @@ extension ScatterJob {
             let holders = Dictionary(blobs.filter(\.isValid).map { ($0.digest, $0.holders) }) { first, _ in first }
             changeBlobs { if !$0.isReleased, let new = holders[$0.digest] { $0.holders = new } }
             return .done
-        case .create, .reclaim: preconditionFailure("the machine handles these")
+        case .create, .reclaim, .handOver, .release: preconditionFailure("the machine handles these")
         }
     }
 
@@ -87,6 +89,7 @@ extension ScatterJob {
         }
         guard feed.epoch == epoch else { return isFenced }
         guard !state.isTerminal else { return hasEnded }
+        if !feed.inheritedHeader.isEmpty { return take(inheritedHeader: feed.inheritedHeader) }
         if !feed.borrowed.isEmpty { return take(borrowed: feed.borrowed) }
         guard chain.isReady, chain.input != nil || !feed.sourceFiles.isEmpty else { return invalid("data of a source") }
         let result: SchedulingResult =
@@ -217,6 +220,7 @@ extension ScatterJob {
         rootFailures = 0
         delivered = 0
         isCollected = false
+        retention.hasFinalStage = false
         status.unfitNodes = []
         if !retry.files.isEmpty { chain.isArchiveChecked = false }
         if !neededSources.isEmpty { chain.isReady = false }

@@ -78,6 +78,12 @@ public struct ScatterJob: TaggedRecord, Sendable {
     public internal(set) var isCollected = false
     /// Nil for a job that was created below ``FeatureLevel/provenance``.
     public internal(set) var provenance: JobProvenance?
+    /// The feature level at the job's creation; 0 below ``FeatureLevel/wholePipelines``.
+    public internal(set) var createdAtLevel: Int = 0
+    /// With the option `each`: the header of the first stage's input. Shards do not get it. It only serves to recognise
+    /// repeated column names in the results.
+    public internal(set) var inheritedHeader: [Blob] = []
+    public var retention: JobRetention = .absent
 
     // The shard sets and the output size, which are derived from `results`.
     public private(set) var done = ShardSet()
@@ -128,6 +134,9 @@ public struct ScatterJob: TaggedRecord, Sendable {
         field(121, &borrowed)
         field(122, &rows)
         field(130, &provenance)
+        field(140, &createdAtLevel)
+        field(141, &inheritedHeader)
+        field(142, &retention)
     }
 
     public var state: GatherState { end.state }
@@ -149,7 +158,7 @@ public struct ScatterJob: TaggedRecord, Sendable {
     /// Every blob that the record names, released ones included.
     public var blobs: [Blob] {
         files + baseFiles + header + input.map(\.blob) + results.flatMap(\.blobs) + (end.merged?.blobs ?? [])
-            + cacheKeys.map(\.blob) + referred + chain.archive + borrowed + rows
+            + cacheKeys.map(\.blob) + referred + chain.archive + borrowed + rows + inheritedHeader
     }
 
     mutating func changeBlobs(_ change: (inout Blob) -> Void) {
@@ -163,6 +172,7 @@ public struct ScatterJob: TaggedRecord, Sendable {
         for i in chain.archive.indices { change(&chain.archive[i]) }
         for i in borrowed.indices { change(&borrowed[i]) }
         for i in rows.indices { change(&rows[i]) }
+        for i in inheritedHeader.indices { change(&inheritedHeader[i]) }
         if var merged = end.merged {
             for j in merged.blobs.indices { change(&merged.blobs[j]) }
             end.merged = merged
@@ -238,6 +248,7 @@ public struct ScatterJobUpdate: TaggedRecord, Sendable {
         job.referred = []
         job.superseded = ShardSet()
         job.borrowed = []
+        job.retention = .absent
         if !withRows { job.rows = [] }
         job.input = Array(whole.input.dropFirst(segments).prefix(ScatterJobUpdate.pageItems))
         var blobs = 0

@@ -29,6 +29,10 @@ public struct ScatterJobCommand: TaggedRecord, Sendable {
         /// From a node that has made new copies of blobs (files of job data): the updated lists of the nodes that hold
         /// them.
         case relocate([Blob])
+        /// From a node that gives up its copies. Each blob lists the one node that has taken it over.
+        case handOver([Blob], from: NodeID)
+        /// From a node that needs room: releases the job's removable data on all nodes.
+        case release(withResults: Bool)
     }
 
     public struct Feed: TaggedRecord, Sendable {
@@ -58,6 +62,8 @@ public struct ScatterJobCommand: TaggedRecord, Sendable {
         public var borrowed: [Blob] = []
         /// With the last input: see ``ScatterJob/rows``.
         public var rows: [Blob] = []
+        /// If set, the command only sets ``ScatterJob/inheritedHeader``.
+        public var inheritedHeader: [Blob] = []
 
         public init() {}
         public static var absent: Feed { Feed() }
@@ -78,6 +84,7 @@ public struct ScatterJobCommand: TaggedRecord, Sendable {
             field(124, &borrowed)
             field(125, &rows)
             field(130, &notes)
+            field(140, &inheritedHeader)
         }
 
         fileprivate var needsReferenceLevel: Bool {
@@ -188,6 +195,10 @@ public struct ScatterJobCommand: TaggedRecord, Sendable {
     /// The lowest feature level at which the log may contain this command.
     public var neededLevel: Int {
         switch action {
+        case .handOver, .release: FeatureLevel.clusterRoom
+        case .create(let job) where job.retention != .absent: FeatureLevel.clusterRoom
+        case .create(let job) where job.pipelineFields != .absent: FeatureLevel.wholePipelines
+        case .feed(let feed) where !feed.inheritedHeader.isEmpty: FeatureLevel.wholePipelines
         case .feed(let feed) where feed.notes != .absent: FeatureLevel.provenance
         case .create(let job) where job.chain != job.chain.withoutReferenceFields: FeatureLevel.sourceReferences
         case .feed(let feed) where feed.needsReferenceLevel: FeatureLevel.sourceReferences
@@ -222,7 +233,7 @@ public struct ScatterJobCommand: TaggedRecord, Sendable {
             [.pods] + [job.rootPod, job.leafPod].flatMap { $0?.claims ?? [] }
         case .create, .feed, .claim, .commit, .finish, .deliver: [.gather(id, reports: true)]
         case .retry: [.pods]
-        case .rootFailed, .nodeEnded, .reclaim, .relocate: [.admin]
+        case .rootFailed, .nodeEnded, .reclaim, .relocate, .handOver, .release: [.admin]
         }
     }
 }
@@ -247,6 +258,8 @@ extension ScatterJobCommand.Action: TaggedValue {
         case .reclaim(let reclaim): put(9, reclaim)
         case .relocate(let blobs): put(10, blobs)
         case .nodeEnded(let node): put(20, node)
+        case .handOver(let blobs, let node): put(21, blobs, node)
+        case .release(let withResults): put(22, withResults)
         }
     }
 
@@ -267,6 +280,8 @@ extension ScatterJobCommand.Action: TaggedValue {
         case 9: self = .reclaim(try .init(reading: &reader))
         case 10: self = .relocate(try .init(reading: &reader))
         case 20: self = .nodeEnded(try .init(reading: &reader))
+        case 21: self = .handOver(try .init(reading: &reader), from: try .init(reading: &reader))
+        case 22: self = .release(withResults: try .init(reading: &reader))
         default: throw .invalid(at: at, what: "command for a scatter job")
         }
     }

@@ -14,7 +14,9 @@ extension ScatterJob {
     var idAfterDeletion: String { "\(id)~\(uid)~" }
 
     /// The blobs (stored files) that another job reads when it uses this job as a source.
-    public var outputBlobs: [Blob] { header + results.flatMap(\.blobs) + referred + (end.merged?.blobs ?? []) }
+    public var outputBlobs: [Blob] {
+        header + inheritedHeader + results.flatMap(\.blobs) + referred + (end.merged?.blobs ?? [])
+    }
 
     /// The job has results, although perhaps not all.
     var hasOutput: Bool { state == .succeeded || state == .partial }
@@ -43,7 +45,8 @@ extension ScatterJobMachine {
                 return unusable("has run again since this job read a part of it", "submit this job again")
             }
             if isRead, source.hasReleasedResults || source.end.merged?.blobs.contains(where: \.isReleased) == true {
-                return unusable("no longer has its results, which were delivered and then removed to make room", again)
+                let past: String = source.spec.intermediate ? "used" : "delivered"
+                return unusable("no longer has its results, which were \(past) and then removed to make room", again)
             }
             if job.needsRows(of: source), source.hasLostRows { return unusable(ScatterJob.lostRowsText, again) }
             let canRetry: Bool = source.isSubmitted && !source.isDeleted && !source.hasInheritedFailures

@@ -56,6 +56,8 @@ struct SourceFailure {
 }
 
 extension ScatterJobMachine {
+    /// The one remedy that reaches every branch of a pipeline, and that also takes a corrected input file.
+    public static let rerunAdvice: String = "run the script again"
     /// A longer list of commands would not fit into a job's error.
     private static let remedyBytes: Int = 300
     /// Bounds the search for the first failure, which every stage of a long chain repeats within one command.
@@ -105,7 +107,10 @@ extension ScatterJobMachine {
 
     /// Ends a job that cannot get the data of its sources.
     mutating func fail(_ job: ScatterJob, blockedBy blocker: CoterieError, now: UInt64) {
-        let traced: SourceFailure = trace(blocker, of: job)
+        // Other branches may fail after this job, so no list of retries would be complete. The text is replicated, so
+        // an older job gets the one that nodes of its release compute.
+        let traced: SourceFailure = trace(
+            blocker, of: job, advisesRerun: job.createdAtLevel >= FeatureLevel.wholePipelines)
         var labelled: CoterieError = traced.error
         labelled.message = traced.labelledMessage
         var end = JobEnd(.failed, because: "\(traced.error)", cause: .sourceUnusable)
@@ -120,7 +125,9 @@ extension ScatterJobMachine {
     }
 
     /// Restates a job's blocker with the first stage that failed, and with a remedy for all stages in between.
-    func trace(_ blocker: CoterieError, of job: ScatterJob) -> SourceFailure {
+    func trace(_ blocker: CoterieError, of job: ScatterJob, advisesRerun: Bool = false) -> SourceFailure {
+        var blocker: CoterieError = blocker
+        if advisesRerun { blocker.hint = ScatterJobMachine.rerunAdvice }
         let plain = SourceFailure(error: blocker, labelledMessage: blocker.message)
         guard job.provenance != nil else { return plain }
         let obstacles: [Obstacle] = obstacles(before: job)
@@ -135,7 +142,9 @@ extension ScatterJobMachine {
         let origin: Obstacle = path.last ?? direct
         let prefix: String = "its source, gather \(direct.named.id), "
         let subject: String = path.count == 1 ? prefix : prefix + "has failed, because gather \(origin.named.id) "
-        var hint: String = remedy(for: obstacles, then: job)
+        let rerun: String =
+            (origin.source?.firstFailure == nil ? "" : "correct that, and ") + ScatterJobMachine.rerunAdvice
+        var hint: String = advisesRerun ? rerun : remedy(for: obstacles, then: job)
         let message: StageWarning
         switch origin.source {
         case let source? where source.isBlocked:

@@ -25,13 +25,16 @@ extension ScatterJobMachine {
             let bytes: Int = spent.bytes(on: request.node)
             guard bytes > 0 else { continue }
             freed += bytes
-            let digests = Set(spent.map(\.digest))
-            _ = change(candidate.id) { job in
-                job.changeBlobs { if digests.contains($0.digest) { $0.holders = [] } }
-                return .done
-            }
+            _ = release(Set(spent.map(\.digest)), of: candidate.id)
         }
         return freed > 0 ? .done : .unchanged
+    }
+
+    mutating func release(_ digests: Set<ContentDigest>, of id: String) -> SchedulingResult {
+        change(id) { job in
+            job.changeBlobs { if digests.contains($0.digest) { $0.holders = [] } }
+            return .done
+        }
     }
 
     /// Whether the request would release anything, so that a node does not fill the replicated log with useless
@@ -45,8 +48,18 @@ extension ScatterJobMachine {
             && releasableBlobs(of: job, for: request, level: level).contains { $0.holders.contains(request.node) }
     }
 
-    private func releasableBlobs(of job: ScatterJob, for request: ScatterJobCommand.Reclaim, level: Int) -> [Blob] {
-        let spent: [Blob] = job.releasableBlobs(for: request, level: level)
+    func releasableBlobs(of job: ScatterJob, for request: ScatterJobCommand.Reclaim, level: Int) -> [Blob] {
+        // From this level on, ``EvictionPlan`` decides about the other jobs.
+        if level >= FeatureLevel.clusterRoom, !request.streams.isEmpty,
+            !request.streams.contains(job.key) || job.state.isTerminal
+        {
+            return []
+        }
+        return sparingReaders(job.releasableBlobs(for: request, level: level), of: job)
+    }
+
+    /// Leaves out the blobs that later stages have yet to take.
+    func sparingReaders(_ spent: [Blob], of job: ScatterJob) -> [Blob] {
         guard !spent.isEmpty, case let readers = readers(of: job), !readers.isEmpty else { return spent }
         let rows: [Blob] = readers.contains { $0.chain.isEach && job.inputEnded } ? job.rowBlobs : []
         let needed: Set<ContentDigest> = Set((job.outputBlobs + rows).map(\.digest))
@@ -117,7 +130,8 @@ extension ScatterJob {
     }
 
     var acknowledgedResults: [Blob] {
-        guard spec.merge == nil else { return [] }
+        // The later stages of an intermediate job need all its results, and may not have been submitted yet.
+        guard spec.merge == nil, !spec.intermediate || isAbandoned else { return [] }
         var spent: [Blob] = []
         var unread: Int = referred.isEmpty ? 0 : results.count { $0.resolvedBytes > 0 }
         for (i, batch) in results.enumerated() where batch.failed.isEmpty && batch.timedOut.isEmpty {

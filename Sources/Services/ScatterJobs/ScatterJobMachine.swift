@@ -67,6 +67,10 @@ public struct ScatterJobMachine: Sendable {
             definition.provenance = level >= FeatureLevel.provenance ? JobProvenance(submittedAt: wallTime) : nil
             return create(command.id, definition, index: index, now: now, level: level, isNameTaken: isNameTaken)
         case .reclaim(let request): return reclaim(request, level: level)
+        case .handOver(let blobs, let node):
+            return job(withKey: command.key).map { handOver(blobs, of: $0, from: node) } ?? .unchanged
+        case .release(let withResults):
+            return job(withKey: command.key).map { release($0, withResults: withResults) } ?? .unchanged
         case .relocate: break
         default: if table[command.id]?.isDeleted == true { return .notFound("gather \(command.id)") }
         }
@@ -88,7 +92,10 @@ public struct ScatterJobMachine: Sendable {
         case .retry:
             noteReplacedSources(of: command.id)
             reviewChain(from: command.id, now: now)
-        default: if wasRunning, !running.contains(command.id) { noteEnd(of: command.id, now: now) }
+        default:
+            guard wasRunning, !running.contains(command.id) else { break }
+            if level >= FeatureLevel.clusterRoom { noteUse(by: command.id, now: now) }
+            noteEnd(of: command.id, now: now)
         }
         return result
     }
@@ -193,6 +200,8 @@ public struct ScatterJobMachine: Sendable {
         job.leafPod = definition.leafPod
         job.skipped = definition.skipped
         job.provenance = definition.provenance
+        if level >= FeatureLevel.wholePipelines { job.createdAtLevel = min(level, FeatureLevel.highest) }
+        job.retention.hasExplicitKeep = definition.retention.hasExplicitKeep
         (job.uid, job.startedAt, job.fedAt) = (index, now, now)
         job.chain = newChain(of: definition, level: level)
         job.derive()

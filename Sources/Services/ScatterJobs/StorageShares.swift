@@ -7,9 +7,11 @@ import Model
 public struct StorageShares: Sendable {
     /// Thresholds, in percent of the budget or of an owner's limit.
     public enum Percent {
-        /// Above this, data that nobody needs any more is released.
+        /// Above this, a node gets new copies last.
+        public static let roomy: Int = 25
+        /// Above this, a node moves copies to others, and data that nobody needs any more is released.
         public static let releaseSpent: Int = 30
-        /// Above this, the results of jobs with the cache are released too.
+        /// Below ``FeatureLevel/clusterRoom``, the results of jobs with the cache are released above this.
         public static let releaseCached: Int = 50
         /// Input may fill only this much, so that there is always room for its results.
         public static let input: Int = 60
@@ -32,7 +34,7 @@ public struct StorageShares: Sendable {
     private static let ownerMarginParts: Int = 8
     private static let ownerMarginLimit: Int = 16 << 20
     /// Data that is no longer needed is released while the disk has less headroom than this.
-    private static let wantedHeadroom: Int = 64 << 20
+    static let wantedHeadroom: Int = 64 << 20
     /// Unused entries of the file cache are evicted to keep this much disk space free for stored data and the output of
     /// shards.
     public static let fileCacheSpareBytes: Int = 256 << 20
@@ -44,6 +46,8 @@ public struct StorageShares: Sendable {
         public var reason: String
         /// ``Cause/diskFull`` if the limit is the file system, rather than the budget.
         public var cause: Cause? = nil
+        /// Set if the limit is this owner's share.
+        var owner: String? = nil
     }
 
     private let budget: Int
@@ -67,8 +71,7 @@ public struct StorageShares: Sendable {
     /// The most input that the owner can have on a node that holds nothing else.
     public var inputLimit: Int { limit / 100 * Percent.input }
 
-    /// The limit for stored data and unused file cache entries together. Cache entries may use only the part of this
-    /// limit that stored data does not use, so they never displace input.
+    /// The limit for stored data and unused file cache entries together. Cache entries never displace stored data.
     public var fileCacheLimit: Int { budget / 100 * Percent.input }
 
     /// The limits that a write of `size` bytes would exceed; empty if the write fits. A write fits if all jobs together
@@ -85,7 +88,7 @@ public struct StorageShares: Sendable {
         ]
         if !owner.isEmpty {
             let reason: String = "the jobs of \(owner) use \(own >> 20) of \(limit >> 20) MiB"
-            found.append(Shortage(bytes: excess(own, over: limit), reason: reason))
+            found.append(Shortage(bytes: excess(own, over: limit), reason: reason, owner: owner))
         }
         return found.filter { $0.bytes > 0 }
     }
@@ -120,6 +123,11 @@ extension ScatterJob {
     public var isStarved: Bool {
         guard !state.isTerminal, !awaitsSources else { return false }
         return awaitsSourceFiles || !inputEnded && settledCount >= shardCount
+    }
+
+    /// Whether the job has no input but references to the data of its sources, which is stored already.
+    public var onlyRefers: Bool {
+        if case .index = spec.sharder { chain.usesReferences } else { hasReferenceShards }
     }
 
     /// The digests of the job's blobs (stored files) that could be released even if the job gets no more input.

@@ -21,6 +21,7 @@ import Testing
         #expect(plan(["A": 20, "b": 10, "c": 10]).evictions().isEmpty)
         #expect(plan(["A": 20, "b": 10, "c": 10]).evictions(for: 25 * mebibyte) == ["b"])
         #expect(plan(["A": 20, "b": 10, "c": 10], stored: 80).evictions() == ["b", "c"])
+        #expect(plan(["b": 5, "c": 8], stored: 80).evictions() == ["b"])
         #expect(plan(["A": 20, "b": 10, "c": 10], room: 250).evictions() == ["b"])
     }
 

@@ -81,10 +81,14 @@ import Testing
         var (other, feed) = (bench.job, ScatterJobCommand.Feed())
         other.key = 8
         (feed.opens, feed.files) = (true, (0..<4).map { _ in bench.blob() })
+        feed.isLast = true
         for action in [ScatterJobCommand.Action.create(other), .feed(feed), .finish(epoch: 0, JobEnd(.failed))] {
             #expect(bench.machine.apply(ScatterJobCommand("k", key: 8, action), index: 2, now: bench.now).error == nil)
         }
         #expect(plan(bench, shortage: 50).oversized.isEmpty)
-        #expect(bench.machine.remediesForLackOfRoom(of: 7) == ["fetch or delete finished jobs (coterie gather list)"])
+        #expect(
+            bench.machine.remediesForLackOfRoom(of: 7) == [
+                "delete your largest finished jobs (k has 1 MiB) once you have saved what you need: coterie gather delete k"
+            ])
     }
 }

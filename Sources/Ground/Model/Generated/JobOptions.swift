@@ -64,6 +64,7 @@ public enum JobOption: Sendable {
     case memory
     case gpus
     case detach
+    case intermediate
     case open
 
     /// In the order of ``JobClient``; nil if that client does not have the option.
@@ -130,6 +131,7 @@ public enum JobOption: Sendable {
         case .memory: ["--memory", "memory", "memoryBytes", "memory"]
         case .gpus: ["--gpus", "gpus", "gpus", "gpus"]
         case .detach: ["--detach", nil, nil, nil]
+        case .intermediate: ["--intermediate", "intermediate", "intermediate", "intermediate"]
         case .open: [nil, nil, "open", nil]
         }
     }
@@ -199,6 +201,7 @@ public struct JobOptions: Sendable {
     public var memory: UInt64? = nil
     public var gpus: Int? = nil
     public var detach: Bool = false
+    public var intermediate: Bool = false
     public var open: Bool = false
 
     public init(of client: JobClient) { self.client = client }
@@ -259,6 +262,7 @@ public struct JobOptions: Sendable {
         if let cpus { spec.resources.cpuMilli = cpus }
         if let memory { spec.resources.memoryBytes = min(memory, 1 << 50) }
         if let gpus { spec.resources.gpus = UInt64(gpus) }
+        spec.intermediate = intermediate
     }
 
     /// What is refused, and what gets a warning.
@@ -467,6 +471,9 @@ public struct JobOptions: Sendable {
         }
         if decompress == true && hasRows {
             report(.decompress, "has no effect on \(names([.rows]))", nil, isWarning: true)
+        }
+        if cache && after.contains(where: { $0 != fromJob && !(each + fileFrom).contains($0) }) {
+            report(.cache, "reuses results whatever the job of \(names([.after])) has done, because that job is no part of the key", "leave out \(names([.cache])) here, or take a file from that job with \(names([.fileFrom]))", isWarning: true)
         }
         if cache && shards ?? 1 > 1 {
             report(.cache, "reuses little with \(names([.shards])), whose cuts all move when the input grows", "use \(names([.lines]))", isWarning: true)

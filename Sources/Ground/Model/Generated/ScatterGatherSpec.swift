@@ -91,6 +91,8 @@ public struct ScatterGatherSpec: Hashable, Sendable {
     public var eachJobs: [String]
     /// Jobs that must succeed before this one starts. It gets none of their data.
     public var afterJobs: [String]
+    /// Let the results go when room is needed, once all their consumers and a final stage have succeeded.
+    public var intermediate: Bool
     /// Records are rows of CSV or TSV, and every shard gets the header.
     public var csv: Bool
     /// Number of header lines, which every shard gets.
@@ -103,6 +105,8 @@ public struct ScatterGatherSpec: Hashable, Sendable {
     public var nulTerminated: Bool
     /// Whether input in gzip, zstd, xz or bzip2 is decompressed.
     public var decompress: Bool?
+    /// The submitter has given `keep`, perhaps with its default value.
+    public var hasExplicitKeep: Bool
     /// What one leaf may use. Zero means no limit.
     public var resources: ResourceAmounts
     /// Files for the working directory of the leaves: relative path to content.
@@ -152,12 +156,14 @@ public struct ScatterGatherSpec: Hashable, Sendable {
         fileFrom: [String] = [],
         eachJobs: [String] = [],
         afterJobs: [String] = [],
+        intermediate: Bool = false,
         csv: Bool = false,
         header: Int? = nil,
         recordStart: String? = nil,
         recordLines: Int? = nil,
         nulTerminated: Bool = false,
         decompress: Bool? = nil,
+        hasExplicitKeep: Bool = false,
         resources: ResourceAmounts = ResourceAmounts(),
         files: [String: [UInt8]] = [:],
         input: [UInt8]? = nil
@@ -203,12 +209,14 @@ public struct ScatterGatherSpec: Hashable, Sendable {
         self.fileFrom = fileFrom
         self.eachJobs = eachJobs
         self.afterJobs = afterJobs
+        self.intermediate = intermediate
         self.csv = csv
         self.header = header
         self.recordStart = recordStart
         self.recordLines = recordLines
         self.nulTerminated = nulTerminated
         self.decompress = decompress
+        self.hasExplicitKeep = hasExplicitKeep
         self.resources = resources
         self.files = files
         self.input = input
@@ -216,6 +224,7 @@ public struct ScatterGatherSpec: Hashable, Sendable {
 
     /// The lowest feature level that has all options of this job.
     public var neededLevel: Int {
+        if intermediate != false { return 6 }
         if eachJobs != [] { return 5 }
         if afterJobs != [] { return 5 }
         if streamTagged != false { return 4 }

@@ -93,6 +93,8 @@ public struct ScatterOptions: Hashable, Sendable {
     public var memory: UInt64 = 0
     /// Whole GPUs that each shard has to itself.
     public var gpus: Int? = nil
+    /// Let the results go when room is needed, once all their consumers and a final stage have succeeded.
+    public var intermediate: Bool = false
 
     public init(
         name: String? = nil,
@@ -161,6 +163,7 @@ public struct ScatterOptions: Hashable, Sendable {
         options.cpus = milliCPUs > 0 ? UInt64(milliCPUs) : nil
         options.memory = memory > 0 ? memory : nil
         options.gpus = gpus
+        options.intermediate = intermediate
         return options
     }
 }

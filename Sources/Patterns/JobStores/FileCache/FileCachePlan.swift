@@ -2,7 +2,7 @@
 //
 // Entries that pods use do not count against the node's budget for job data. They have a separate allowance of the same
 // size, so stored results never keep a job from getting its files. Unused entries may take only what stored job data
-// leaves free of the budget's limit for input, so the cache never blocks or displaces stored data.
+// leaves free of the budget's limit for input, or a tenth of the budget. The cache never displaces stored data.
 import Model
 import ScatterJobs
 
@@ -36,7 +36,9 @@ struct FileCachePlan {
     func evictions(for incoming: Int = 0) -> [String] {
         let total: Int = entries.reduce(incoming) { $0 + $1.bytes }
         let limit: Int = StorageShares(budget: budget, owner: "").fileCacheLimit
-        var excess: Int = max(stored + total - limit, incoming + StorageShares.fileCacheSpareBytes - room)
+        // Old results stay until a write needs their room, and must not keep the cache empty all that time.
+        let counted: Int = min(stored, budget / 2)
+        var excess: Int = max(counted + total - limit, incoming + StorageShares.fileCacheSpareBytes - room)
         var names: [String] = []
         for entry in entries where !entry.isInUse && excess > 0 {
             names.append(entry.name)

@@ -57,7 +57,8 @@ final class LocalBackend: ScatterBackend {
                 bytes += try spool.read(at: place.start + UInt64(bytes.count), limit: Int(place.count) - bytes.count)
             }
             return request.part(of: bytes)
-        case .reuse, .offer, .recall, .discard, .locate, .makeRoom, .lookUp, .record, .link, .slices, .outline:
+        case .reuse, .offer, .recall, .discard, .locate, .makeRoom, .lookUp, .record, .link, .slices, .outline, .room,
+            .confirm:
             return []
         }
     }

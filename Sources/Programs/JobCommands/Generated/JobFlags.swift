@@ -198,6 +198,8 @@ struct SubmissionFlags: JobFlags {
     var gpus: Int?
     @Flag(help: "Return when the input is stored; prints the job's id.")
     var detach: Bool = false
+    @Flag(help: "Let the results go when room is needed, once all their consumers and a final stage have succeeded.")
+    var intermediate: Bool = false
 
     func add(to options: inout JobOptions) throws(CoterieError) {
         options.copyFiles = copyFiles
@@ -210,6 +212,7 @@ struct SubmissionFlags: JobFlags {
         options.memory = memory
         options.gpus = gpus
         options.detach = detach
+        options.intermediate = intermediate
     }
 }
 
@@ -233,7 +236,7 @@ extension ScatterCommand {
         HelpSection(title: "Input", introduction: "", flags: ["--input", "--from", "--decompress", "--csv", "--header", "--record-start", "--record-lines", "--null"]),
         HelpSection(title: "Sharders", introduction: "A sharder says how the work is divided into shards. Without one, the input is cut between records, into at least 64 shards if it has enough. Give at most one, except that --grid can be added to --files or --rows: each file or row then runs once for each combination.", flags: ["--lines", "--bytes", "--shards", "--args", "--files", "--rows", "--file-column", "--each", "--index", "--grid"]),
         HelpSection(title: "Program", introduction: "", flags: ["--leaf", "--to", "--strict", "--workdir", "--file", "--file-from", "--copy-files", "--here", "--setup", "--cache-setup", "--env", "--shell", "--image", "--template", "--stream-leaf", "--tagged", "--frames"]),
-        HelpSection(title: "Results", introduction: "", flags: ["--merge", "--merge-files", "--output-header", "--unordered", "--out", "--summary", "--cache", "--refresh", "--keep", "--copies"]),
+        HelpSection(title: "Results", introduction: "", flags: ["--merge", "--merge-files", "--output-header", "--unordered", "--out", "--summary", "--cache", "--refresh", "--keep", "--intermediate", "--copies"]),
         HelpSection(title: "Failures", introduction: "", flags: ["--retries", "--ok-exit", "--fail-fast", "--min-success", "--shard-timeout", "--deadline", "--hedge", "--propagate"]),
         HelpSection(title: "Resources", introduction: "", flags: ["--parallel", "--cpus", "--memory", "--gpus", "--on"]),
         HelpSection(title: "Job", introduction: "", flags: ["--name", "--detach", "--after"]),

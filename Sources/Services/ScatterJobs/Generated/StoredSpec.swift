@@ -49,6 +49,7 @@ extension ScatterGatherSpec {
         field(133, &fileFrom)
         field(134, &eachJobs)
         field(135, &afterJobs)
+        field(136, &intermediate)
     }
 
     /// The specification as the cluster keeps it.
@@ -61,6 +62,7 @@ extension ScatterGatherSpec {
         spec.recordLines = nil
         spec.nulTerminated = false
         spec.decompress = nil
+        spec.hasExplicitKeep = false
         spec.files = [:]
         spec.input = nil
         return spec

@@ -49,5 +49,6 @@ extension ScatterOptions {
         try arguments.read("milliCPUs", into: &self.milliCPUs)
         try arguments.read("memory", into: &self.memory)
         try arguments.read("gpus", into: &self.gpus)
+        try arguments.read("intermediate", into: &self.intermediate)
     }
 }

@@ -148,7 +148,7 @@ class Job(Retrier):
         return output
 
     def _acknowledge(self, status: dict[str, Any]) -> None:
-        if not self._acknowledges or status["state"] != "succeeded" or status["collected"]:
+        if not self._acknowledges or status["state"] != "succeeded":
             return
         try:
             if status["merge"] is None or self._has_read_merge_files or not self._merge_has_files():

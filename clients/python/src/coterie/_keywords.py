@@ -66,6 +66,7 @@ FIELDS: dict[str, tuple[str, Callable[[Any], object]]] = {
     "cpus": ("cpuMilli", lambda value: round(value * 1000)),
     "memory": ("memoryBytes", lambda value: value),
     "gpus": ("gpus", lambda value: value),
+    "intermediate": ("intermediate", lambda value: value or None),
 }
 #: For each keyword, its parameter in the request with the input, and a template for the value.
 INPUT_PARAMETERS: dict[str, tuple[str, str]] = {
@@ -141,6 +142,7 @@ class Submitter(abc.ABC):
         cpus: float | None = None,
         memory: int | None = None,
         gpus: int | None = None,
+        intermediate: bool = False,
     ) -> Job:
         """Starts a shell command as a scatter job, and returns once the cluster has stored its files and input.
 
@@ -202,6 +204,7 @@ class Submitter(abc.ABC):
         cpus: Cores that a shard reserves, and may use.
         memory: Memory that a leaf reserves, and may use.
         gpus: Whole GPUs that each shard has to itself.
+        intermediate: Let the results go when room is needed, once all their consumers and a final stage have succeeded.
         """
         return self._submit(command, {
             "merge": merge,
@@ -259,6 +262,7 @@ class Submitter(abc.ABC):
             "cpus": cpus,
             "memory": memory,
             "gpus": gpus,
+            "intermediate": intermediate,
         })
 
     @abc.abstractmethod

@@ -56,6 +56,7 @@ extension JobOptions {
         Field(name: "cpuMilli", schema: .integer(10...1_024_000), isRequired: false, text: "Thousandths of a core that a shard reserves, and may use."),
         Field(name: "memoryBytes", schema: .integer(1...1_125_899_906_842_624), isRequired: false, text: "Memory that a leaf reserves, and may use."),
         Field(name: "gpus", schema: .integer(1...64), isRequired: false, text: "Whole GPUs that each shard has to itself."),
+        Field(name: "intermediate", schema: .boolean, isRequired: false, text: "Let the results go when room is needed, once all their consumers and a final stage have succeeded."),
         Field(name: "open", schema: .boolean, isRequired: false, text: "Files and input follow in further requests."),
     ]
 
@@ -116,6 +117,7 @@ extension JobOptions {
         self.cpus = body["cpuMilli"]?.intValue.map { UInt64(clamping: $0) }
         self.memory = body["memoryBytes"]?.intValue.map { UInt64(clamping: $0) }
         self.gpus = body["gpus"]?.intValue.map { Int($0) }
+        self.intermediate = body["intermediate"] == true
         self.open = body["open"] == true
     }
 }
