@@ -77,6 +77,8 @@ extension World {
         public var restoredCopies = 0
         public var movedCopies = 0
         public var reclaims = 0
+        public var givenUpCopies: Int = 0
+        public var removedIntermediates: Int = 0
         /// In this order: shards whose results came from the cache, shards of jobs with `refresh`, source jobs from
         /// which a root began to read, and deleted source jobs that were kept because another job needed them.
         public var reusedShards: Int = 0
@@ -149,6 +151,8 @@ extension World {
             a.restoredCopies += b.restoredCopies
             a.movedCopies += b.movedCopies
             a.reclaims += b.reclaims
+            a.givenUpCopies += b.givenUpCopies
+            a.removedIntermediates += b.removedIntermediates
             a.reusedShards += b.reusedShards
             a.refreshedShards += b.refreshedShards
             a.chainedRoots += b.chainedRoots

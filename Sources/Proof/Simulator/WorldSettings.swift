@@ -108,6 +108,8 @@ public struct WorldSettings: Sendable, CustomStringConvertible {
     /// Each node's resources for scatter jobs: the cores for running shards, and the bytes for storing job data.
     public var cores: Int = 1
     public var storageBudget: Int = 0
+    /// Whether the first node has a small budget, and the disks of all nodes are full now and then.
+    public var hasUnequalDisks: Bool = false
     /// Nothing fails, not even a shard.
     public var isHealthy: Bool = false
     /// Now and then, slow down the disks of the old voters during a change of the Raft configuration.

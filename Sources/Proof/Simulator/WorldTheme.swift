@@ -29,6 +29,8 @@ public enum WorldTheme: String, Sendable, CaseIterable {
     case chains
     /// Bad links and disks of a minority that stay: see `World+LastingFaults.swift`.
     case lasting
+    /// Scatter jobs and pipelines on disks of unequal size, which fill now and then: see `Scatter/SimulatedEviction.swift`.
+    case unequalDisks = "unequal-disks"
 }
 
 extension WorldSettings {
@@ -66,6 +68,7 @@ extension WorldSettings {
         case .scatter: submitScatterJobs(seed)
         case .chains: chainScatterJobs(seed)
         case .lasting: keepFaults(seed)
+        case .unequalDisks: makeDisksUnequal(seed)
         case .locks:
             self = withoutLaterFaults()
             resignations = true
@@ -162,6 +165,16 @@ extension WorldSettings {
         chainsJobs = true
         cores = 2
         storageBudget *= 4
+    }
+
+    /// Sets up unequal disks under crashes, upgrades or paused leaders. Odd seeds have pipelines. No node is lost for
+    /// good, because it might have the only copy of a result that was read.
+    private mutating func makeDisksUnequal(_ seed: UInt64) {
+        let worlds: [UInt64] = [1, 3, 14]
+        submitScatterJobs(seed &* 16 &+ worlds[Int(seed % 3)])
+        hasUnequalDisks = true
+        chainsJobs = seed % 2 == 1
+        if chainsJobs { (cores, storageBudget, chaos) = (2, storageBudget * 2, .seconds(12)) }
     }
 
     /// Sets up a simulation with lasting faults. Any 52 consecutive seeds try each fault with each kind of work.

@@ -289,6 +289,15 @@ import Testing
         #expect(total.borrowedBlobs > 0, "\(total)")
     }
 
+    /// Nodes give up copies and results under pressure, but none that is still needed.
+    @Test func unequalDisksLoseNoProtectedResult() {
+        var total = statistics(of: .unequalDisks, 0..<4)
+        for seed in stride(from: 5 as UInt64, to: 80, by: 2) where total.removedIntermediates == 0 {
+            total += statistics(of: .unequalDisks, seed..<seed + 1)
+        }
+        #expect(total.givenUpCopies > 10 && total.reclaims > 0 && total.removedIntermediates > 0, "\(total)")
+    }
+
     /// If any number of nodes may be damaged, there may be no answer, but never a wrong one.
     @Test func damageToAnyNumberOfNodesNeverGivesAWrongAnswer() throws {
         var damages = 0

@@ -35,6 +35,10 @@ struct ScatterLedger {
         var wasAskedForRoom = false
         /// Whether the job's record showed released results after the last log entry.
         var hasReleasedResults = false
+        var isIntermediate: Bool = false
+        /// The keys of all earlier stages, and whether a later stage that is not intermediate has succeeded.
+        var earlierStages: Set<UInt64> = []
+        var hasFinalStage: Bool = false
     }
 
     /// Where a result value came from: the job, the run and the shard for which a leaf produced it.
@@ -59,7 +63,10 @@ struct ScatterLedger {
         guard case .scatter(let command) = item.command.command else { return }
         let id = command.id
         switch (command.action, result) {
-        case (.create(let definition), .created): jobs[id] = Job(key: definition.key)
+        case (.create(let definition), .created):
+            let earlier: [UInt64] = definition.chain.sources.flatMap { [$0.key] + (jobs[$0.id]?.earlierStages ?? []) }
+            jobs[id] = Job(
+                key: definition.key, isIntermediate: definition.spec.intermediate, earlierStages: Set(earlier))
         case (.claim, .created(let epochs)):
             guard let job = jobs[id], let epoch = epochs.first.map({ Int($0) }), epoch > job.epoch else {
                 throw Violation("gather \(id): a root gets the epoch \(epochs), which is not new")
@@ -80,7 +87,15 @@ struct ScatterLedger {
                 }
             }
         case (.commit(let commit), .refused): if !isNewest(commit.epoch, of: id) { statistics.fencedCommits += 1 }
-        case (.finish(let epoch, _), .done): try checkIsNewest(epoch, of: id)
+        case (.finish(let epoch, let end), .done):
+            try checkIsNewest(epoch, of: id)
+            guard end.state == .succeeded, let last = jobs[id], !last.isIntermediate else { break }
+            for (id, job) in jobs where last.earlierStages.contains(job.key) { jobs[id]?.hasFinalStage = true }
+        case (.release(let withResults), .done):
+            statistics.reclaims += 1
+            if withResults, jobs[id]?.isIntermediate == true, jobs[id]?.acknowledged == [] {
+                statistics.removedIntermediates += 1
+            }
         case (.retry, .done):
             if level >= FeatureLevel.retryProtection, jobs[id]?.hasReleasedResults == true {
                 throw Violation("gather \(id): a retry is accepted that cannot give the whole result")
@@ -116,6 +131,14 @@ struct ScatterLedger {
         throw Violation("gather \(id): run \(job.run) commits what shard \(shard) gave in run \(origin.run)")
     }
 
+    /// Checks that results which are released, or lose a copy, were acknowledged or are those of a finished pipeline.
+    func checkMayGo(_ batch: ResultBatch, of id: String) throws {
+        guard let job = jobs[id], !(job.isIntermediate && job.hasFinalStage),
+            let shard = batch.done.ranges.joined().first(where: { !job.acknowledged.contains($0) })
+        else { return }
+        throw Violation("gather \(id): the result of shard \(shard) is released, and was not acknowledged")
+    }
+
     /// Compares the replicated job records with this ledger, after a log entry was applied.
     mutating func check(_ machine: ScatterJobMachine, stores: [SimulatedContent]) throws {
         for (id, job) in jobs.sorted(by: { $0.key < $1.key }) {
@@ -124,8 +147,14 @@ struct ScatterLedger {
                 throw Violation("gather \(id) has \(record.done.count) of \(job.results.count) committed results")
             }
             for batch in record.results where batch.blobs.contains(where: \.isReleased) {
-                if let shard = batch.done.ranges.joined().first(where: { !job.acknowledged.contains($0) }) {
-                    throw Violation("gather \(id): the result of shard \(shard) is released, and was not acknowledged")
+                try checkMayGo(batch, of: id)
+                guard !job.hasReleasedResults, !job.acknowledged.isSuperset(of: batch.done.ranges.joined()) else {
+                    continue
+                }
+                let consumers: [ScatterJob] = machine.jobs { other in other.chain.sources.contains { $0.key == job.key }
+                }
+                if let open = consumers.first(where: { $0.state != .succeeded }) {
+                    throw Violation("gather \(id): its results are released, and gather \(open.id) has not succeeded")
                 }
             }
             jobs[id]?.hasReleasedResults = record.hasReleasedResults

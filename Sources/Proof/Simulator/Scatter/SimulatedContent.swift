@@ -23,13 +23,18 @@ final class SimulatedContent {
     /// The stored blobs, by the key of their job and then by file name.
     private(set) var files: [UInt64: [String: (size: Int, writtenAt: MonotonicTime)]] = [:]
     /// For each job, the latest write that failed because too few nodes had room, and for which this node was full.
-    var refused: [UInt64: (write: RoomPlan.RefusedWrite, at: MonotonicTime)] = [:]
+    var refused: [UInt64: (write: RoomPlan.RefusedWrite, request: StoreRoom.WaitingWrite, at: MonotonicTime)] = [:]
     /// The in-memory state of the content controller. `life` identifies the process run to which it belongs; a restart
     /// resets the state.
     var life = 0
     var known: Set<UInt64> = []
     var lastAlive: [NodeID: MonotonicTime] = [:]
     var search: ReclaimSearch = ReclaimSearch()
+    var evictionSearch: EvictionSearch = EvictionSearch()
+    /// Other files fill the disk until this time.
+    var fullUntil: MonotonicTime = .zero
+    /// The names of the files that were handed over and not written since, by the key of their job.
+    var handedOver: [UInt64: Set<String>] = [:]
     /// The index of each owner's cached results.
     var indexes: [String: CacheIndex] = [:]
 
@@ -38,6 +43,7 @@ final class SimulatedContent {
 
     func write(_ blob: Blob, of key: UInt64, now: MonotonicTime) {
         files[key, default: [:]][blob.digest.digits] = (blob.size, now)
+        handedOver[key]?.remove(blob.digest.digits)
     }
 
     func bytes(where isCounted: (_ key: UInt64) -> Bool) -> Int {
@@ -58,7 +64,7 @@ extension World {
     func isWorking(_ i: Int) -> Bool { hosts[i].isUp && hosts[i].pausedUntil <= now }
     func canTalk(_ i: Int, _ j: Int) -> Bool { isWorking(i) && isWorking(j) && connects(i, j) && carriesData(i, j) }
 
-    private func hasDisk(_ i: Int) -> Bool { !lasting.hungDisks.contains(i) && !lasting.failedDisks.contains(i) }
+    func hasDisk(_ i: Int) -> Bool { !lasting.hungDisks.contains(i) && !lasting.failedDisks.contains(i) }
 
     /// The nodes that may get a copy of a blob: node `i`, and then in random order the reachable nodes that it knows as
     /// alive. Worker nodes are left out, and for a repair so are all nodes that keep no copies. The rest is sorted by
@@ -77,24 +83,24 @@ extension World {
     /// The number of bytes that a node must free before a write fits into its budget. In a simulation with faults, the
     /// budget is lifted once the faults are over. Faults leave unreferenced blobs behind until their job ends, and
     /// those could otherwise keep the job from finishing.
-    private func shortage(of size: Int, as contentClass: ContentClass, for key: UInt64, at i: Int) throws -> Int {
+    func shortage(of size: Int, as contentClass: ContentClass, for key: UInt64, at i: Int) throws -> Int {
         guard settings.isHealthy || !stragglersAreIn, let owner = scatter.ownerOfJob[key] else { return 0 }
         let own: Int = scatter.stores[i].bytes { scatter.ownerOfJob[$0] == owner }
         let all: Int = scatter.stores[i].bytes { _ in true }
-        let shortages: [StorageShares.Shortage] = StorageShares(budget: settings.storageBudget, owner: owner)
-            .shortages(of: size, percent: contentClass.percent, own: own, all: all)
-        guard !shortages.isEmpty || all + size <= settings.storageBudget else {
+        let shortages: [StorageShares.Shortage] = room(of: i).shortages(
+            of: size, owner: owner, percent: contentClass.percent)
+        guard !shortages.isEmpty || all + size <= budget(of: i) else {
             throw Violation("node \(i) exceeds its budget: it adds \(size) bytes to \(all)")
         }
-        guard own > 0 || hasRoom(forNewcomer: owner, beside: all) else {
-            throw Violation("node \(i) leaves \(owner) no room: others use \(all) of \(settings.storageBudget) bytes")
+        guard own > 0 || hasRoom(forNewcomer: owner, beside: all, at: i) else {
+            throw Violation("node \(i) leaves \(owner) no room: others use \(all) of \(budget(of: i)) bytes")
         }
         return shortages.map(\.bytes).max() ?? 0
     }
 
     /// Counts a simulated byte as a MiB, because the real limits are rounded down to multiples of 100 bytes.
-    private func hasRoom(forNewcomer owner: String, beside used: Int) -> Bool {
-        let budget: Int = settings.storageBudget << 20
+    private func hasRoom(forNewcomer owner: String, beside used: Int, at i: Int) -> Bool {
+        let budget: Int = budget(of: i) << 20
         return StorageShares(budget: budget, owner: owner).shortages(
             of: budget / SimulatedContent.newcomerParts, percent: StorageShares.Percent.input, own: 0, all: used << 20
         ).isEmpty
@@ -137,7 +143,9 @@ extension World {
         guard targets.count == count else {
             for (node, shortage) in peers where shortage > 0 {
                 let write: RoomPlan.RefusedWrite = .init(key: key, shortage: shortage, isNext: contentClass == .next)
-                scatter.stores[node].refused[key] = (write, now)
+                let request = StoreRoom.WaitingWrite(
+                    key: key, owner: scatter.ownerOfJob[key] ?? "", size: blob.size, percent: contentClass.percent)
+                scatter.stores[node].refused[key] = (write, request, now)
                 statistics.refusedWrites += 1
             }
             return nil
@@ -189,10 +197,13 @@ extension World {
         // A real agent removes an unreferenced file only when it is old, which means ten minutes. That is longer than
         // all faults of a simulation last, so here files count as old only after the faults are over.
         let oldAge: TimeSpan = lasting.since == nil ? World.stragglers : SimulatedContent.oldAgeUnderLastingFaults
-        let stored = store.files.mapValues { files in
+        var stored = store.files.mapValues { files in
             files.mapValues {
                 ContentPlan.Stored(size: $0.size, isOld: stragglersAreIn && now - $0.writtenAt >= oldAge)
             }
+        }
+        for (key, names) in store.handedOver {
+            for name in names { stored[key]?[name]?.isOld = true }
         }
         let plan = ContentPlan(
             node: host.id, jobs: view.jobs, stored: stored, known: store.known, living: Set(living + [host.id]),
@@ -207,7 +218,9 @@ extension World {
             statistics.restoredCopies += 1
         }
         for job in view.jobs.jobs {
-            let moved = try plan.repairs.filter { $0.job == job.id }.compactMap { repair in
+            // Copies that were given up return when the budgets are lifted.
+            let moved = try plan.repairs.filter { $0.job == job.id && (!$0.isOptional || stragglersAreIn) }.compactMap {
+                repair in
                 try copy(
                     repair.blob, as: .next, of: job.key, from: i, count: repair.missing, besides: repair.holders,
                     isRepair: true
@@ -216,6 +229,9 @@ extension World {
             }
             statistics.movedCopies += moved.count
             if !moved.isEmpty { tell(i, ScatterJobCommand(job.id, key: job.key, .relocate(moved))) }
+        }
+        if settings.hasUnequalDisks, view.level >= FeatureLevel.clusterRoom {
+            return try evict(at: i, after: plan, in: view)
         }
         var wish = ScatterJobCommand.Reclaim(node: host.id, bytes: 1 + Int(generator.next() % 500), owner: nil)
         let waiting: [RoomPlan.RefusedWrite] = store.waitingWrites(now: now)
@@ -249,7 +265,7 @@ extension World {
 
     /// Sends a command of the content controller to its own node. The controller ignores the answer, and plans again in
     /// its next round.
-    private func tell(_ i: Int, _ command: ScatterJobCommand) { tell(i, .scatter(command)) }
+    func tell(_ i: Int, _ command: ScatterJobCommand) { tell(i, .scatter(command)) }
 
     func tell(_ i: Int, _ command: StateCommand) {
         let number = scatter.nextSession

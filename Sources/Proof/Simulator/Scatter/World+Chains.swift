@@ -31,7 +31,7 @@ extension World {
         func source(_ probability: Double) -> Submission? {
             hasLevel && client.generator.chance(probability) ? created.randomElement(using: &client.generator) : nil
         }
-        let input: Submission? = source(0.3)
+        let input: Submission? = source(settings.hasUnequalDisks ? 0.7 : 0.3)
         let files: Submission? = source(0.15)
         let hasReferences: Bool = oracle.replica.level >= FeatureLevel.sourceReferences
         let after: Submission? = hasReferences ? source(0.1) : nil
@@ -50,6 +50,9 @@ extension World {
         spec.refresh = spec.cache && hasLevel && client.generator.chance(0.2)
         spec.environment = client.generator.chance(0.15) ? ["MODE": "other"] : [:]
         spec.fromJob = each.isEmpty ? input?.job.id : nil
+        spec.intermediate =
+            settings.hasUnequalDisks && oracle.replica.level >= FeatureLevel.wholePipelines
+            && client.generator.chance(0.5)
         spec.eachJobs = each.map(\.job.id)
         spec.shardsAreFiles = !each.isEmpty
         if !each.isEmpty { spec.sharder = .arguments }
@@ -77,7 +80,7 @@ extension World {
         switch job.state {
         case .running:
             guard !isPeaceful else { return }
-            if client.generator.chance(0.04) {
+            if client.generator.chance(settings.hasUnequalDisks ? 0.005 : 0.04) {
                 ask(client, .scheduling(.cancelGather(id: job.id))) { _ in }
             } else if client.generator.chance(0.02) {
                 ask(client, .scheduling(.deletePods([ScatterPods.rootName(job.id)]))) { _ in }
@@ -85,6 +88,8 @@ extension World {
                 acknowledge(job, by: client)
             }
         case .succeeded where isPeaceful: if hasAllCopies(job) { submission.stage = .deleting }
+        // Mostly leave intermediate results to the nodes.
+        case .succeeded where job.spec.intermediate && !job.hasReleasedResults && client.generator.chance(0.9): break
         case .succeeded:
             if !job.isCollected, client.generator.chance(isNeeded ? 0.5 : 0.1) {
                 acknowledge(job, by: client)
