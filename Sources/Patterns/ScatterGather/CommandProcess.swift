@@ -48,6 +48,8 @@ final class CommandProcess {
 
     /// Called once, never from within a call of this class.
     var onEnd: ((End) -> Void)?
+    /// See ``FailureAdvice/returnedPaths``.
+    var returnedPaths: [String]?
     private(set) var end: End?
     private var child: ChildProcess?
     private let loop: EventLoop
@@ -221,7 +223,8 @@ final class CommandProcess {
         errors = nil
         var notices: [String] = []
         if status != .exited(0) {
-            notices = FailureAdvice(directory: directory, results: results).lines(after: standardError)
+            notices = FailureAdvice(directory: directory, results: results, returnedPaths: returnedPaths).lines(
+                after: standardError)
         }
         if status != .exited(0), let stage = shell?.failedStage(status) { notices.append(stage) }
         if killsBackground, shell?.isStrict == true, status == .exited(0) {

@@ -7,6 +7,10 @@ struct FailureAdvice {
     let directory: String
     /// The directory `$COTERIE_OUT`; nil for a setup, which has none.
     let results: String?
+    /// In a job with `each`: the files that the earlier stages have returned for this shard.
+    var returnedPaths: [String]?
+
+    private static let listedPaths: Int = 8
 
     func lines(after standardError: [UInt8]) -> [String] {
         let said = String(decoding: standardError.suffix(GatherFailure.standardErrorBytes), as: UTF8.self)
@@ -24,8 +28,19 @@ struct FailureAdvice {
             lines.append(
                 "$COTERIE_OUT has no folder \(folder.debugDescription); create it with mkdir -p, "
                     + "or drop the folders of $1 with \"${1##*/}\"")
+        } else if let returnedPaths,
+            ["no such file", "cannot open", "does not exist"].contains(where: said.lowercased().contains)
+        {
+            lines.append(FailureAdvice.list(returnedPaths))
         }
         return lines
+    }
+
+    private static func list(_ paths: [String]) -> String {
+        let names: String = paths.prefix(listedPaths).map { $0.clipped(100).debugDescription }.joined(separator: ", ")
+        let rest: String = paths.count > listedPaths ? " and \(paths.count - listedPaths) more" : ""
+        return "for this shard, the source has returned \(paths.isEmpty ? "no file" : names + rest); "
+            + "a stage gets only what its source wrote into $COTERIE_OUT, and the scripts that it ships with --file"
     }
 
     /// Finds the first path below ``results`` in the error text, such as `$COTERIE_OUT/plots/a.png`. Returns its top

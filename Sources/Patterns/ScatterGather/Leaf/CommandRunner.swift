@@ -139,6 +139,7 @@ final class CommandRunner: ShardRunner {
         // The descriptor of the standard input must stay open until the process has it.
         withExtendedLifetime(resolved) {}
         self.process = process
+        if !spec.eachJobs.isEmpty { process.returnedPaths = resolved?.paths }
         process.onEnd = { [weak self] in self?.ended(task, $0) }
         if let time { process.stop(as: .timedOut, after: time, grace: options.grace) }
     }

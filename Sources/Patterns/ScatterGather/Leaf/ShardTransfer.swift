@@ -14,6 +14,8 @@ struct ResolvedShard {
     let input: ResultBuffer
     let standardInput: ResultBuffer
     let hasArgument: Bool
+    /// The paths of the files that the shard gets from its sources.
+    let paths: [String]
 }
 
 struct ShardTransfer {
@@ -43,7 +45,8 @@ struct ShardTransfer {
         guard references.failure.isEmpty else { throw CoterieError(.badInput, references.failure) }
         let shard = ResolvedShard(
             input: ResultBuffer(directory: scratch), standardInput: ResultBuffer(directory: scratch),
-            hasArgument: references.form != .withoutArgument)
+            hasArgument: references.form != .withoutArgument,
+            paths: references.files.filter { $0.entry.kind != .directory }.map(\.entry.path))
         let reader = ReferenceReader(handle) { [task] in !task.isDropped && !task.isInterrupted }
         do throws(CoterieError) {
             try await reader.read(references.resolved) { bytes throws(CoterieError) in try shard.input.append(bytes) }
