@@ -14,6 +14,14 @@ extension JobHandle {
     public func checkRetry(replacesFiles: Bool = false) async throws(CoterieError) {
         try await refresh(whole: true)
         if let refusal = job.retryRefusal { throw refusal }
+        guard
+            !((replacesFiles ? [] : job.files) + job.baseFiles + job.chain.archive).contains(where: \.isReleased)
+                || !job.isSubmitted
+        else {
+            throw CoterieError(
+                .conflict, "gather \(id) no longer has its shipped files, which were removed to make room",
+                hint: "run its scatter command again")
+        }
         try await checkStored { job in
             let files: [Blob] = replacesFiles ? [] : job.files
             return files + job.baseFiles + job.chain.archive + job.header + job.neededInput + job.finishedResults

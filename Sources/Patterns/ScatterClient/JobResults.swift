@@ -76,8 +76,8 @@ package final class JobResults {
 
     // MARK: - Acknowledging
 
-    /// Whether the job has succeeded, and no client has acknowledged its whole result yet.
-    package var awaitsAcknowledgement: Bool { handle.job.state == .succeeded && !handle.job.isCollected }
+    /// Whether the job has succeeded. Every reading is acknowledged, because the results that were used last stay longest.
+    package var awaitsAcknowledgement: Bool { handle.job.state == .succeeded && !isAcknowledged }
 
     /// Lets the cluster remove the results before `position` when it needs room. Does nothing in a job with a merge
     /// command, which needs all results. A lost acknowledgement only keeps results longer, so failures are ignored.
@@ -107,7 +107,7 @@ extension ScatterJob {
     /// only a warning.
     /// - Parameter code: `failed` on the command line, `conflict` in the console and the libraries.
     package func doubt(about warning: String?, code: CoterieError.Code) -> CoterieError? {
-        guard let warning, refusesDoubts else { return nil }
+        guard let warning, refusesDoubts, isStrictAboutHeaders else { return nil }
         return CoterieError(doubt: warning, code: code)
     }
 

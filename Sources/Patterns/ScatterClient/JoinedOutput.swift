@@ -8,7 +8,7 @@ public struct JoinedOutput {
 
     public init(_ handle: JobHandle) async throws(CoterieError) {
         var header: [UInt8] = []
-        if handle.job.spec.outputHeader == nil, let blob = handle.job.header.first {
+        if handle.job.spec.outputHeader == nil, let blob = handle.job.tableHeader {
             header = try await handle.fetch(blob)
         }
         filter = HeaderFilter(inputHeader: header, statedLines: handle.job.spec.outputHeader)

@@ -77,7 +77,9 @@ final class MergeRun {
             return fail("the deadline passed before the merge was done")
         }
         let (facts, body) = try ended.joined(in: scratch)
-        let doubt: String? = handle.job.spec.strict && ended.outcome == .exited(0) ? headerWarning : nil
+        let doubt: String? =
+            handle.job.spec.strict && handle.job.isStrictAboutHeaders && ended.outcome == .exited(0)
+            ? headerWarning : nil
         if let doubt { return fail("the merge got uncertain input: \(CoterieError(doubt: doubt))") }
         let isDone = ended.outcome == .exited(0)
         let head = ShardResult(

@@ -138,6 +138,7 @@ final class SourceFeed {
         let format = RecordFormat(of: spec)
         let feeder = JobFeeder(handle, format: format, isReplay: true, fromRoot: feed)
         if handle.job.chain.isEach {
+            try await inheritHeader(of: source)
             for named in handle.job.chain.joined { _ = try await open(named) }
             let listing = try await SourceListing(of: sources, byShard: true)
             let shards = try EachShards(listing)
@@ -159,6 +160,15 @@ final class SourceFeed {
         try await feeder.finish()
     }
 
+    private func inheritHeader(of source: JobHandle) async throws(CoterieError) {
+        guard handle.job.createdAtLevel >= FeatureLevel.wholePipelines, !handle.job.isOpen,
+            let header = source.job.tableHeader, !header.isReleased
+        else { return }
+        var feed: ScatterJobCommand.Feed = feed
+        feed.inheritedHeader = [try await handle.store(source.fetch(header, keeps: false), as: .input)]
+        try await handle.send(.feed(feed))
+    }
+
     private func write(outputOf source: JobHandle, format: RecordFormat, decodes: Bool, to feeder: JobFeeder)
         async throws(CoterieError)
     {
@@ -174,7 +184,8 @@ final class SourceFeed {
             try await feeder.write(bytes)
         }
         if isFirst, let text = try await source.unreadFilesWarning() { warnings.append(text) }
-        if let text = output.warning { try doubt("in the output of gather \(source.id), \(text)") }
+        guard let text = output.warning.map({ "in the output of gather \(source.id), \($0)" }) else { return }
+        if source.job.isStrictAboutHeaders { try doubt(text) } else { warnings.append(text) }
     }
 
     /// The files or folders that match the job's patterns. Throws if one of them cannot be a shard.
