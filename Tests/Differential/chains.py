@@ -22,7 +22,7 @@ from cluster import Refusal
 from http_client import HTTP, InlineHTTP
 
 CLIENTS = [CommandLine, Manifest, HTTP, InlineHTTP, Swift, Python]
-NEWER_OPTIONS = {"each", "after"}
+NEWER_OPTIONS = {"each", "after", "intermediate"}
 OPTIONS = {"fromJob", "fromFiles", "fileFrom", "refresh"} | NEWER_OPTIONS
 CHAIN_SECONDS = 600
 #: A row is a key, a name and a size.
@@ -40,6 +40,8 @@ FORMS = {
     "each": ('IFS=, read -r key name size <<< "$1"; echo "$1"; cksum; cksum ${COTERIE_NODE:+*/*} < "$key/$name" | cut -d" " -f1,2', None),
 }
 FORM_COUNT = len(FORMS)
+#: Commands that give the same table for the whole input as for its parts. The last drops the header.
+TABLE_COMMANDS = ["cat", "sed 's/$/,more/'", "awk -F, -v OFS=, '{ first = $1; $1 = $2; $2 = first; print }'", "awk 'NR == 1 || /7/'", "sed 1d"]
 
 
 @dataclass
@@ -127,7 +129,7 @@ class Chain:
         shutil.rmtree(self.project.parent)
 
     def forms(self):
-        return [form for form in self.rng.sample(list(FORMS), len(FORMS)) if form != "each" or not NEWER_OPTIONS & self.site.unknown_options]
+        return [form for form in self.rng.sample(list(FORMS), len(FORMS)) if form != "each" or "each" not in self.site.unknown_options]
 
     def new_row(self, number):
         return f"{self.rng.choice('abc')},r{number},{self.rng.choice([0, 0, 900, 70_000, 600_000, 2_500_000])}"
@@ -183,6 +185,23 @@ class Chain:
         assert not refreshes or not self.site.get(second)["reused"], f"{second} has reused results"
         assert not client.messages, client.messages
 
+    def run_table(self, number):
+        """A table goes through two intermediate stages and a final one, and must keep one header."""
+        names = [f"table-{self.report.seed}-{number}-{stage}" for stage in range(3)]
+        self.names += names
+        commands = [*self.rng.choices(TABLE_COMMANDS[:-1], k=2), self.rng.choice(TABLE_COMMANDS)]
+        self.report.steps.append(f"{names}: {commands}")
+        count = self.rng.randint(8, 60_000 if self.is_short_of_room else 200)
+        table = ("id,value,note\n" + "".join(f"{row},{self.rng.random()},{'x' * 20}\n" for row in range(count))).encode()
+        own, middle = self.client(CommandLine, names[0]), self.client(self.kind, names[1])
+        words = ["scatter", "--detach", "--name", names[0], "--strict", "--intermediate", "--csv", "--shards", "4", "--leaf", commands[0]]
+        assert own.coterie(*words, stdin=table)[0] == 0, own.messages
+        submit(middle, commands[1], {"each": [names[0]], "intermediate": True})
+        self.report.used |= {(self.kind.table_name, option) for option in middle.used}
+        assert self.site.get(names[1])["options"]["intermediate"] == "true"
+        actual = own.coterie("scatter", "--name", names[2], "--strict", "--each", names[1], "--leaf", commands[2])
+        assert actual == (0, subprocess.check_output(" | ".join(commands), shell=True, input=table, timeout=60)), f"{names[2]} differs: {own.messages}"
+
     def judge_first(self, name, rows, output, files, refreshes):
         tokens = dict(line.rsplit(",", 1) for line in output.decode().splitlines())
         assert list(tokens) == rows, f"{name} printed {output}"
@@ -211,6 +230,8 @@ def run(seed, site, runs=FORM_COUNT, is_short_of_room=False):
     with chain.reporting():
         for number in range(runs):
             chain.run(number, forms[number % len(forms)], refreshes=number == 1 or number > 3 and chain.rng.random() < 0.3)
+            if "intermediate" not in site.unknown_options and (number == 0 or is_short_of_room):
+                chain.run_table(number)
             chain.edit(number)
     chain.remove()
     return chain.report

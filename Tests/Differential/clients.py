@@ -18,7 +18,8 @@ from lib.cluster import Failure
 
 #: Lines of standard error that are no warnings: what the cache had, what leaves print, and why a job or a request waits.
 NOTICE = re.compile(
-    r"coterie: scatter: (reused \d+ of |nothing is reused: )|\[(shard \d+|merge) on |coterie: (scatter: )?(gather|job) \S+ waits|coterie: waiting for a leader"
+    r"coterie: scatter: (reused \d+ of |stage \S+ took \d+ of |nothing is reused: )|"
+    r"\[(shard \d+|merge) on |coterie: (scatter: )?(gather|job) \S+ waits|coterie: waiting for a leader"
     r"|.* was stopped with its leaf on node "
 )
 

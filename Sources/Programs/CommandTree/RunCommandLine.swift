@@ -31,7 +31,12 @@ package func runCommandLine() -> Never {
         Invocation.end(end.code)
     } catch {
         if Coterie.exitCode(for: error) == .success {
-            writeOut(HelpText.laidOut(Coterie.fullMessage(for: error, columns: HelpText.unwrapped)) + "\n")
+            let isShort: Bool = words.first == "scatter" && words.contains("-h") && !words.contains("--help")
+            let text: String =
+                isShort
+                ? ScatterCommand.shortHelp
+                : HelpText.laidOut(Coterie.fullMessage(for: error, columns: HelpText.unwrapped))
+            writeOut(text + "\n")
             Invocation.end(0)
         }
         Invocation.fail(Coterie.usageError(error, words))

@@ -157,6 +157,10 @@ package struct GatherWait: ParsableCommand {
     package func run() throws {
         let id = id
         try Invocation.withClientAndLoop { client, loop in
+            let pipeline = PipelineWatch(of: id, client: client, loop: loop) {
+                if !Invocation.options.json { writeError("coterie: " + $0) }
+            }
+            defer { pipeline.stop() }
             var said = JSONValue.null
             var end = try await follow(id, client, loop) { gather in
                 guard let waiting = gather["waiting"], waiting != said, !Invocation.options.json else { return }
@@ -266,6 +270,9 @@ extension GatherText {
             details = await GatherReport.details(of: handle)
             handle.close()
         }
-        for text in GatherReport.failures(failures, id: id, details: details) { writeError("coterie: \(text)") }
+        let isEach: Bool = gather.list("sources").contains { $0["use"] == "each" }
+        for text in GatherReport.failures(failures, id: id, details: details, isEach: isEach) {
+            writeError("coterie: \(text)")
+        }
     }
 }

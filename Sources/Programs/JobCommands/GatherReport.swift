@@ -37,7 +37,9 @@ enum GatherReport {
 
     /// The messages at the end of a job; none if every shard succeeded. Each text begins with the event, and indented
     /// lines follow.
-    static func end(_ end: GatherEnd, id: String, details: [Int: Details] = [:], setupOutput: String = "")
+    static func end(
+        _ end: GatherEnd, id: String, details: [Int: Details] = [:], setupOutput: String = "", isEach: Bool = false
+    )
         -> [String]
     {
         let counts = end.progress
@@ -56,13 +58,14 @@ enum GatherReport {
             ]
             let rest = parts.filter { $0.0 > 0 }.map { "\($0.0) \($0.1)" }.joined(separator: ", ")
             if !rest.isEmpty { texts.append("\(counts.successful) of \(counts.total) shards succeeded, \(rest)") }
-            return texts + failures(counts.failures, id: id, details: details, setupOutput: setupOutput)
+            return texts + failures(counts.failures, id: id, details: details, setupOutput: setupOutput, isEach: isEach)
         }
     }
 
     /// The first failures, each with the last lines of its command's standard error and output.
     static func failures(
-        _ failures: [GatherFailure], id: String, details: [Int: Details] = [:], setupOutput: String = ""
+        _ failures: [GatherFailure], id: String, details: [Int: Details] = [:], setupOutput: String = "",
+        isEach: Bool = false
     ) -> [String] {
         var seen: Set<String> = []
         var texts: [String] = []
@@ -94,8 +97,9 @@ enum GatherReport {
         {
             texts.append("if exit code 1 is normal for this command, as for grep without a match, add --ok-exit 0,1")
         }
+        // With `--each`, the leaf lists the source's files. Shipping a missing one would skip the source's work on it.
         if failures.contains(where: {
-            $0.cause == .exited(127) || $0.standardError.contains("No such file or directory")
+            $0.cause == .exited(127) || !isEach && $0.standardError.contains("No such file or directory")
         }) {
             texts.append(shippingHint)
         }
@@ -118,6 +122,7 @@ enum GatherReport {
             parts.append("\(left) left")
         }
         parts.append("\(counts.running) running")
+        if let reused = counts.reused, reused > 0 { parts.append("\(reused) reused") }
         if counts.failed + counts.timedOut > 0 { parts.append("\(counts.failed + counts.timedOut) failed") }
         if counts.retried > 0 { parts.append("\(counts.retried) retried") }
         return parts.joined(separator: ", ")

@@ -41,6 +41,9 @@ struct JobDisplay {
 }
 
 final class JobRun {
+    /// The most stages and nodes that the progress display shows.
+    private static let progressLines: Int = 13
+
     /// The job has vanished from the cluster while it was shown.
     private(set) var wasLost = false
     var delivered: ShardSet { printer.delivered }
@@ -138,6 +141,10 @@ final class JobRun {
             state: job.state, progress: progress, resultBytes: progress.bytesOut, leafExit: leafExit,
             deadlinePassed: job.end.deadlinePassed,
             message: job.state == .failed ? job.end.failure?.error : nil)
+        if !job.chain.sources.isEmpty, display.follows {
+            PipelineReport.reuse(in: await EarlierStages(before: job.id, display.client).documents().dropLast())
+                .forEach(say)
+        }
         if let reused = progress.reused, progress.total > 0 {
             say("reused \(reused) of \(progress.total) shards from the cache")
         }
@@ -148,7 +155,8 @@ final class JobRun {
         let needsBash: Bool = job.spec.foreignConstruct(in: job.spec.leaf) != nil
         func applies(_ text: String) -> Bool { !needsBash && job.spec.here == nil || text != GatherReport.shippingHint }
         printer.warnings(job).filter(applies).forEach(writeWarning)
-        let report: [String] = GatherReport.end(end, id: job.id, details: details, setupOutput: job.end.setupOutput)
+        let report: [String] = GatherReport.end(
+            end, id: job.id, details: details, setupOutput: job.end.setupOutput, isEach: job.chain.isEach)
         (report + printer.hints(job)).filter(applies).forEach(say)
         if job.state == .failed, job.isSubmitted, job.end.failure?.cause != .sourceUnusable {
             await adviseOnRetry(handle)
@@ -170,16 +178,23 @@ final class JobRun {
             return say(isReported ? "the job cannot be retried" : "the job cannot be retried: \(error)")
         }
         guard !handle.job.hasInheritedFailures else {
-            return say("some shards have failed in an earlier stage: retry that stage, and submit the later ones again")
+            return say(
+                "some shards have failed in an earlier stage: correct that, and \(ScatterJobMachine.rerunAdvice)")
         }
         let out: String = display.flags.out.map { " --out " + shellQuoted($0) } ?? ""
         let limit = Int(clamping: handle.job.spec.resources.memoryBytes)
         let lacksMemory: Bool =
             limit > 0 && handle.job.failures.contains { $0.cause == .outOfMemory }
         let memory: String = lacksMemory ? " --memory \(2 * max(1, limit >> 20))MiB" : ""
+        // A retry cannot get corrected data from the sources, and the cache keeps the finished shards anyway.
+        let hasSourceData: Bool = handle.job.chain.input != nil || !handle.job.chain.files.isEmpty
+        if hasSourceData, handle.job.spec.cache, !lacksMemory {
+            return say("correct that, and \(ScatterJobMachine.rerunAdvice)")
+        }
         say("finished shards are kept; run the rest with: coterie gather retry \(handle.id)\(memory)\(out)")
-        guard handle.job.spec.cache, handle.job.spec.shardsAreFiles, !handle.job.spec.takesInputFromJob else { return }
-        say("a retry uses the stored input; if you correct an input file, submit the job again instead")
+        guard hasSourceData || handle.job.spec.shardsAreFiles else { return }
+        let remedy: String = hasSourceData ? ScatterJobMachine.rerunAdvice : "submit the job again"
+        say("a retry uses the stored input; if you correct an input file, \(remedy) instead")
     }
 
     private func writeSummary(_ progress: GatherProgress, _ job: ScatterJob, state: GatherState? = nil)
@@ -214,7 +229,7 @@ final class JobRun {
                 progress.cancelRest()
                 try writeSummary(progress, handle.job, state: .cancelled)
                 if !isQuiet {
-                    await EarlierStages.stillRunning(before: handle.id, display.client).map(say)
+                    await EarlierStages(before: handle.id, display.client).stillRunning().map(say)
                 }
             } catch { say("the job could not be cancelled: \(error.message)") }
         } else if !isQuiet {
@@ -231,6 +246,8 @@ final class JobRun {
         let began = loop.now
         var (rate, rates): (WorkRate, [String: WorkRate]) = (WorkRate(now: began), [:])
         var (said, turns): ([WaitReason], Int) = ([], 0)
+        let pipeline = PipelineWatch(of: handle.id, client: display.client, loop: loop, say: say)
+        defer { pipeline.stop() }
         while true {
             await loop.sleep(.milliseconds(250))
             guard (try? handle.checkOpen()) != nil, !handle.job.state.isTerminal, !isEnding else { return }
@@ -243,7 +260,13 @@ final class JobRun {
                 }
                 let text = GatherReport.progress(
                     job.progress(now: handle.logTime), rate: rate, knowsTotal: job.inputEnded)
-                line.show(text, more: GatherReport.nodes(job.status.nodes, rates: rates, limit: 12))
+                var stages: [String] = pipeline.documents.dropLast(job.awaitsSources ? 0 : 1).map(PipelineReport.line)
+                if !job.awaitsSources { stages.append(stages.isEmpty ? text : "\(job.id)  \(text)") }
+                let lines: [String] =
+                    stages.suffix(JobRun.progressLines)
+                    + GatherReport.nodes(
+                        job.status.nodes, rates: rates, limit: max(0, JobRun.progressLines - stages.count))
+                if let first = lines.first { line.show(first, more: Array(lines.dropFirst())) }
             }
             // Start with the reasons for waiting that the job's record has. The record does not say why pods have no
             // node, so that reason comes from an occasional query for the job's document.
@@ -255,7 +278,9 @@ final class JobRun {
                 else { continue }
                 blockers = [WaitReason](inGather: document)
             }
-            blockers = blockers.filter { notices.isDue($0.cause) }
+            blockers = blockers.filter {
+                notices.isDue($0.cause, text: $0.text) && !(line.isShown && $0.cause == .sourceRunning)
+            }
             if !blockers.isEmpty, blockers != said { say(GatherReport.waiting(blockers, id: job.id)) }
             said = blockers
         }

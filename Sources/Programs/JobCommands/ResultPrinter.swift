@@ -140,7 +140,11 @@ final class ResultPrinter {
             let early: String = job.isSubmitted ? "" : ", before it had all its input, so it cannot be retried"
             hints.append("--fail-fast has stopped the job at its first failure" + early)
         }
-        if isIncomplete { hints.append("a part of the result was delivered before, and has been removed to make room") }
+        if isIncomplete, job.spec.intermediate {
+            hints.append("its intermediate results have been removed to make room: \(ScatterJobMachine.rerunAdvice)")
+        } else if isIncomplete {
+            hints.append("a part of the result was delivered before, and has been removed to make room")
+        }
         if job.spec.merge != nil, !display.isUnmerged, job.end.merged?.done.isEmpty != false, !job.done.isEmpty,
             job.state.isTerminal
         {

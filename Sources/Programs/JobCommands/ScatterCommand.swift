@@ -64,6 +64,7 @@ package struct ScatterCommand: ParsableCommand {
         for warning in warnings + spec.commandWarnings { writeWarning(warning) }
         let files: [TreeFile] = try shipped.list(isStrict: spec.strict).files
         let template: ManifestFile? = try readTemplate()
+        try input.checkStandardInput(options, for: spec)
         let command = UnsafeTransfer(self)
         // In a pod, keep trying to connect. On Kubernetes, jobs are submitted to a pool (a long-running root with its
         // leaves), and this pod may start before the pool.

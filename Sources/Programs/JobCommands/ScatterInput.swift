@@ -39,6 +39,26 @@ struct ScatterInput: Sendable {
         }
     }
 
+    /// Warns if the job would read a standard input that the user has probably not thought of.
+    func checkStandardInput(_ options: JobOptions, for spec: ScatterGatherSpec) throws(CoterieError) {
+        guard path == nil, !spec.takesInputFromJob, !spec.shardsAreFiles, Sharder.readsInput(spec.sharder) else {
+            return
+        }
+        let remedy: String = "to run the command once, add --index 1"
+        if isTerminal(0) {
+            let advice: String = options.sharders.isEmpty ? " (\(remedy))" : ""
+            return writeError("coterie: scatter: waiting for input from the terminal; Ctrl-D ends it" + advice)
+        }
+        var (input, null): (stat, stat) = (stat(), stat())
+        let isAbsent: Bool =
+            fstat(0, &input) != 0
+            || input.st_mode & S_IFMT == S_IFCHR && stat("/dev/null", &null) == 0 && input.st_rdev == null.st_rdev
+        guard isAbsent, options.sharders.isEmpty, spec.merge == nil else { return }
+        let error = CoterieError(.badInput, "nothing ran, because standard input is /dev/null or closed", hint: remedy)
+        guard !spec.strict else { throw error }
+        writeWarning("\(error)")
+    }
+
     /// Chooses the shard size from the size of the input. A pipe has no known size, so its beginning is read to see
     /// whether it ends soon. The bytes read are returned as `begun`. This call blocks.
     func chooseSharder(_ sizing: ShardSizing) -> (ScatterGatherSpec.Sharder, begun: [UInt8]) {

@@ -1,4 +1,4 @@
-// Tells the user why a job's data cannot be stored or read. A lack of disk space is reported only once, and only if the
+// Tells the user why a job's data cannot be stored or read. A lack of disk space is reported once for each advice, and only if the
 // job makes no progress. The reason is that short waits for space are normal when streamed input is larger than the
 // cluster's storage budget.
 import CommandKit
@@ -17,7 +17,7 @@ final class WaitNotices {
     private let say: (String) -> Void
     private var progress: (counts: [Int], since: MonotonicTime)?
     private var isWatchingRoom = false
-    private var hasReportedRoom = false
+    private var reportedAdvice: Set<String> = []
 
     /// Starts reporting why the job waits. If the user gave `--timeout`, it also limits the handle's waits for stored
     /// data.
@@ -35,7 +35,7 @@ final class WaitNotices {
     }
 
     /// Whether to report a wait with this cause now. Call it repeatedly for as long as the wait lasts.
-    func isDue(_ cause: Cause?) -> Bool {
+    func isDue(_ cause: Cause?, text: String) -> Bool {
         guard cause == .noRoom else { return true }
         let job: ScatterJob = handle.job
         let now: MonotonicTime = handle.loop.now
@@ -43,9 +43,8 @@ final class WaitNotices {
         if progress?.counts != counts { progress = (counts, now) }
         let isReading: Bool = freesRoom && job.spec.merge == nil && !job.results.isEmpty
         let timeout: TimeSpan = isReading ? WaitNotices.readerTimeout : JobHandle.quietWait
-        guard !hasReportedRoom, now - (progress?.since ?? now) >= timeout else { return false }
-        hasReportedRoom = true
-        return true
+        guard now - (progress?.since ?? now) >= timeout else { return false }
+        return reportedAdvice.insert(ScatterJobMachine.advisedDeletion(in: text)).inserted
     }
 
     private func blockerChanged() {
@@ -55,11 +54,11 @@ final class WaitNotices {
         isWatchingRoom = true
         handle.loop.spawn { [self, handle] in
             defer { isWatchingRoom = false }
-            while !hasReportedRoom, (try? await handle.refresh()) != nil, let blocker = handle.blocker {
+            while (try? await handle.refresh()) != nil, let blocker = handle.blocker {
                 // Do not report a lack of space while shards are unfinished: each one frees the space of its input when
                 // it finishes.
                 let isWorking: Bool = !handle.job.state.isTerminal && handle.job.settledCount < handle.job.shardCount
-                if !isWorking, blocker.code == .tooLarge, isDue(blocker.cause) {
+                if !isWorking, blocker.code == .tooLarge, isDue(blocker.cause, text: "\(blocker)") {
                     say("gather \(handle.id) waits: \(blocker)")
                 }
                 await handle.loop.sleep(.milliseconds(500))
