@@ -4,16 +4,21 @@ import Wire
 
 package enum GatherText {
     package static func table(_ gathers: [JSONValue]) -> String {
-        var table = Table("ID", "STATE", "SHARDS", "FAILED", "RETRIED", "TIME", "SUBMITTED", "LEAF")
+        var table = Table("ID", "STATE", "SHARDS", "FAILED", "RETRIED", "TIME", "SUBMITTED", "STORED", "LEAF")
         for gather in gathers {
             let shards = gather["shards"] ?? .null
             table.add(
                 gather.cell("id"), gather.cell("state"), "\(shards.int("successful"))/\(shards.int("total"))",
                 "\(shards.int("failed") + shards.int("timedOut"))", gather.cell("retried"),
                 age(milliseconds: gather.int("milliseconds")), gather["submittedAt"]?.stringValue ?? "-",
+                stored(gather),
                 String(gather.cell("leaf").prefix(48)))
         }
         return table.text()
+    }
+
+    private static func stored(_ gather: JSONValue) -> String {
+        gather["resultsRemoved"] == true ? "removed" : gather["storedBytes"]?.doubleValue.map(UsageText.bytes) ?? "-"
     }
 
     package static func line(_ gather: JSONValue) -> String {

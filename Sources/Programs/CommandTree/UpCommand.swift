@@ -52,11 +52,13 @@ struct UpCommand: ParsableCommand {
     var data: String?
     @Option(
         help:
-            "A YAML file with the keys name, nodes, hosts, workers, data, sandbox, cores, shared-dir, cdi-dir, gpu, tag, http, http-users, queue, queue-users, log-level, log-format."
+            "A YAML file with the keys name, nodes, hosts, workers, data, sandbox, cores, job-storage, shared-dir, cdi-dir, gpu, tag, http, http-users, queue, queue-users, log-level, log-format."
     )
     var config: String?
     @Option(help: "How pods are isolated: auto, namespaces or none.") var sandbox: String?
     @Option(help: "How many cores the nodes share (default: those that this process may use).") var cores: String?
+    @Option(help: ArgumentHelp("Each node's budget for job data (default: a quarter of its disk).", valueName: "size"))
+    var jobStorage: String?
     @OptionGroup var host: SharingFlags
     @Flag(
         inversion: .prefixedNo, help: "On hosts: whether nodes start again after a reboot (default: as before, or yes)."
@@ -74,6 +76,7 @@ struct UpCommand: ParsableCommand {
     static let keys: [String: ValueKind] = SharingFlags.keys.merging(ownKeys) { $1 }
     private static let ownKeys: [String: ValueKind] = [
         "name": .string, "nodes": .integer, "data": .string, "cluster": .string, "cores": .integer,
+        "job-storage": .size,
         "sandbox": .choice(SandboxMode.allCases.map(\.rawValue)), "tag": .strings,
         "hosts": .strings, "workers": .strings,
         "http": .choice(["on", "off"]), "http-users": .choice(["owner", "local"]), "queue": .choice(["on", "off"]),
@@ -99,12 +102,13 @@ struct UpCommand: ParsableCommand {
             name: name?.value,
             data: settings.text("data", flag: data, variable: "COTERIE_DATA").map { absolutePath($0.value) },
             nodes: nodes, detach: detach,
-            hasSettings: sandbox != nil || cores != nil || !host.isEmpty || config != nil
+            hasSettings: sandbox != nil || cores != nil || jobStorage != nil || !host.isEmpty || config != nil
                 || environment("COTERIE_CONFIG") != nil)
         if let mode: SandboxMode = try settings.choice("sandbox", flag: sandbox) {
             wish.flags += ["--sandbox", mode.rawValue]
         }
         if let count: Int = try settings.cores(flag: cores) { wish.flags += ["--cores", String(count)] }
+        if let size: Int = try settings.jobStorage(flag: jobStorage) { wish.flags += ["--job-storage", String(size)] }
         wish.flags += host.words(settings)
         for key in ["log-level", "log-format", "http-users", "queue-users"] {
             if let (value, _) = settings.text(key, flag: nil, variable: nil) { wish.flags += ["--\(key)", value] }

@@ -203,13 +203,7 @@ package struct AgentCommand: ParsableCommand {
             }
             options.minimumFreeDisk = size
         }
-        if let (text, origin) = settings.text("job-storage", flag: jobStorage) {
-            guard let size = ByteSize.parse(text), size >= 32 << 20 else {
-                throw CoterieError(
-                    .badInput, "\(origin) \(text): at least 32MiB is needed", hint: "use 500MiB or 50GiB")
-            }
-            options.jobStorage = Int(clamping: size)
-        }
+        options.jobStorage = try settings.jobStorage(flag: jobStorage)
         if let (text, origin) = settings.text("log-storage", flag: logStorage) {
             guard let size = ByteSize.parse(text), size >= 8 << 20 else {
                 throw CoterieError(.badInput, "\(origin) \(text): at least 8MiB is needed", hint: "use 100MiB or 10GiB")

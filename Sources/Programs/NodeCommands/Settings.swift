@@ -91,4 +91,12 @@ extension Settings {
         }
         return count
     }
+
+    package func jobStorage(flag: String?) throws(CoterieError) -> Int? {
+        guard let (text, origin) = text("job-storage", flag: flag) else { return nil }
+        guard let size = ByteSize.parse(text), size >= 32 << 20 else {
+            throw CoterieError(.badInput, "\(origin) \(text): at least 32MiB is needed", hint: "use 500MiB or 50GiB")
+        }
+        return Int(clamping: size)
+    }
 }

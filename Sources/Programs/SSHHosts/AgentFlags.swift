@@ -3,7 +3,7 @@ import Model
 
 package struct AgentFlags: Sendable {
     private static let settings: [String] = [
-        "sandbox", "cores", "shared-dir", "cdi-dir", "gpu", "tag", "log-level", "log-format",
+        "sandbox", "cores", "job-storage", "shared-dir", "cdi-dir", "gpu", "tag", "log-level", "log-format",
     ]
 
     /// Pairs of a flag and its value.

@@ -80,7 +80,7 @@ export function gatherDetails(name, timeline) {
       return [
         h('p', { class: { running: 'watch', succeeded: 'good', cancelled: 'faint' }[gather.state] ?? 'bad' }, progress(gather)), bar,
         h('dl', null, [['leaf', h('code', null, gather.leaf)], gather.merge && ['merge', h('code', null, gather.merge)], gather.submittedAt && ['submitted', new Date(gather.submittedAt).toLocaleString()], ['took', span(gather.milliseconds)], ['retried', count(gather.retried)], ['copied', count(gather.hedged)],
-          ['input', bytes(gather.bytesIn)], ['result', bytes(gather.bytesOut)], ['client', gather.client],
+          ['input', bytes(gather.bytesIn)], ['output', bytes(gather.bytesOut)], gather.storedBytes != null && ['stored', bytes(gather.storedBytes) + (gather.resultsRemoved ? ', results removed to make room' : '')], ['client', gather.client],
           ...(gather.sources ?? []).map(source => [`${source.use} from`, source.state === 'deleted' ? `${source.id} (deleted)` : link('gathers', source.id)]),
           ...(gather.consumers ?? []).map(id => ['used by', link('gathers', id)]),
           gather.cacheDifference && ['not reused', gather.cacheDifference]].filter(Boolean).map(([term, text]) => [h('dt', null, term), h('dd', null, text)])),
@@ -92,11 +92,13 @@ export function gatherDetails(name, timeline) {
   return { element, draw };
 }
 
+const stored = gather => (gather.resultsRemoved ? ', results removed' : gather.storedBytes ? `, ${bytes(gather.storedBytes)} stored` : '');
+
 /** The list of jobs beside the large timeline. */
 export function drawGathers(element) {
   const gathers = (known.gathers?.gathers ?? []).slice(-60).reverse();
-  redraw(element, gathers.map(gather => [gather.id, gather.state, gather.shards, gather.retried, gather.hedged, awaited(gather)]), () => (gathers.length ? gathers.map(gather => h('a', { class: `card ${{ running: 'watch', succeeded: 'good', cancelled: 'done' }[gather.state] ?? 'bad'}`, href: `#/gathers/${encodeURIComponent(gather.id)}` },
-    h('b', null, gather.id), h('span', null, `${progress(gather)}${gather.retried ? `, ${count(gather.retried)} retried` : ''}${gather.hedged ? `, ${count(gather.hedged)} copied` : ''}`), h('code', null, gather.leaf)))
+  redraw(element, gathers.map(gather => [gather.id, gather.state, gather.shards, gather.retried, gather.hedged, awaited(gather), stored(gather)]), () => (gathers.length ? gathers.map(gather => h('a', { class: `card ${{ running: 'watch', succeeded: 'good', cancelled: 'done' }[gather.state] ?? 'bad'}`, href: `#/gathers/${encodeURIComponent(gather.id)}` },
+    h('b', null, gather.id), h('span', null, `${progress(gather)}${gather.retried ? `, ${count(gather.retried)} retried` : ''}${gather.hedged ? `, ${count(gather.hedged)} copied` : ''}${stored(gather)}`), h('code', null, gather.leaf)))
     : h('p', { class: 'empty' }, 'No job yet. Begin one: ', h('code', null, "seq 1000 | coterie scatter --leaf 'sleep 0.1; wc -l' --lines 10"))));
 }
 
