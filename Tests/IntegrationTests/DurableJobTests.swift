@@ -116,7 +116,7 @@ extension Integration {
         @Test func aNewRootAdoptsTheShardsThatRun() async throws {
             try await withCluster(1) { cluster in
                 // It ends when the test has put a file beside it.
-                let leaf = "echo began >&2; date +%s%N; until [ -e /tmp/go ]; do sleep 0.05; done"
+                let leaf = "date +%s%N; echo began >&2; until [ -e /tmp/go ]; do sleep 0.05; done"
                 try await cluster.ok(["scatter", "--name", "j", "--index", "1", "--detach", "--leaf", leaf])
                 try await eventually("the shard runs", within: 60) {
                     try await cluster.coterie(["logs", "gather-j-leaf-0"]).stdout.contains("began")
