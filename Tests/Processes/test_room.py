@@ -69,6 +69,8 @@ def test_intermediate_stages_make_room(new_cluster, nodes, budget, runs):
             assert shell(client, f"DAY={day} FLAG=--intermediate{PIPELINE}") == shell(client, f"DAY={day}; {SERIAL}")
         lines = client.run("gather", "list").splitlines()
         assert " removed " in lines[2] and " 5.1Mi " in lines[-4], lines
+        for command in ("result", "attach"):
+            client.run("gather", command, lines[2].split()[0], code=4)
         assert client.run("gather", "result", "kept") == kept
 
 

@@ -103,7 +103,8 @@ final class ResultPrinter {
             doubt = headerDoubt
             headerWarning = nil
         }
-        isIncomplete = reader.releasedCount > 0 && !isMerged && !display.resumes
+        // A client that resumes has had the removed results before, unless they were intermediate.
+        isIncomplete = reader.releasedCount > 0 && !isMerged && (!display.resumes || job.spec.intermediate)
         let isWhole = !display.isUnmerged && !lacksFiles && doubt == nil && !isIncomplete
         if isWhole, results.awaitsAcknowledgement {
             display.client.endsSessionWithNextCommand = true
