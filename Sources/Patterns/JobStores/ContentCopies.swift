@@ -34,7 +34,7 @@ final class ContentCopies {
     private(set) var view: ContentView
     var refused = RefusedWrites()
     var speeds: LinkSpeeds = LinkSpeeds()
-    /// The room of the other nodes, as far as they have answered the last question.
+    /// The room of the other nodes, as they have last reported it.
     var rooms: [NodeID: StoreRoom] = [:]
     let loop: EventLoop
     private let startedAt: MonotonicTime
@@ -91,7 +91,7 @@ final class ContentCopies {
             // A node that runs none of the job's leaves is ranked lower, unless it is this node, whose copy costs no
             // transfer.
             case .store:
-                (slow.contains(id) ? 2 : job.unused.contains(id) && id != node ? 1 : 0) + (isCrowded(id) ? 3 : 0)
+                slow.contains(id) ? 4 : (job.unused.contains(id) && id != node ? 1 : 0) + (isCrowded(id) ? 2 : 0)
             }
         }
         return ranks.sorted { $0.key < $1.key }.map(\.value)

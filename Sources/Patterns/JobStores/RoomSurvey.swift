@@ -21,8 +21,12 @@ final class RoomSurvey {
         self.copies = copies
     }
 
-    /// Whether no answer is expected any more. A node that restarts may well have room.
-    var isComplete: Bool { silentSince.values.allSatisfy { copies.loop.now - $0 > ContentController.grace } }
+    /// Whether the room of every node that may still answer is known. A node that restarts may well have room.
+    var isComplete: Bool { silentSince.keys.allSatisfy { copies.rooms[$0] != nil || isGivenUp($0) } }
+
+    private func isGivenUp(_ id: NodeID) -> Bool {
+        silentSince[id].map { copies.loop.now - $0 > ContentController.grace } ?? false
+    }
 
     /// Brings ``ContentCopies/rooms`` up to date.
     func refresh(living: Set<NodeID>) async {
@@ -43,7 +47,8 @@ final class RoomSurvey {
         {
             await answered.wait(atMost: left, on: loop)
         }
-        copies.rooms = copies.rooms.filter { stores.contains($0.key) && silentSince[$0.key] == nil }
+        // A slow node's previous answer counts while the next is on its way, or the survey would never be complete.
+        copies.rooms = copies.rooms.filter { stores.contains($0.key) && !isGivenUp($0.key) }
     }
 
     private func ask(_ id: NodeID) async {
@@ -52,6 +57,8 @@ final class RoomSurvey {
         {
             copies.rooms[id] = room
             silentSince[id] = nil
+        } else {
+            copies.rooms[id] = nil
         }
         pending.remove(id)
         answered.signal()

@@ -42,7 +42,8 @@ public struct StoreRoom: TaggedRecord, Sendable {
     private var budget: Int
     private var used: Int
     private var byOwner: [String: Int]
-    /// What may still be written to the file system, and by how much its reserve is exceeded. Records have no signs.
+    /// What may still be written to the file system, and by how much its reserve is exceeded. Two fields, because
+    /// the encoding has no negative numbers.
     private var free: Int
     private var overdrawn: Int
 
@@ -113,7 +114,7 @@ public struct StoreRoom: TaggedRecord, Sendable {
             // If other files fill the disk, even an empty store may not help.
             guard !exact.isEmpty, exact.allSatisfy({ $0.bytes <= used }) else { continue }
             let lower: Int = write.percent - StoreRoom.slackPercent
-            // A new job that only asks for room is refused just if removing results would not help.
+            // An empty write is a new job's check for room. It has already counted the removable results as free.
             needs += shortages(of: write.size, owner: write.owner, percent: lower).map {
                 RoomNeed(bytes: $0.bytes, owner: $0.owner, percent: lower, tier: write.size > 0 ? .result : .spent)
             }
