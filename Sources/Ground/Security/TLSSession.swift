@@ -25,7 +25,7 @@ public final class TLSSession {
 
     private let ssl: OpaquePointer
     private let input: OpaquePointer
-    private var output: OpaquePointer
+    private let output: CipherOutput
     private let role: Role
     /// Keeps the context alive, because OpenSSL's callbacks access it without a reference of their own.
     private let context: TLSContext
@@ -50,13 +50,14 @@ public final class TLSSession {
     init(role: Role, key: any AccessKey, recordsPerKey: Int) throws(SecurityError) {
         ERR_clear_error()
         guard let ssl = SSL_new(key.context.pointer) else { throw libraryError() }
-        guard let input = BIO_new(BIO_s_mem()), let output = BIO_new(BIO_s_mem()) else {
+        let output = CipherOutput()
+        guard let input = BIO_new(BIO_s_mem()), let sink = output.makeBIO() else {
             let error = libraryError()
             SSL_free(ssl)
             throw error
         }
         // From here on, `ssl` owns the BIOs.
-        SSL_set_bio(ssl, input, output)
+        SSL_set_bio(ssl, input, sink)
         switch role {
         case .client:
             SSL_set_connect_state(ssl)
@@ -192,20 +193,7 @@ public final class TLSSession {
 
     /// Returns the cipher text to send now. Call it after an error too: there may be an alert that tells the
     /// peer the reason.
-    public func pump() -> [UInt8] {
-        let waiting = BIO_ctrl_pending(output)
-        guard waiting > 0 else { return [] }
-        let bytes = [UInt8](unsafeUninitializedCapacity: waiting) { buffer, count in
-            let n = BIO_read(output, buffer.baseAddress, Int32(clamping: waiting))
-            count = max(0, Int(n))
-        }
-        // A memory BIO never shrinks. Replace it after a large message, so that idle connections stay small.
-        if waiting > 512 << 10, bytes.count == waiting, let fresh = BIO_new(BIO_s_mem()) {
-            SSL_set0_wbio(ssl, fresh)
-            output = fresh
-        }
-        return bytes
-    }
+    public func pump() -> [UInt8] { output.take() }
 
     /// Encrypts data. ``pump()`` returns the cipher text.
     public func write(_ plain: [UInt8]) throws(SecurityError) { try write(plain[...]) }
@@ -220,6 +208,7 @@ public final class TLSSession {
             records = 0
             guard SSL_key_update(ssl, SSL_KEY_UPDATE_NOT_REQUESTED) == 1 else { throw fail(libraryError()) }
         }
+        output.expect(plainBytes: plain.count)
         var written = 0
         let result: Int32 = plain.withUnsafeBytes { SSL_write_ex(ssl, $0.baseAddress, $0.count, &written) }
         guard result == 1, written == plain.count else {
