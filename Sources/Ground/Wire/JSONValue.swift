@@ -123,6 +123,13 @@ extension JSONValue {
 
     private static func quote(_ text: String, into out: inout [UInt8]) {
         out.append(UInt8(ascii: "\""))
+        var text: String = text
+        let isPlain: Bool = text.withUTF8 { bytes in
+            guard bytes.allSatisfy({ $0 >= 32 && $0 != 34 && $0 != 92 && $0 != 127 }) else { return false }
+            out.append(contentsOf: bytes)
+            return true
+        }
+        if isPlain { return out.append(UInt8(ascii: "\"")) }
         for byte in text.utf8 {
             switch byte {
             case UInt8(ascii: "\""): out.append(contentsOf: #"\""#.utf8)
@@ -285,7 +292,9 @@ private struct JSONParser {
 
     mutating func string() throws(JSONError) -> String {
         at += 1
-        var out: [UInt8] = []
+        let start: Int = at
+        while let c = peek, c >= 32, c != 34, c != 92 { at += 1 }
+        var out: [UInt8] = Array(bytes[start..<at])
         while let c = peek {
             at += 1
             switch c {
